@@ -21,6 +21,7 @@ const OTHER_STEPS: &[&str] = &[
     "kubernetes::the_chart",
     "meilisearch::",
     "pgvector",
+    "postgis",
     pubsub::FILTER,
 ];
 

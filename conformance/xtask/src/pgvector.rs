@@ -1,4 +1,5 @@
-//! Tests the PostgreSQL sink with pgvector, on the PostgreSQL that conda-forge has built it for.
+//! Tests the PostgreSQL sink with pgvector and PostGIS, on the PostgreSQL that conda-forge has built
+//! them for.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -8,7 +9,7 @@ use anyhow::Result;
 
 use crate::{conda, process};
 
-const PACKAGES: [&str; 2] = ["postgresql=18", "pgvector=0.8.1"];
+const PACKAGES: [&str; 3] = ["postgresql=18", "pgvector=0.8.1", "postgis=3.6"];
 
 /// Root runs the server as another user, who may have no access to the target folder.
 const FOR_ALL_USERS: &str = "/var/cache/mz-wasm-sink/pgvector";
@@ -35,6 +36,12 @@ pub fn test() -> Result<Option<&'static str>> {
         .into_iter()
         .chain(std::env::split_paths(&path));
     let mut command = process::cargo(&["test", "--workspace", "--test", "postgres", "--"])?;
-    command.args(["--include-ignored", "pgvector", "foreign_keys::", "drift::"]);
+    command.args([
+        "--include-ignored",
+        "pgvector",
+        "postgis",
+        "foreign_keys::",
+        "drift::",
+    ]);
     process::run(command.env("PATH", std::env::join_paths(folders)?)).map(|()| None)
 }

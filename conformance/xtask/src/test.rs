@@ -144,7 +144,7 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "pgvector",
-        about: "the PostgreSQL sink with pgvector and PostgreSQL 18",
+        about: "the PostgreSQL sink with pgvector, PostGIS and PostgreSQL 18",
         run: |_| with_server(pgvector::test()?),
         is_quick: false,
     },

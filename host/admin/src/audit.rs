@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use sha2::{Digest, Sha256};
+
 use crate::problem::Problem;
 use crate::record::Name;
 
@@ -19,8 +21,8 @@ const LONGEST: usize = 255;
 /// An action by its idempotency key.
 #[derive(Debug)]
 struct Known {
-    /// What was asked: another request with the same key is a mistake.
-    asked: String,
+    /// The digest of the request, which can be large. Another request with the same key is an error.
+    asked: [u8; 32],
     /// `None` while it is carried out.
     answer: Option<Result<String, Problem>>,
     at: Instant,
@@ -56,6 +58,7 @@ impl Audit {
             let text = format!("the idempotency key must have 1 to {LONGEST} characters");
             return Err(Problem::bad_request("idempotency-key", text));
         }
+        let asked: [u8; 32] = Sha256::digest(asked).into();
         let mut known = lock(&self.known);
         let now = Instant::now();
         let id = (who.to_owned(), key.to_owned());
@@ -82,7 +85,7 @@ impl Audit {
             }
         }
         let new = Known {
-            asked: asked.to_owned(),
+            asked,
             answer: None,
             at: now,
         };

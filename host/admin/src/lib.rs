@@ -21,6 +21,7 @@ mod logs;
 mod metrics;
 mod operations;
 mod problem;
+mod queue;
 mod record;
 #[doc(hidden)]
 pub mod recovery;

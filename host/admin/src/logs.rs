@@ -5,6 +5,7 @@ use std::fmt::{Debug, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 use tracing::field::{Field, Visit};
@@ -104,11 +105,12 @@ struct Parts {
 
 impl Parts {
     fn add(&mut self, field: &Field, value: &str) {
+        let value = excerpt(value, MAX_MESSAGE);
         // Writing to a text cannot fail.
         let _ = match field.name() {
             "message" => write!(self.message, "{value}"),
             "sink" | "sink_id" => {
-                self.sink = Some(value.to_owned());
+                self.sink = Some(value.into());
                 Ok(())
             }
             name => write!(self.fields, " {name}={value}"),
@@ -165,6 +167,7 @@ mod tests {
         assert!(news.try_recv().is_err());
         let (all, _) = log.read(usize::MAX, |_| true);
         assert_eq!(all.len(), LINES);
+        assert!(all.iter().all(|line| line.text.len() <= MAX_MESSAGE));
         log.add(Line {
             text: "z".repeat(BYTES),
             ..(*all[0]).clone()

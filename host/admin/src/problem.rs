@@ -1,8 +1,9 @@
 //! Errors of the API, in the form of RFC 9457.
 
 use axum::http::StatusCode;
-use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
+use mz_sink_core::excerpt::{MAX_ERROR, excerpt};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -18,12 +19,12 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// With a status, a stable code, and a text that says what to do.
+    /// With a status, a stable code, and a text that says what to do. A text above 4 KiB is cut.
     pub fn new(status: StatusCode, code: &str, detail: impl ToString) -> Self {
         Self {
             status: status.as_u16(),
             code: code.into(),
-            detail: detail.to_string(),
+            detail: excerpt(&detail.to_string(), MAX_ERROR).into(),
         }
     }
 
@@ -72,12 +73,16 @@ impl Problem {
     }
 }
 
+/// An error response whose body is a [`Problem`], or extends one.
+pub(crate) fn response(status: u16, body: impl Serialize) -> Response {
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let content_type = [(CONTENT_TYPE, "application/problem+json")];
+    let retry_after = (status == StatusCode::TOO_MANY_REQUESTS).then_some([(RETRY_AFTER, "1")]);
+    (status, content_type, retry_after, axum::Json(body)).into_response()
+}
+
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let mut response = (status, axum::Json(self)).into_response();
-        let form = HeaderValue::from_static("application/problem+json");
-        response.headers_mut().insert(CONTENT_TYPE, form);
-        response
+        response(self.status, self)
     }
 }

@@ -2,8 +2,6 @@
 
 mod report;
 
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use mz_sink_core::dead_letter::{Change, Entry};
@@ -72,10 +70,7 @@ impl From<Problem> for CommandError {
 
 impl IntoResponse for CommandError {
     fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.problem.status);
-        let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let content_type = [(CONTENT_TYPE, "application/problem+json")];
-        (status, content_type, axum::Json(self)).into_response()
+        crate::problem::response(self.problem.status, self)
     }
 }
 

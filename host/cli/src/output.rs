@@ -3,11 +3,13 @@
 //! `println!` and `eprintln!` panic when the reader has gone, as `head` does: they are denied in
 //! this crate. What comes from servers and components goes through [`one_line`] or [`json`] first.
 
+use std::borrow::Cow;
 use std::io::{self, ErrorKind, Write};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use indicatif::ProgressBar;
+use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
 use mz_sink_runtime::Failure;
 pub use mz_sink_runtime::escape::{json, one_line};
 
@@ -75,7 +77,9 @@ pub struct Log {
 impl Write for Log {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let written = above_live_line(|| match std::str::from_utf8(line) {
-            Ok(text) if self.json => io::stderr().lock().write_all(json(text).as_bytes()),
+            Ok(text) if self.json => io::stderr()
+                .lock()
+                .write_all(json(&bounded_fields(text)).as_bytes()),
             _ => io::stderr().lock().write_all(line),
         });
         // There is no other place to report a failure.
@@ -86,6 +90,22 @@ impl Write for Log {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Bounds the fields of a JSON log line. The JSON formatter has no hook for this.
+fn bounded_fields(line: &str) -> Cow<'_, str> {
+    if line.len() <= MAX_MESSAGE {
+        return line.into();
+    }
+    let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_str(line) else {
+        return excerpt(line, MAX_MESSAGE);
+    };
+    for value in fields.values_mut() {
+        if let serde_json::Value::String(text) = value {
+            *text = excerpt(text, MAX_MESSAGE).into();
+        }
+    }
+    format!("{}\n", serde_json::Value::Object(fields)).into()
 }
 
 /// The line that changes in place, while there is one.
@@ -144,6 +164,17 @@ mod tests {
     fn an_error_message_cannot_add_lines_or_control_the_terminal() {
         let error = Failure::failed("code", "a\nerror[b]: c\u{1b}");
         assert_eq!(error_lines(&error), ["error[code]: a error[b]: c\\u{1b}"]);
+    }
+
+    #[test]
+    fn a_long_json_log_line_is_cut_and_stays_json() {
+        let line = serde_json::json!({ "message": "x".repeat(1 << 20), "code": "c" }).to_string();
+        let cut = bounded_fields(&line);
+        assert!(cut.len() < MAX_MESSAGE + 100 && cut.ends_with('\n'));
+        assert_eq!(
+            serde_json::from_str::<serde_json::Value>(&cut).unwrap()["code"],
+            "c"
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 
 use clap::ValueEnum;
 use mz_sink_admin::RecentLog;
+use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::format::{self, FormatFields, Writer};
@@ -91,12 +92,13 @@ fn has_colours() -> bool {
     std::io::stderr().is_terminal() && !is_set("NO_COLOR", None) && !is_set("TERM", Some("dumb"))
 }
 
-/// The message and `name=value` pairs, each on the same line whatever a server or a component
-/// has put into it.
+/// The message and `name=value` pairs, each bounded and on the same line, whatever a server or a
+/// component has put into it.
 fn fields() -> impl for<'writer> FormatFields<'writer> + 'static {
     format::debug_fn(
         |writer: &mut Writer<'_>, field: &tracing::field::Field, value: &dyn Debug| {
             let value = one_line(&format!("{value:?}"));
+            let value = excerpt(&value, MAX_MESSAGE);
             match field.name() {
                 "message" => write!(writer, "{value}"),
                 name => write!(writer, "{name}={value}"),
@@ -131,9 +133,11 @@ mod tests {
         tracing::subscriber::with_default(subscriber, || {
             let said = "one\ntwo\u{1b}[2J";
             tracing::info!(name = %said, quoted = said, absent = None::<u64>, "said: {said}");
+            tracing::info!("{}", "\u{1b}".repeat(1 << 20));
         });
         let text = std::fs::read_to_string(file.path()).unwrap();
-        assert_eq!(text.lines().count(), 1, "{text}");
+        assert!(text.len() < MAX_MESSAGE + 500, "{}", text.len());
+        assert_eq!(text.lines().count(), 2, "{text}");
         let safe = "one two\\u{1b}[2J";
         assert!(
             text.contains(&format!("said: {safe} name={safe}")),

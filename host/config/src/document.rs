@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::{Config, ConfigError, parse, tenants};
+use crate::{Config, ConfigError, parse, shape, tenants};
 
 /// The sections of a standalone sink that a tenant can also set.
 const TENANT_SECTIONS: [&str; 6] = ["version", "component", "source", "commit", "retry", "sink"];
@@ -54,7 +54,8 @@ impl Document {
 
     /// Reads a [`Self::text`], or replays a [`Self::journal`] on the file `path`.
     pub fn restore(saved: &str, path: &Path) -> Result<Self, ConfigError> {
-        let Ok(Journal { edits }) = toml::from_str(saved) else {
+        let journal = shape::check_leniently(saved).map(|()| toml::from_str(saved));
+        let Ok(Ok(Journal { edits })) = journal else {
             return Self::parse(saved, path);
         };
         let mut document = Self::load(path)?;

@@ -21,6 +21,8 @@ mod file;
 mod grants;
 mod host_secrets;
 mod identity;
+#[doc(hidden)]
+pub mod input;
 mod json_schema;
 mod ledger;
 mod limits;
@@ -362,7 +364,7 @@ impl Config {
         if let Some(settings) = &self.edited_settings {
             return settings.clone();
         }
-        let text = std::fs::read_to_string(&self.file).unwrap_or_default();
+        let text = parse::read_file(&self.file).unwrap_or_default();
         tenants::collect(self.version, "", &[(&self.file, &text)])
     }
 

@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::{ConfigError, Issue, line};
 use super::expand::{Notes, expand};
-use super::{postgres, shape};
+use super::{input, postgres, shape};
 
 /// The newest format that this program knows.
 pub(crate) const VERSION: i64 = 2;
@@ -30,12 +30,16 @@ impl Notes {
 }
 
 pub(super) fn read_file(path: &Path) -> Result<String, ConfigError> {
-    std::fs::read_to_string(path).map_err(|source| {
+    input::read_text(path, input::MAX_FILE).map_err(|source| {
         let file = path.to_owned();
         match source.kind() {
             std::io::ErrorKind::InvalidData => ConfigError::Refused {
                 file,
                 message: "is not UTF-8; save it as UTF-8".into(),
+            },
+            std::io::ErrorKind::FileTooLarge => ConfigError::Refused {
+                file,
+                message: format!("{source}; check the path, or shorten the file"),
             },
             _ => ConfigError::Read { file, source },
         }

@@ -3,8 +3,8 @@
 //! `a.b.c = 1` takes six bytes and makes three tables. A few kilobytes of this can be so deep that the
 //! stack does not suffice to read them, which ends the whole process.
 
-use toml_parser::Source;
-use toml_parser::parser::{Event, EventKind, RecursionGuard, parse_document};
+use toml_parser::parser::{Event, EventKind, RecursionGuard, parse_document, parse_value};
+use toml_parser::{ParseError, Source};
 
 /// The deepest place of a value. No configuration needs more than a few levels.
 const DEPTH: usize = 32;
@@ -12,8 +12,15 @@ const DEPTH: usize = 32;
 /// The longest full name of a value, such as `limits.component.memories`, in bytes.
 const NAME: usize = 1024;
 
+/// Multiplies both limits for TOML that is not yet a configuration. An inline table counts as two
+/// levels, and as one when the configuration is written out and checked.
+const LENIENT: usize = 2;
+
 /// Values and tables that can be within each other while the text is looked at here.
-const GUARD: u32 = 2 * DEPTH as u32;
+const GUARD: u32 = (2 * LENIENT * DEPTH) as u32;
+
+/// Where a text goes too far, in bytes from its start, and how.
+type Excess = (usize, &'static str);
 
 /// A place in the document.
 #[derive(Clone, Copy, Default)]
@@ -30,20 +37,57 @@ struct Parser {
     around: Vec<Place>,
     /// The key that is being read, from `around` on.
     key: Place,
-    wrong: Option<(usize, &'static str)>,
+    /// The multiple of the limits that is allowed.
+    factor: usize,
+    wrong: Option<Excess>,
 }
 
-/// Returns where a text goes too far, in bytes from its start, and how.
-pub(crate) fn check(text: &str) -> Result<(), (usize, &'static str)> {
+/// Checks a configuration.
+pub(crate) fn check(text: &str) -> Result<(), Excess> {
+    check_document(text, 1)
+}
+
+/// Checks a document that contains values of a configuration.
+pub(crate) fn check_leniently(text: &str) -> Result<(), Excess> {
+    check_document(text, LENIENT)
+}
+
+fn check_document(text: &str, factor: usize) -> Result<(), Excess> {
     let tokens = Source::new(text).lex().into_vec();
-    let mut parser = Parser::default();
+    let mut parser = Parser::new(factor);
     let mut each = |event: Event| parser.take(event);
     // Other mistakes are told by those who read the text.
     parse_document(&tokens, &mut RecursionGuard::new(&mut each, GUARD), &mut ());
     parser.wrong.map_or(Ok(()), Err)
 }
 
+/// Checks a single value. Returns false if it has a syntax error before it goes too far, and so is
+/// not TOML. It must not be parsed then either, because the parser continues after an error.
+pub(crate) fn check_value(text: &str) -> Result<bool, &'static str> {
+    let tokens = Source::new(text).lex().into_vec();
+    let (mut parser, mut first) = (Parser::new(LENIENT), None::<ParseError>);
+    let mut each = |event: Event| parser.take(event);
+    parse_value(
+        &tokens,
+        &mut RecursionGuard::new(&mut each, GUARD),
+        &mut first,
+    );
+    let invalid_at = first.and_then(|error| error.unexpected());
+    match parser.wrong {
+        Some((at, _)) if invalid_at.is_some_and(|span| span.start() < at) => Ok(false),
+        Some((_, why)) => Err(why),
+        None => Ok(true),
+    }
+}
+
 impl Parser {
+    fn new(factor: usize) -> Self {
+        Self {
+            factor,
+            ..Self::default()
+        }
+    }
+
     fn take(&mut self, event: Event) {
         match event.kind() {
             EventKind::StdTableOpen | EventKind::ArrayTableOpen => {
@@ -68,9 +112,9 @@ impl Parser {
         }
         let here = self.here();
         if self.wrong.is_none() {
-            let why = if here.depth > DEPTH {
+            let why = if here.depth > self.factor * DEPTH {
                 "tables are nested too deeply"
-            } else if here.name > NAME {
+            } else if here.name > self.factor * NAME {
                 "the key path to this value is too long"
             } else {
                 return;

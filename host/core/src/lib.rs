@@ -31,6 +31,8 @@ pub mod decode;
 #[doc(hidden)]
 pub mod duplicates;
 pub mod evolution;
+#[doc(hidden)]
+pub mod excerpt;
 pub mod hold;
 pub mod json;
 pub mod keys;

@@ -1,5 +1,7 @@
 //! What a server, or the connection to it, reported: raw, not yet classified.
 
+use crate::excerpt::{MAX_ERROR, excerpt};
+
 /// Where an error came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -12,7 +14,7 @@ pub enum ErrorKind {
 
 /// An error as it was reported. Never contains credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}{}{}", part("; ", .detail), part("; hint: ", .hint))]
+#[error("{}", excerpt(&format!("{}{}{}", .message, part("; ", .detail), part("; hint: ", .hint)), MAX_ERROR))]
 pub struct ServerError {
     /// Where it came from.
     pub kind: ErrorKind,

@@ -12,6 +12,7 @@
 
 mod expiry;
 mod form;
+mod geometry;
 mod normalize;
 mod page;
 mod rejections;

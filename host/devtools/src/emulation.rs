@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use mz_sink_config::input;
 use mz_sink_config::{ComponentPlace, Config, Emulator};
 use mz_sink_runtime::Failure;
 
@@ -104,7 +105,7 @@ impl Emulation {
 }
 
 fn read(file: &Path) -> Result<String, Failure> {
-    std::fs::read_to_string(file)
+    input::read_text(file, input::MAX_FILE)
         .map_err(|error| Failure::usage("config", format!("{}: {error}", file.display())))
 }
 

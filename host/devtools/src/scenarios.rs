@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mz_sink_config::input;
 use mz_sink_kit::Scenario;
 use mz_sink_runtime::Failure;
 
@@ -33,7 +34,7 @@ pub fn load<'a>(folders: impl Iterator<Item = &'a Path>) -> Result<Vec<Scenario>
         files.retain(|path| path.extension().is_some_and(|it| it == "txt"));
         files.sort();
         for path in files {
-            let text = std::fs::read_to_string(&path).map_err(failed)?;
+            let text = input::read_text(&path, input::MAX_GENERATED_FILE).map_err(failed)?;
             let name = path.file_stem().unwrap_or_default().to_string_lossy();
             let scenario = Scenario::parse(&name, &text);
             scenarios.push(scenario.map_err(|error| Failure::usage("scenario", error))?);

@@ -40,10 +40,17 @@ impl Catalog {
     }
 }
 
+#[derive(Deserialize)]
+struct Tokens {
+    status_token: Option<IgnoredAny>,
+    recovery_token: Option<IgnoredAny>,
+}
+
 fn has_recovery_token(spec: &str) -> bool {
-    #[derive(Deserialize)]
-    struct Spec {
-        recovery_token: Option<IgnoredAny>,
-    }
-    serde_json::from_str(spec).is_ok_and(|spec: Spec| spec.recovery_token.is_some())
+    serde_json::from_str(spec).is_ok_and(|spec: Tokens| spec.recovery_token.is_some())
+}
+
+/// Every pod must know such a tenant too, to notice if another tenant has the same token.
+pub(crate) fn has_status_token(spec: &str) -> bool {
+    serde_json::from_str(spec).is_ok_and(|spec: Tokens| spec.status_token.is_some())
 }

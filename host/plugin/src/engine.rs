@@ -106,6 +106,14 @@ impl Engine {
         }
     }
 
+    /// Lets identical components share their machine code, as they do with a pool. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_shared_code(mut self) -> Self {
+        self.loaded.get_or_insert_default();
+        self
+    }
+
     /// The same engine and cache, with other limits for the components that are loaded with it.
     #[must_use]
     pub fn with_limits(&self, compiler: Compiler, limits: ComponentLimits) -> Self {

@@ -10,7 +10,7 @@ use crate::compiled::{self, Programs, starts};
 use crate::error::Error;
 use crate::inputs::Inputs;
 use crate::language::{Language, install};
-use crate::rust;
+use crate::{manifest, rust};
 
 /// A component that was just built.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ fn find(project: &Path) -> Result<(Language, String), Error> {
         (Language::Wit, "build.sh", ""),
     ] {
         let path = project.join(manifest);
-        let text = match fs::read_to_string(&path) {
+        let text = match manifest::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             text => text.map_err(Error::file(&path))?,
         };
@@ -83,9 +83,8 @@ fn find(project: &Path) -> Result<(Language, String), Error> {
             Language::C | Language::Wit => Ok(project
                 .file_name()
                 .map(|name| name.to_string_lossy().into_owned())),
-            _ => (text.parse::<toml::Table>())
-                .map(|manifest| Some(manifest.get(table)?.get("name")?.as_str()?.to_owned()))
-                .map_err(|error| error.to_string()),
+            _ => manifest::parse_toml(&text)
+                .map(|manifest| Some(manifest.get(table)?.get("name")?.as_str()?.to_owned())),
         };
         let wrong = |reason| Error::Manifest { path, reason };
         return match name {

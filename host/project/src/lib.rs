@@ -16,6 +16,7 @@ mod create;
 mod error;
 mod inputs;
 mod language;
+mod manifest;
 mod name;
 mod rust;
 mod template;

@@ -3,6 +3,8 @@
 
 use std::process::ExitCode;
 
+use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
+
 /// Codes of exhausted retries. The outage may still end by itself.
 const TRANSIENT: [&str; 5] = [
     "connection",
@@ -65,7 +67,7 @@ impl Failure {
         Self {
             kind,
             code: code.into(),
-            message: message.to_string(),
+            message: excerpt(&message.to_string(), MAX_MESSAGE).into(),
         }
     }
 

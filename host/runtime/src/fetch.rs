@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mz_sink_config::{ComponentPlace, Config, Image, Registry};
+use mz_sink_config::{ComponentPlace, Config, Image, Registry, input};
 use mz_sink_http::AddressRules;
 use mz_sink_registry::{FetchError, Login, Options, PublicKey};
 use tempfile::TempDir;
@@ -141,9 +141,9 @@ fn with(
 
 fn key(path: &Path) -> Result<PublicKey, String> {
     let shown = path.display();
-    let pem = std::fs::read(path);
+    let pem = input::read_text(path, input::MAX_FILE);
     let pem = pem.map_err(|error| format!("cannot read {shown}: {error}; check the path"))?;
-    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
+    let pem = pem.strip_prefix('\u{feff}').unwrap_or(&pem).as_bytes();
     PublicKey::from_pem(pem).map_err(|reason| {
         format!("{shown} cannot be used: {reason}; use a key from `cosign generate-key-pair`")
     })

@@ -31,6 +31,7 @@ mod names;
 pub mod plan;
 mod reconcile;
 mod resources;
+mod sessions;
 mod shard;
 mod single;
 mod source;

@@ -21,6 +21,7 @@ use crate::env;
 use crate::handle::SinkHandle;
 use crate::launcher::Launcher;
 use crate::resources::SharedResources;
+use crate::sessions;
 use crate::shard::Shard;
 use crate::source::DesiredStateSource;
 
@@ -86,6 +87,7 @@ pub async fn supervise(
         debouncer: Debouncer::default(),
         serve: first.serve.clone(),
         error_log: ErrorLog::default(),
+        warnings: Vec::new(),
     };
     tracing::info!(
         sinks = first
@@ -157,6 +159,8 @@ struct Reconciler {
     serve: Serve,
     /// The configuration errors already logged.
     error_log: ErrorLog,
+    /// The warnings already logged.
+    warnings: Vec<String>,
 }
 
 impl Reconciler {
@@ -194,6 +198,13 @@ impl Reconciler {
         stability
             .errors
             .extend(tokens.iter().map(|text| text.as_str().into()));
+        if !stability.is_unstable {
+            let warnings = sessions::warnings(&listing, |name| self.shard.has(name));
+            for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
+                tracing::warn!("{warning}");
+            }
+            self.warnings = warnings;
+        }
         let (has_other_serve, grants) = (listing.has_other_serve, listing.grants());
         let is_own = |name: &SinkName| self.shard.has(name) && !stability.unstable.contains(name);
         self.admin.report_errors(&self.fleet, &listing, |name| {

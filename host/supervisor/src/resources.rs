@@ -84,32 +84,15 @@ impl SharedResources {
     /// For the settings in `serve.toml`. Components run on `threads`.
     ///
     /// # Errors
-    /// Returns an error if the cache of compiled components cannot be used, or if there is no room
-    /// for so many sinks.
+    /// Returns an error if the cache of compiled components cannot be used.
     pub fn new(serve: &Serve, threads: Handle) -> Result<Self, Failure> {
         let sinks = serve.sinks.get();
-        let engine = mz_sink_runtime::load::new_engine(EngineOptions {
-            pool: Some(sinks.saturating_mul(INSTANCES)),
-            cache_dir: Some(serve.cache_dir.clone()),
-            cache_size: serve.cache_size,
-            // Each sink brings its own, with the limits of its tenant.
-            compiler: Compiler::default(),
-            ..EngineOptions::default()
-        });
+        let engine = engine(serve).map_err(|error| Failure::usage(error.code(), error))?;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self {
             versions: Versions::default(),
             serve: serve.clone(),
-            engine: engine.map_err(|error| match &error {
-                LoadError::Engine(reason) => Failure::usage(
-                    error.code(),
-                    format!(
-                        "there is not enough address space for {sinks} sinks ({reason}); lower \
-                         `sinks` in serve.toml"
-                    ),
-                ),
-                _ => Failure::usage(error.code(), error),
-            })?,
+            engine,
             threads,
             take_over_after: serve.take_over_after,
             slots: FairSemaphore::for_long(sinks as usize),
@@ -205,6 +188,31 @@ impl SharedResources {
             }
             counted.used.elapsed() < USAGE_RETENTION
         });
+    }
+}
+
+/// An engine with a pool of instances, or without one if the address space is too small for it.
+fn engine(serve: &Serve) -> Result<Engine, LoadError> {
+    let sinks = serve.sinks.get();
+    let options = |pool| EngineOptions {
+        pool,
+        cache_dir: Some(serve.cache_dir.clone()),
+        cache_size: serve.cache_size,
+        // Each sink brings its own, with the limits of its tenant.
+        compiler: Compiler::default(),
+        ..EngineOptions::default()
+    };
+    match load::new_engine(options(Some(sinks.saturating_mul(INSTANCES)))) {
+        Err(LoadError::Engine(reason)) => {
+            let engine = load::new_engine(options(None))?;
+            tracing::info!(
+                reason,
+                "cannot reserve address space for {sinks} sinks, so each allocates about 4 GiB of it \
+                 when it starts"
+            );
+            Ok(engine.with_shared_code())
+        }
+        pooled => pooled,
     }
 }
 

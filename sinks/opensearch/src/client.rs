@@ -19,8 +19,9 @@ const FIELD_LIMIT: &str = "Limit of total fields";
 const RESULT_WINDOW: &str = "Result window is too large";
 
 /// Errors whose text never quotes a document: it names the index, the block, the user or the action.
-const WITHOUT_VALUES: [&str; 3] = [
+const WITHOUT_VALUES: [&str; 4] = [
     "cluster_block_exception",
+    "index_create_block_exception",
     "index_closed_exception",
     "security_exception",
 ];
@@ -317,6 +318,12 @@ pub(crate) fn trouble(
             "index-blocked",
             ". If the disk was full, free some space. If the block remains, set \
              `index.blocks.read_only_allow_delete` of the index to null"
+                .into(),
+        ),
+        (_, "index_create_block_exception") => (
+            "index-blocked",
+            ". If the disk was full, free some space. If the block remains, set the cluster setting \
+             `cluster.blocks.create_index` to null"
                 .into(),
         ),
         (_, "index_closed_exception") => (

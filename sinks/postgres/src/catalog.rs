@@ -258,6 +258,11 @@ impl Type {
         matches!(self.category, 'S' | 'E') || self.name == "char"
     }
 
+    /// Whether it, or its element, is a geometry or geography of PostGIS.
+    pub fn is_spatial(&self) -> bool {
+        matches!(self.name.as_str(), "geometry" | "geography") && self.category == 'U'
+    }
+
     /// Whether it is a dense vector of pgvector.
     pub fn is_vector(&self) -> bool {
         matches!(self.name.as_str(), "vector" | "halfvec") && self.category == 'U' && !self.is_array

@@ -12,7 +12,7 @@ use crate::catalog::Relation;
 use crate::checkpoint::{self, OtherSink};
 use crate::config::OnExisting;
 use crate::names::{literal, qualified, quoted};
-use crate::schema_change::Ddl;
+use crate::schema_change::{Ddl, name_locked};
 use crate::sink::TableSink;
 use crate::table::Table;
 use crate::work::{Stop, Work};
@@ -33,10 +33,10 @@ impl Claim {
     /// Runs in the transaction of the write, after its checkpoint is replaced.
     pub fn apply<T: Transaction>(&self, work: &mut Work<T>, schema: &str) -> Result<(), Stop> {
         // This mode excludes other claims, but neither readers nor writers.
-        work.run(Statement::new(format!(
-            "LOCK TABLE ONLY {} IN SHARE UPDATE EXCLUSIVE MODE",
-            qualified(schema, &self.name)
-        )))?;
+        let table = qualified(schema, &self.name);
+        let lock = format!("LOCK TABLE ONLY {table} IN SHARE UPDATE EXCLUSIVE MODE");
+        work.run(Statement::new(lock))
+            .map_err(name_locked(&table))?;
         let others = OtherSink::all(&work.run(self.read_others.clone())?);
         if writers(&others, &self.name).any(|other| !self.writers.contains(&other.identity)) {
             return Err(Stop::Drifted);
@@ -197,6 +197,7 @@ impl<H: Postgres + Log> TableSink<H> {
             record: (found.is_owned && owner != Some(own)).then(|| Ddl {
                 statements: vec![mark::set_owner(&table.sql, found, own)],
                 lock: None,
+                tables: table.sql.clone(),
                 lock_timeout_ms: self.config.lock_timeout_ms,
             }),
             read_others: neighbors.query.clone(),

@@ -117,6 +117,10 @@ impl Conversion {
             return None;
         }
         let stored = self.text(&format!("v::{}{}", target.modified, target.brackets()));
+        // Its modifier never rounds. It refuses a value or completes it, as with a missing SRID.
+        if target.is_spatial() && !self.is_key {
+            return Some(format!("v IS NULL OR {stored} IS NOT NULL"));
+        }
         let elements = if self.is_key && self.equality == Equality::Text && !target.is_array {
             None
         } else if target.is_vector() {
@@ -162,6 +166,8 @@ impl Conversion {
             (Equality::Padded, _) => Some("trim-end"),
             (Equality::Unmodified, "jsonb") => Some("json"),
             (Equality::Unmodified, "uuid") => Some("uuid"),
+            (Equality::Unmodified, "geometry") if self.target.is_spatial() => Some("geometry"),
+            (Equality::Unmodified, "geography") if self.target.is_spatial() => Some("geography"),
             _ => None,
         }
     }

@@ -60,6 +60,7 @@ impl Planner<'_> {
         Ok((!self.statements.is_empty()).then_some(Ddl {
             statements: self.statements,
             lock,
+            tables: self.table.sql.clone(),
             lock_timeout_ms: self.config.lock_timeout_ms,
         }))
     }
@@ -358,6 +359,7 @@ impl Planner<'_> {
                         .column(name)
                         .is_some_and(|column| column.has_default)
             });
+        let before_drop = self.statements.len();
         if let Some((name, columns)) = self
             .relation
             .primary_key
@@ -371,6 +373,7 @@ impl Planner<'_> {
                 self.make_nullable(name);
             }
             obsolete.extend(columns);
+            self.keep_replica_identity()?;
         }
         // Old rows may violate the new key. They are deleted unless that would lose application data.
         let is_derived = self.relation.columns.iter().all(|column| {
@@ -385,8 +388,33 @@ impl Planner<'_> {
         if !is_derived || !self.relation.references.is_empty() || self.relation.is_inherited {
             return self.require_key_values();
         }
+        // A published table refuses a DELETE while it has no primary key.
         self.statements
-            .push(format!("DELETE FROM {}", self.table.sql));
+            .insert(before_drop, format!("DELETE FROM {}", self.table.sql));
+        Ok(())
+    }
+
+    /// Makes the new primary key the replica identity, if the dropped one was. A published table
+    /// needs one for every UPDATE and DELETE.
+    fn keep_replica_identity(&mut self) -> Result {
+        let oid = self.found.oid;
+        let names_the_key = (self.holds)(format!(
+            "SELECT indisreplident FROM pg_catalog.pg_index WHERE indrelid = {oid} AND indisprimary"
+        ))?;
+        if names_the_key {
+            self.alter("REPLICA IDENTITY DEFAULT");
+        }
+        let needs_primary_key = (self.holds)(format!(
+            "SELECT (relreplident = 'd' OR {names_the_key}) AND EXISTS (SELECT FROM \
+             pg_catalog.pg_publication) FROM pg_catalog.pg_class WHERE oid = {oid}"
+        ))?;
+        if needs_primary_key {
+            // A unique index on the new key is not enough.
+            let table = self.table;
+            self.relation
+                .indexes
+                .retain(|index| !fit::is_key(table, index));
+        }
         Ok(())
     }
 

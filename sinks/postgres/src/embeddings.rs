@@ -45,7 +45,8 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
     }
 
     fn diagnose_target(&mut self) -> Result<Vec<String>> {
-        self.check_new_tables().map(|()| Vec::new())
+        self.check_new_tables()?;
+        Ok(self.missing_temporary()?.into_iter().collect())
     }
 
     fn write_embedded<B: Batch>(

@@ -288,6 +288,32 @@ impl<H: Postgres + Log> TableSink<H> {
         catalog::found(&look().map_err(of_repeatable)?)
     }
 
+    /// The problem and its remedy, if the role may not create temporary tables.
+    pub(crate) fn missing_temporary(&self) -> Result<Option<String>> {
+        let grant = self.run(Statement::new(
+            "SELECT format('GRANT TEMPORARY ON DATABASE %I TO %I', current_database(), current_user) \
+             WHERE NOT has_database_privilege(current_database(), 'TEMPORARY')",
+        ))?;
+        Ok(grant.text().map(|grant| {
+            format!(
+                "the role may not create temporary tables, which the sink needs for every snapshot \
+                 after its first, such as after a restart or a schema change; run {grant}"
+            )
+        }))
+    }
+
+    /// Replaces the server's refusal of a temporary table by an error with the grant.
+    pub(crate) fn with_grant(&self, error: Error) -> Error {
+        if let Error::Permanent(failure) = &error
+            && failure.code == "missing-privilege"
+            && failure.message.contains("temporary")
+            && let Ok(Some(message)) = self.missing_temporary()
+        {
+            return Error::permanent("missing-privilege", message);
+        }
+        error
+    }
+
     fn grant_on_schema(&self) -> Result<String> {
         let role = self.run(Statement::new("SELECT current_user::text"))?;
         Ok(format!(

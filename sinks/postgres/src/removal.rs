@@ -72,7 +72,7 @@ impl<H: Postgres + Log> TableSink<H> {
         if info.upper > info.lower {
             return Ok(None);
         }
-        let (mut statements, mut renames) = (Vec::new(), Vec::new());
+        let (mut statements, mut renames, mut tables) = (Vec::new(), Vec::new(), Vec::new());
         for view in StoredView::removed(expected, next) {
             let Some(name) = self.removed_table(&view) else {
                 let message = "a view was removed, and the name of its table is not known: this sink no \
@@ -116,11 +116,13 @@ impl<H: Postgres + Log> TableSink<H> {
             }
             statements.extend(self.detach(&removed));
             renames.push(format!("ALTER TABLE IF EXISTS {from} RENAME TO {to}"));
+            tables.push(from);
         }
         statements.append(&mut renames);
         Ok((!statements.is_empty()).then_some(Ddl {
             statements,
             lock: None,
+            tables: tables.join(" or "),
             lock_timeout_ms: self.config.lock_timeout_ms,
         }))
     }

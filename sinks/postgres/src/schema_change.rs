@@ -1,7 +1,7 @@
 //! A planned schema change, and the advice for when it fails.
 
-use mz_sink_guest::Error;
 use mz_sink_guest::postgres::{PostgresError, Refusal};
+use mz_sink_guest::{Error, Failure};
 
 use crate::refusal;
 use crate::work::Stop;
@@ -11,12 +11,33 @@ pub(crate) const IN_USE: &str = "55006";
 
 const TOO_MANY_COLUMNS: &str = "54011";
 
+const LOCK_NOT_AVAILABLE: &str = "55P03";
+
+/// Names `tables` if the statement for them has timed out waiting for a lock.
+pub(crate) fn name_locked(tables: &str) -> impl Fn(Stop) -> Stop {
+    move |stop| match stop {
+        Stop::Refused(refused) if refused.code == LOCK_NOT_AVAILABLE => locked(tables).into(),
+        other => other,
+    }
+}
+
+fn locked(tables: &str) -> Error {
+    let message = format!(
+        "the sink cannot alter {tables} (lock timeout), because another transaction is using it; \
+         wait for that transaction, or find it in pg_locks and end it"
+    );
+    // The server is available. Asking for a retry makes the host wait for much longer than in an outage.
+    Error::Retryable(Failure::new("sqlstate-55p03", message).retry_after_ms(Some(0)))
+}
+
 /// A schema change.
 #[derive(Debug)]
 pub(crate) struct Ddl {
     pub statements: Vec<String>,
     /// The table to lock first, if it exists and is written.
     pub lock: Option<String>,
+    /// The tables that it changes, for messages.
+    pub tables: String,
     pub lock_timeout_ms: u32,
 }
 
@@ -32,6 +53,9 @@ impl Ddl {
     }
 
     fn refused(&self, refused: Refusal) -> Error {
+        if refused.code == LOCK_NOT_AVAILABLE {
+            return locked(&self.tables);
+        }
         // pgvector has no SQLSTATE of its own for this.
         if refused.message.starts_with("column cannot have more than") {
             let message = format!(

@@ -119,7 +119,8 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 }
             }
             let claims = self.check_ownership(&info, expected, next)?;
-            self.plan_migration(&info, expected)?;
+            self.plan_migration(&info, expected)
+                .map_err(|error| self.with_grant(error))?;
             if let Some(missing) = self.missing.as_ref().filter(|_| has_data) {
                 return Err(missing.clone());
             }
@@ -141,7 +142,8 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                         return Err(Error::Conflict(found));
                     }
                     if !self.has_drifted()? {
-                        return Err(refusal::of_write(refused, self.config.on_violation));
+                        let error = refusal::of_write(refused, self.config.on_violation);
+                        return Err(self.with_grant(error));
                     }
                 }
                 Err(Stop::Drifted) => {}

@@ -7,7 +7,7 @@ use mz_sink_guest::{Error, PullError};
 use crate::catalog::Fingerprint;
 use crate::read_back::FORMATS;
 use crate::refusal;
-use crate::schema_change::Ddl;
+use crate::schema_change::{Ddl, name_locked};
 
 /// Statements wait until they have this many bytes, and are then sent together.
 const MOST_BYTES: usize = 4 << 20;
@@ -140,7 +140,8 @@ impl<T: Transaction> Work<T> {
             ddl.lock_timeout_ms
         )))?;
         if let Some(table) = &ddl.lock {
-            self.run(Statement::new(format!("LOCK TABLE {table}")))?;
+            self.run(Statement::new(format!("LOCK TABLE {table}")))
+                .map_err(name_locked(table))?;
         }
         let statements = ddl
             .statements

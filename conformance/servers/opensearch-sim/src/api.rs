@@ -163,6 +163,7 @@ fn dispatch(request: &mut Request<'_>, parts: &[&str]) -> Result<Reply> {
     match (method, parts) {
         ("GET" | "HEAD", [""]) => Ok((200, info(request.product()))),
         ("POST", ["_aliases"]) => aliases::update(request),
+        ("PUT", ["_cluster", "settings"]) if is_opensearch => indices::block_creation(request),
         ("GET" | "HEAD", ["_alias"]) => aliases::get(request, "_all", None),
         ("GET" | "HEAD", ["_alias", name]) => aliases::get(request, "_all", Some(name)),
         ("GET" | "HEAD", [index, "_alias"]) => aliases::get(request, index, None),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use serde_json::{Value, json};
@@ -23,6 +23,8 @@ pub(crate) type Indices = BTreeMap<String, Index>;
 pub(crate) struct Cluster {
     indices: RwLock<Indices>,
     pits: Mutex<Pits>,
+    /// `cluster.blocks.create_index`, which OpenSearch sets while the disks of all nodes are nearly full.
+    pub(crate) blocks_new_indices: AtomicBool,
     pub(crate) templates: Mutex<Templates>,
     /// The indices of each snapshot, by repository.
     pub(crate) repositories: Mutex<BTreeMap<String, BTreeMap<String, Indices>>>,

@@ -1,5 +1,7 @@
 //! Indices: their creation, settings and mappings.
 
+use std::sync::atomic::Ordering;
+
 use serde_json::{Map, Value, json};
 
 use crate::aliases::alias;
@@ -22,9 +24,34 @@ const WAITING: [&str; 5] = [
 
 const DONE: &str = "acknowledged";
 
+/// Changes `cluster.blocks.create_index`, the only cluster setting that is emulated.
+pub(crate) fn block_creation(request: &mut Request<'_>) -> Result<Reply> {
+    request.finish()?;
+    let body = Value::Object(request.object()?);
+    let Some(value) = body["persistent"].get("cluster.blocks.create_index") else {
+        return Err(Refusal::illegal("this cluster setting is not emulated"));
+    };
+    let is_on = *value == true || *value == "true";
+    request
+        .service
+        .cluster
+        .blocks_new_indices
+        .store(is_on, Ordering::Relaxed);
+    Ok((200, json!({ DONE: true })))
+}
+
 pub(crate) fn create(request: &mut Request<'_>, name: &str) -> Result<Reply> {
     request.parameters.ignore(&WAITING);
     request.finish()?;
+    if request
+        .service
+        .cluster
+        .blocks_new_indices
+        .load(Ordering::Relaxed)
+    {
+        let reason = "blocked by: [FORBIDDEN/10/cluster create-index blocked (api)];";
+        return Err(Refusal::new(403, "index_create_block_exception", reason));
+    }
     let body = locked(&request.service.cluster.templates).apply(name, request.object()?);
     let (mut settings, mut mapping) = (Settings::default(), Mapping::default());
     let mut given_aliases = Map::new();

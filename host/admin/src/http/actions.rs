@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use super::Admin;
-use super::caller::{Sink, Writer};
+use super::caller::{Sink, Writer, unauthorized};
 use crate::access::Caller;
 use crate::audit::Asked;
 use crate::problem::Problem;
+use crate::queue::Permit;
 use crate::record::{Name, Record};
 use crate::recovery::CommandError;
 
@@ -29,7 +30,7 @@ pub(super) type Answer = Result<Json<Done>, Problem>;
 /// Who asks for an action, and for which sink.
 pub(super) struct Audited {
     admin: Admin,
-    who: String,
+    caller: Caller,
     pub(super) name: Name,
     sink_id: String,
     idempotency_key: Option<String>,
@@ -46,17 +47,32 @@ impl Audited {
         let key = parts.headers.get("idempotency-key");
         Self {
             admin: admin.clone(),
-            who: caller.who,
+            caller,
             name,
             sink_id,
             idempotency_key: key.map(|key| key.to_str().unwrap_or_default().to_owned()),
         }
     }
 
+    /// Waits in the tenant's queue. The command must hold the permit until it has ended.
+    pub(super) async fn enqueue(&self) -> Result<Permit, Problem> {
+        let Self { admin, caller, .. } = self;
+        let permit = admin.queues.acquire(&self.name.tenant, caller).await?;
+        // The token may have been revoked during the wait.
+        admin
+            .access
+            .knows(caller)
+            .then_some(permit)
+            .ok_or_else(unauthorized)
+    }
+
     /// Logs an action that changes nothing.
     pub(super) fn log_start(&self, action: &'static str) {
         let Self {
-            who, name, sink_id, ..
+            caller: Caller { who, .. },
+            name,
+            sink_id,
+            ..
         } = self;
         tracing::info!(%sink_id, action, by = who, "action started for {name}");
     }
@@ -84,7 +100,7 @@ impl Audited {
     ) -> Result<Value, CommandError> {
         let Self {
             admin,
-            who,
+            caller: Caller { who, .. },
             name,
             sink_id,
             idempotency_key: key,

@@ -31,6 +31,12 @@ pub(super) fn require_private(parts: &Parts) -> Result<(), Problem> {
     Err(Problem::new(StatusCode::FORBIDDEN, "tls-required", text))
 }
 
+pub(super) fn unauthorized() -> Problem {
+    let text = "the token is missing or unknown; send it as `authorization: Bearer TOKEN`, or set \
+                MZ_WASM_SINK_TOKEN for a command";
+    Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
+}
+
 impl FromRequestParts<Admin> for Caller {
     type Rejection = Problem;
 
@@ -44,11 +50,10 @@ impl FromRequestParts<Admin> for Caller {
                 digest: None,
             });
         }
-        let caller = admin.access.caller(&parts.headers).ok_or_else(|| {
-            let text = "the token is missing or unknown; send it as `authorization: Bearer TOKEN`, or set \
-                        MZ_WASM_SINK_TOKEN for a command";
-            Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
-        })?;
+        let caller = admin
+            .access
+            .caller(&parts.headers)
+            .ok_or_else(unauthorized)?;
         // The other kinds of tokens were released without TLS.
         if (caller.can_write || caller.can_recover) && caller.scope != Scope::Operator {
             require_private(parts)?;

@@ -27,6 +27,12 @@ const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// Room for the configuration beside the component, with every character escaped.
 const CONFIG_BYTES: u64 = 1 << 20;
 
+/// The longest `reference`, in bytes. An image's name has at most 255, besides its host and digest.
+const MAX_REFERENCE: usize = 1024;
+
+/// The longest `TENANT/NAME` in a path, in bytes. Valid names are shorter.
+const MAX_NAME: usize = 256;
+
 /// The permissions of a token.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
@@ -75,8 +81,9 @@ impl FromRequestParts<Admin> for Target {
             return Err(Problem::new(StatusCode::FORBIDDEN, "other-tenant", text));
         }
         // The name goes into the log.
-        if name.to_string().chars().any(|c| !c.is_ascii_graphic()) {
-            let text = "a name may only contain A-Z a-z 0-9 _ -";
+        let shown = name.to_string();
+        if shown.len() > MAX_NAME || shown.chars().any(|c| !c.is_ascii_graphic()) {
+            let text = "a name must be 1 to 60 characters from A-Z a-z 0-9 _ -";
             return Err(Problem::bad_request("path", text));
         }
         let sink_id = format!("{}.{}", name.tenant, name.sink);
@@ -131,7 +138,7 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
     let upload = receive(request, max_bytes).await?;
     let digest = |bytes: &[u8]| format!("sha256:{}", hex::encode(Sha256::digest(bytes)));
     let component = upload.component.as_deref().map(digest);
-    let component = component.or_else(|| Some(format!("{:.300?}", upload.reference.as_ref()?)));
+    let component = component.or_else(|| Some(format!("{:?}", upload.reference.as_ref()?)));
     let about = format!(
         "config {}, component {}",
         digest(upload.config.as_bytes()),
@@ -157,7 +164,11 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
     ))]
 pub(super) async fn rollback(State(admin): State<Admin>, target: Target) -> Answer {
     let name = target.audited.name.clone();
-    let work = async move { admin.operations.rollback(name).await };
+    let permit = target.audited.enqueue().await?;
+    let work = async move {
+        let _permit = permit;
+        admin.operations.rollback(name).await
+    };
     target.audited.run("rollback", "", work).await
 }
 
@@ -173,7 +184,11 @@ pub(super) async fn rollback(State(admin): State<Admin>, target: Target) -> Answ
     ))]
 pub(super) async fn remove(State(admin): State<Admin>, target: Target) -> Answer {
     let name = target.audited.name.clone();
-    let work = async move { admin.operations.remove(name).await };
+    let permit = target.audited.enqueue().await?;
+    let work = async move {
+        let _permit = permit;
+        admin.operations.remove(name).await
+    };
     target.audited.run("remove", "", work).await
 }
 
@@ -210,7 +225,7 @@ async fn receive(request: Request, max_bytes: u64) -> Result<Upload, Problem> {
 }
 
 fn decode(body: &[u8]) -> Result<Upload, Problem> {
-    let invalid = |text: String| Problem::bad_request("body", format!("{text:.300}"));
+    let invalid = |text: String| Problem::bad_request("body", text);
     let Deployment {
         config,
         component,
@@ -218,6 +233,14 @@ fn decode(body: &[u8]) -> Result<Upload, Problem> {
     } = serde_json::from_slice(body).map_err(|error| invalid(error.to_string()))?;
     if component.is_some() && reference.is_some() {
         return Err(invalid("set either `component` or `reference`".into()));
+    }
+    if reference
+        .as_ref()
+        .is_some_and(|it| it.len() > MAX_REFERENCE)
+    {
+        return Err(invalid(format!(
+            "`reference` is longer than {MAX_REFERENCE} bytes; name a built-in sink or an image"
+        )));
     }
     let component = component
         .map(|text| STANDARD.decode(text.replace(['\n', '\r'], "")))

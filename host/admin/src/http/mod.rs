@@ -32,6 +32,7 @@ use crate::fleet::Fleet;
 use crate::history::History;
 use crate::logs::RecentLog;
 use crate::operations::Operations;
+use crate::queue::CommandQueues;
 
 /// Everything that the server shows and does. Clones share it.
 #[derive(Clone)]
@@ -41,6 +42,7 @@ pub struct Admin {
     log: RecentLog,
     operations: Arc<dyn Operations>,
     audit: Arc<Audit>,
+    queues: Arc<CommandQueues>,
     history: Arc<History>,
     /// Names of this machine that requests may use, besides addresses and `localhost`.
     hosts: Arc<[String]>,
@@ -62,6 +64,7 @@ impl Admin {
             log,
             operations,
             audit: Arc::default(),
+            queues: Arc::default(),
             hosts: hosts.into(),
         }
     }
@@ -71,7 +74,7 @@ impl Admin {
 #[openapi(
     info(
         title = "mz-wasm-sink",
-        description = "Inspect and control the sinks of a process. Requests over TCP require the header `authorization: Bearer TOKEN`. Actions accept the header `idempotency-key`: an action that is repeated with the same key runs only once.",
+        description = "Inspect and control the sinks of a process. Requests over TCP require the header `authorization: Bearer TOKEN`. Actions accept the header `idempotency-key`: an action that is repeated with the same key runs only once. Commands that use a sink's stores are queued for each tenant, and get 429 when that queue is full.",
     ),
     tags(
         (name = "sinks", description = "Sink status"),
@@ -128,5 +131,7 @@ fn router(admin: Admin) -> Router {
 
 #[cfg(test)]
 mod deploy_tests;
+#[cfg(test)]
+mod queue_tests;
 #[cfg(test)]
 mod tests;

@@ -100,6 +100,21 @@ impl FromRequestParts<Admin> for Visible {
     }
 }
 
+impl Visible {
+    /// Reads the dead-letter store. That cannot be cancelled, so the read keeps its permit even if
+    /// the client disconnects.
+    async fn read_store(&self, command: Command) -> Result<Value, CommandError> {
+        let permit = self.audited.enqueue().await?;
+        let (operations, name) = (self.admin.operations.clone(), self.audited.name.clone());
+        let read = tokio::spawn(async move {
+            let _permit = permit;
+            operations.recover(name, command).await
+        });
+        read.await
+            .map_err(|error| Problem::failed("not-finished", error))?
+    }
+}
+
 /// A sink that the caller may recover.
 pub(super) struct Recoverable(Visible);
 
@@ -125,19 +140,12 @@ impl Recoverable {
     ) -> Response {
         let Visible { admin, audited, .. } = self.0;
         let name = audited.name.clone();
+        let permit = audited.enqueue().await?;
         let work = async move {
-            let _guard = guard;
+            let _guards = (guard, permit);
             admin.operations.recover(name, command).await
         };
         audited.run_command(action, about, work).await.map(Json)
-    }
-
-    /// Runs a command that only reads. It does not block other actions, and ends with its request.
-    async fn read(&self, action: &'static str, command: Command) -> Response {
-        let Visible { admin, audited, .. } = &self.0;
-        let result = admin.operations.recover(audited.name.clone(), command);
-        audited.log_start(action);
-        result.await.map(Json)
     }
 
     /// Monitoring systems hold the operator's token, so it must not unlock whole rows.
@@ -173,9 +181,7 @@ impl Recoverable {
         (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink does not store dead letters"),
     ))]
 pub(super) async fn dead_letters(sink: Visible) -> Response {
-    let operations = &sink.admin.operations;
-    let listed = operations.recover(sink.audited.name.clone(), Command::ListDeadLetters);
-    let mut listed = listed.await?;
+    let mut listed = sink.read_store(Command::ListDeadLetters).await?;
     if !sink.caller.can_recover {
         let letters = listed.as_array_mut().into_iter().flatten();
         for letter in letters.filter_map(Value::as_object_mut) {
@@ -196,7 +202,11 @@ pub(super) async fn dead_letters(sink: Visible) -> Response {
     ))]
 pub(super) async fn dead_letter(sink: Recoverable, Path(path): Path<DeadLetterPath>) -> Response {
     sink.require_values()?;
-    sink.read("show", Command::ShowDeadLetter(path.id)).await
+    sink.0.audited.log_start("show");
+    sink.0
+        .read_store(Command::ShowDeadLetter(path.id))
+        .await
+        .map(Json)
 }
 
 /// Write dead letters to the target after fixing their cause.
@@ -254,7 +264,16 @@ pub(super) async fn verify(sink: Recoverable, Body(options): Body<VerifyOptions>
         sink.require_values()?;
     }
     let _slot = sink.begin_comparison()?;
-    sink.read("verify", Command::Verify(options)).await
+    // It only reads, so it does not block other actions, and ends with its request.
+    let Visible { admin, audited, .. } = &sink.0;
+    let _permit = audited.enqueue().await?;
+    audited.log_start("verify");
+    let command = Command::Verify(options);
+    admin
+        .operations
+        .recover(audited.name.clone(), command)
+        .await
+        .map(Json)
 }
 
 /// Compare the target with its views, and rewrite the rows that differ.

@@ -90,6 +90,7 @@ fn show(arguments: &Arguments, listing: &Listing) -> Result<(), Failure> {
             text.push_str(&format!("{line}\n"));
         }
     }
+    text += &warnings(arguments, &plan::warnings(listing));
     finish(arguments, text, &plan::config_errors(listing))
 }
 
@@ -118,6 +119,7 @@ fn compare(arguments: &Arguments, now: &Listing, from: &Path) -> Result<(), Fail
             );
         }
     }
+    text += &warnings(arguments, &plan::warnings(&read_directory(from, None)?));
     if !arguments.json {
         if comparison.plan.needs_restart() {
             text.push_str("~ serve.toml: restart `serve` afterwards\n");
@@ -138,6 +140,17 @@ fn summary(Comparison { changes, sinks, .. }: &Comparison) -> String {
     let removed = count(|change| matches!(change, Change::Removed));
     let same = sinks.saturating_sub(added + changed);
     format!("{added} to add, {changed} to change, {removed} to remove, {same} unchanged\n")
+}
+
+fn warnings(arguments: &Arguments, warnings: &[String]) -> String {
+    let line = |warning: &String| {
+        if arguments.json {
+            format!("{}\n", json!({ "warning": warning }))
+        } else {
+            format!("warning: {warning}\n")
+        }
+    };
+    warnings.iter().map(line).collect()
 }
 
 fn finish(arguments: &Arguments, mut text: String, mistakes: &[String]) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::files::File;
 use super::sink::SinkFile;
-use super::{Listing, Serve, SinkName, Tenant, tenant_of};
+use super::{Listing, Serve, SinkName, Tenant, tenant_of, tokens};
 
 /// TOML documents with the same content as the files of a configuration directory.
 #[derive(Clone, Default)]
@@ -33,6 +33,7 @@ impl Documents {
         };
         for (name, text) in &self.tenants {
             let tenant = File::in_memory(&root.join("tenants"), name, text)
+                .inspect(|file| listing.tokens.extend(tokens::named_in(file, &env)))
                 .and_then(|file| Ok((Tenant::read(&file, &env)?, Arc::new(file))))
                 .map_err(|error| listing.problems.push(error));
             listing.tenants.insert(name.clone(), tenant.ok());

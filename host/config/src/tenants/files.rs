@@ -3,7 +3,7 @@
 use std::fs::{self, Metadata};
 use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use crate::error::ConfigError;
 
@@ -163,14 +163,18 @@ impl Folder {
     /// The path without symbolic links, which must be inside `root`. Kubernetes mounts a ConfigMap as
     /// such links.
     fn resolve(&self, path: &Path) -> Result<PathBuf, ConfigError> {
-        let found =
-            fs::canonicalize(path).map_err(|e| refused(path, format!("cannot be found: {e}")))?;
-        if !found.starts_with(&self.root) {
-            let text = "is a symbolic link that points outside its directory; replace it with the file \
-                 itself";
-            return Err(refused(path, text));
+        match fs::canonicalize(path) {
+            Ok(found) if found.starts_with(&self.root) => Ok(found),
+            Err(error) if !path.is_symlink() => {
+                Err(refused(path, format!("cannot be found: {error}")))
+            }
+            // The message must not reveal whether the target exists.
+            _ => {
+                let text = "is a symbolic link that points outside its directory, or to nothing; \
+                            replace it with the file itself";
+                Err(refused(path, text))
+            }
         }
-        Ok(found)
     }
 
     fn read(&self, name: &str, path: &Path) -> Result<File, ConfigError> {
@@ -204,6 +208,24 @@ impl Folder {
     }
 }
 
+/// The metadata of `path`, if that is a regular file in `folder`.
+pub(super) fn file_inside(folder: &Path, path: &Path) -> Option<Metadata> {
+    let root = fs::canonicalize(folder).ok()?;
+    // If `../other/../own/a.wasm` worked, it would reveal that `other` exists.
+    for part in path.ancestors().take_while(|part| *part != folder) {
+        if part.components().next_back() == Some(Component::ParentDir) {
+            let left = fs::canonicalize(part.parent()?).ok()?;
+            if !left.starts_with(&root) && !root.starts_with(&left) {
+                return None;
+            }
+        }
+    }
+    let found = fs::canonicalize(path)
+        .ok()
+        .filter(|found| found.starts_with(&root))?;
+    fs::metadata(found).ok().filter(Metadata::is_file)
+}
+
 /// An error about a file.
 pub(super) fn refused(path: &Path, message: impl ToString) -> ConfigError {
     ConfigError::Refused {
@@ -234,4 +256,56 @@ fn check_length(length: u64, path: &Path) -> Result<(), ConfigError> {
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn no_refusal_reveals_whether_a_file_outside_the_tenants_folder_exists() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        for folder in ["tenants", "sinks/acme/sub"] {
+            fs::create_dir_all(path(folder)).unwrap();
+        }
+        let tenant = "objects = ['*']\nsinks = 99\nmaterialize.url = 'postgres://h'";
+        fs::write(path("tenants/acme.toml"), tenant).unwrap();
+        fs::write(path("sinks/acme/a.wasm"), "").unwrap();
+        for link in ["link.wasm", "link.toml"] {
+            symlink("../other/x.wasm", path("sinks/acme").join(link)).unwrap();
+        }
+        let [own, other] = ["acme/a", "other/x"].map(|it| path(&format!("sinks/{it}.wasm")));
+        let usable = [
+            "a.wasm",
+            "sub/../a.wasm",
+            "../acme/a.wasm",
+            own.to_str().unwrap(),
+        ];
+        let outside = [
+            "../other/x.wasm",
+            "../other/x.wasm/y",
+            "../other",
+            "../other/../acme/a.wasm",
+            "link.wasm",
+            other.to_str().unwrap(),
+        ];
+        for (at, file) in usable.iter().chain(&outside).enumerate() {
+            let text = format!("source.object = 'a'\ncomponent.file = '{file}'");
+            fs::write(path(&format!("sinks/acme/s{at}.toml")), text).unwrap();
+        }
+        let errors = || -> Vec<_> {
+            let listing = crate::tenants::read(directory.path(), None, |_| None).unwrap();
+            let errors = listing.sinks.into_values().filter_map(Result::err);
+            errors.map(|error| error.to_string()).collect()
+        };
+        let without = errors();
+        assert_eq!(without.len(), outside.len() + 1, "{without:#?}");
+        fs::create_dir(path("sinks/other")).unwrap();
+        fs::write(&other, "").unwrap();
+        assert_eq!(errors(), without);
+    }
 }

@@ -8,6 +8,7 @@ use super::files::File;
 use super::name::SinkName;
 use super::operator::{Serve, Tenant};
 use super::sink::{SinkFile, TenantSink, digest};
+use super::tokens::TenantToken;
 use crate::admin::TokenSource;
 use crate::error::ConfigError;
 
@@ -29,6 +30,9 @@ pub struct Listing {
     pub files: BTreeSet<PathBuf>,
     /// The tenants.
     pub(super) tenants: Tenants,
+    /// The tokens that the files of tenants name, including invalid files.
+    #[doc(hidden)]
+    pub tokens: Vec<TenantToken>,
     /// Sinks above the number that their tenant may have.
     pub excess: BTreeSet<SinkName>,
     /// Tenants whose folder cannot be read. Nothing is known about their sinks.
@@ -60,6 +64,12 @@ impl Listing {
             tenants,
             ..Self::default()
         }
+    }
+
+    /// Whether the tenant exists and its file is valid.
+    #[doc(hidden)]
+    pub fn is_valid_tenant(&self, name: &str) -> bool {
+        self.tenants.get(name).is_some_and(Option::is_some)
     }
 
     /// What a valid tenant gives each of its sinks, without environment variables.

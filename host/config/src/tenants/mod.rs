@@ -20,6 +20,7 @@ mod settings;
 mod sink;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -41,6 +42,8 @@ pub use proposal::Proposal;
 pub(crate) use settings::collect;
 pub use settings::{Origin, Setting};
 pub use sink::TenantSink;
+#[doc(hidden)]
+pub use tokens::{TenantToken, TokenKind};
 
 /// Files with a mistake that are read in the folder of a tenant beside its sinks.
 const MISTAKEN: usize = 100;
@@ -76,6 +79,9 @@ pub fn read(
     for name in folder.names(problems)? {
         listing.files.insert(folder.path(&name));
         let read = folder.toml(&name);
+        listing
+            .tokens
+            .extend(read.iter().flat_map(|file| tokens::named_in(file, &env)));
         let read = read.and_then(|file| Ok((Tenant::read(&file, &env)?, Arc::new(file))));
         let tenant = read.map_err(|error| problems.push(error)).ok();
         tenants.insert(name, tenant);

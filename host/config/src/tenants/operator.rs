@@ -52,7 +52,8 @@ pub struct Serve {
     #[doc(hidden)]
     #[serde(deserialize_with = "bytes")]
     pub spill_total: u64,
-    /// Sinks that run at the same time. Each reserves about 35 GiB of address space.
+    /// Sinks that run at the same time. Each reserves about 35 GiB of address space, if the process
+    /// has that much.
     pub sinks: NonZeroU32,
     /// Components that are checked and compiled at the same time.
     pub compiling: usize,

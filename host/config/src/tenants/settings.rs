@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::files::File;
-use crate::{ComponentPlace, Config};
+use crate::{ComponentPlace, Config, shape};
 
 /// The sections whose settings have defaults in the example of a configuration.
 const SECTIONS: [&str; 5] = ["commit.", "buffer.", "retry.", "ledger.", "limits."];
@@ -87,7 +87,9 @@ pub(super) fn all(
 pub(crate) fn collect(version: i64, defaults: &str, files: &[(&Path, &str)]) -> Vec<Setting> {
     let mut all = BTreeMap::new();
     let mut add = |text: &str, origin: &Origin, is_wanted: &dyn Fn(&str) -> bool| {
-        let table: toml::Table = text.parse().unwrap_or_default();
+        // The file may have changed since it was checked.
+        let table = shape::check(text).ok().and_then(|()| text.parse().ok());
+        let table: toml::Table = table.unwrap_or_default();
         let mut found = Vec::new();
         flatten("", &toml::Value::Table(table), &mut found);
         for (name, value) in found.into_iter().filter(|(name, _)| is_wanted(name)) {

@@ -1,6 +1,6 @@
 //! What a tenant writes about a sink.
 
-use std::fs::{self, Metadata};
+use std::fs::Metadata;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroUsize;
 use std::os::unix::fs::MetadataExt as _;
@@ -11,7 +11,7 @@ use mz_sink_builtins::Builtin;
 use schemars::JsonSchema;
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny};
 
-use super::files::{File, written};
+use super::files::{File, file_inside, written};
 use super::name::SinkName;
 use super::objects;
 use super::operator::{Serve, Tenant};
@@ -379,17 +379,12 @@ impl SinkFile {
             message: format!("{} {message}", file.display()),
         };
         let path = folder.join(&file);
-        let found = fs::canonicalize(&path).and_then(|found| Ok((fs::metadata(&found)?, found)));
-        let (about, found) = found.map_err(|error| {
-            wrong(format!(
-                "is missing: {error}; put the component there, or name another file"
-            ))
+        // One message for every cause, so that it says nothing about the files of others.
+        let about = file_inside(folder, &path).ok_or_else(|| {
+            let text = "is missing or unusable: it must be a file in the tenant's directory; put \
+                        the component there, or name another file";
+            wrong(text.into())
         })?;
-        let is_inside = fs::canonicalize(folder).is_ok_and(|folder| found.starts_with(folder));
-        if !is_inside || !about.is_file() {
-            let text = "must be a file in the tenant's directory; put the component there";
-            return Err(wrong(text.into()));
-        }
         if about.len() > most {
             return Err(wrong(format!(
                 "has {} bytes, but `limits.component.size` allows {most}",

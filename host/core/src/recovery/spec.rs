@@ -150,6 +150,15 @@ impl SinkSpec {
         self.settings.retry_attempts >= RetryPolicy::default().attempts
     }
 
+    /// How long a sink with holds retries an unavailable target beyond the retry budget.
+    pub(crate) fn outage_limit(&self) -> Duration {
+        if self.retries_while_held() {
+            self.hold_limit.unwrap_or(DEFAULT_HOLD_LIMIT)
+        } else {
+            Duration::ZERO
+        }
+    }
+
     /// Whether another object may take a view's name.
     pub(crate) fn follows(&self, config: &SessionConfig) -> bool {
         self.settings.schema.follows() || config.identity.refollow

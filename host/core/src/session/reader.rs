@@ -205,6 +205,15 @@ impl Reader {
         self.spec.hold_limit.filter(|_| applies).unwrap_or_default()
     }
 
+    /// How long a target that asks for a later retry is waited for, with or without holds.
+    pub(super) fn throttle_limit(&self) -> Duration {
+        if self.context.is_once {
+            Duration::ZERO
+        } else {
+            self.spec.outage_limit()
+        }
+    }
+
     pub(super) fn timeout(&self) -> Option<Now> {
         match self.phase {
             Phase::Waiting { until } | Phase::Resolving(Resolving::Hold { until }) => Some(until),

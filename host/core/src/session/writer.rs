@@ -155,6 +155,8 @@ pub(super) struct Writer {
     done_segments: Vec<Segment>,
     /// How long after a commit an unavailable target is retried, even beyond the retry budget.
     pub(super) outage_limit: Duration,
+    /// The same for a target that asks for a later retry.
+    pub(super) throttle_limit: Duration,
     spec: Arc<SinkSpec>,
     config: Arc<SessionConfig>,
 }
@@ -189,6 +191,7 @@ impl Writer {
             last_maintenance: None,
             done_segments: Vec::new(),
             outage_limit: Duration::ZERO,
+            throttle_limit: Duration::ZERO,
             spec,
             config,
         }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::geometry;
 use crate::text::map_time;
 use crate::typed::map_elements;
 use crate::types::ColumnType;
@@ -28,6 +29,8 @@ pub(super) enum Normalization {
     Text,
     Json,
     Uuid,
+    Geometry,
+    Geography,
     /// One of a newer sink. The values are compared exactly.
     #[serde(other)]
     Unknown,
@@ -79,6 +82,8 @@ impl Normalization {
             }
             Self::Json => json(text, decimal, MAX_DEPTH),
             Self::Uuid => Some(text.replace(['-', '{', '}'], "").to_ascii_lowercase()),
+            Self::Geometry => geometry::normalize(text, false),
+            Self::Geography => geometry::normalize(text, true),
             Self::Text | Self::Unknown => None,
         }
     }

@@ -77,6 +77,27 @@ fn a_declared_normalization_hides_its_own_change_and_no_other() {
         ),
         ("json", T::Text, "[1e2 ,true]", "[100, true]", "[10, true]"),
         ("uuid", T::Text, "{A0B1}", "a0-b1", "a0-b2"),
+        (
+            "geometry",
+            T::Text,
+            "POINT(1 2)",
+            "SRID=4326;point(1.0 2)",
+            "POINT(2 1)",
+        ),
+        (
+            "geometry",
+            T::Text,
+            "MULTIPOINT(1 2,3 4)",
+            "MULTIPOINT((1 2),(3 4))",
+            "LINESTRING(1 2,3 4)",
+        ),
+        (
+            "geography",
+            T::Text,
+            "POINT(190.1 2)",
+            "POINT(-169.9 2)",
+            "POINT(169.9 2)",
+        ),
     ] {
         let view = view(&[("k", T::Int32), ("v", ty)]);
         let is_equal = |name: &str, stored: &str| {

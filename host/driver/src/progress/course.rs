@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
 use mz_sink_core::ledger::Gap;
 use mz_sink_core::release::Start;
 use mz_sink_core::session::Notice;
@@ -123,7 +124,7 @@ impl Course {
     pub(super) fn tell(&mut self, code: &str, text: String, now: Instant) {
         self.last_error = Some(Failed {
             code: code.to_owned(),
-            text,
+            text: excerpt(&text, MAX_MESSAGE).into(),
             at: now,
         });
     }

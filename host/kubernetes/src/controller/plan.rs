@@ -9,7 +9,7 @@ use mz_sink_config::tenants::SinkName;
 
 use super::{Controller, LocalSink, TenantSummary, record};
 use crate::assignment::{AssignedSink, AssignedTenant, Assignment};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, has_status_token};
 use crate::dead_letters::DeadLetterCount;
 use crate::events::EventRecorder;
 use crate::placement::{Placement, Role};
@@ -39,7 +39,7 @@ impl Controller {
             .cluster
             .tenants
             .iter()
-            .filter(|it| names.contains(it.0))
+            .filter(|it| names.contains(it.0) || has_status_token(&it.1.spec))
         {
             let mut used = BTreeSet::new();
             let document = documents::tenant(&tenant.spec, &assignment.root, secrets, &mut used);

@@ -1,5 +1,6 @@
 //! The syntax of `--set DOTTED.KEY=VALUE`.
 
+use mz_sink_config::input;
 use serde_json::Value as Schema;
 use toml::Value;
 
@@ -40,29 +41,33 @@ impl Assignment {
 
     /// The text as a TOML value if it is one, and otherwise as a string. Shells remove quotes, so
     /// the type that the sink's `schema` declares takes precedence.
-    pub(super) fn value(&self, schema: &Schema) -> Value {
+    pub(super) fn value(&self, schema: &Schema) -> Result<Value, String> {
         let setting = match self.key.split_first() {
             Some((section, path)) if section == "sink" => property(schema, path),
             _ => &Schema::Null,
         };
-        match typed(&self.text, setting) {
-            value if value.is_array() || self.text.starts_with('[') => value,
+        match self.typed(&self.text, setting)? {
+            value if value.is_array() || self.text.starts_with('[') => Ok(value),
             _ if has_type(setting, "array") => {
                 let item = resolved(schema, &setting["items"]);
                 let items = self.text.split_terminator(',');
-                Value::Array(items.map(|text| typed(text, item)).collect())
+                let items = items.map(|text| self.typed(text, item));
+                items.collect::<Result<_, _>>().map(Value::Array)
             }
-            value => value,
+            value => Ok(value),
         }
     }
-}
 
-fn typed(text: &str, schema: &Schema) -> Value {
-    match text.parse::<Value>() {
-        Ok(value) if value.is_str() || !(value.is_datetime() || has_type(schema, "string")) => {
-            value
+    fn typed(&self, text: &str, schema: &Schema) -> Result<Value, String> {
+        let is_string = has_type(schema, "string");
+        match input::parse_value(text) {
+            Ok(Some(value)) if value.is_str() || !(value.is_datetime() || is_string) => Ok(value),
+            Err(why) if !is_string => Err(format!(
+                "{}: {why}; simplify the value, or quote it if it is a string",
+                self.flag
+            )),
+            _ => Ok(text.into()),
         }
-        _ => text.into(),
     }
 }
 
@@ -89,4 +94,37 @@ fn resolved<'a>(root: &'a Schema, schema: &'a Schema) -> &'a Schema {
     };
     let chain = std::iter::successors(Some(schema), next);
     chain.take(MAX_DEPTH).last().unwrap_or(schema)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_deeply_nested_value_is_refused_unless_the_setting_is_a_string() {
+        let open = format!("{{{}=", vec!["a"; 70].join("."));
+        let deep = format!("{}1{}", open.repeat(70), "}".repeat(70));
+        let schema = serde_json::json!({
+            "properties": { "text": { "type": "string" }, "list": { "type": "array" } },
+        });
+        let value = |key: &str| {
+            Assignment::parse(&format!("{key}{deep}"))
+                .unwrap()
+                .value(&schema)
+        };
+        for key in [
+            "sink_id=",
+            "commit.interval=",
+            "sink.other=",
+            "sink.list=a,",
+        ] {
+            let error = value(key).unwrap_err();
+            assert!(
+                error.starts_with("--set ") && error.contains("too deeply"),
+                "{error}"
+            );
+        }
+        assert_eq!(value("sink.text=").unwrap().as_str(), Some(&*deep));
+    }
 }

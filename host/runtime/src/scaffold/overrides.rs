@@ -148,7 +148,7 @@ impl Overrides {
     /// The id that replaces a derived one.
     pub(super) fn sink_id(&self) -> Option<String> {
         let set = self.assignments.iter().rfind(|it| it.key == ["sink_id"]);
-        let set = || set?.value(&Schema::Null).as_str().map(String::from);
+        let set = || set?.value(&Schema::Null).ok()?.as_str().map(String::from);
         self.sink_id.clone().or_else(set)
     }
 
@@ -179,7 +179,7 @@ impl Overrides {
             secret.define(document)?;
         }
         for assignment in &self.assignments {
-            document.set(&assignment.flag, &assignment.key, assignment.value(schema))?;
+            document.set(&assignment.flag, &assignment.key, assignment.value(schema)?)?;
         }
         if let Some(id) = &self.sink_id {
             document.set("--sink-id", &["sink_id"], id.as_str().into())?;

@@ -14,7 +14,7 @@ use mz_sink_runtime::{Deployment, Worker};
 
 pub(crate) use operations::deployed;
 pub use operations::{SinkOperations, SinkSpec};
-pub(crate) use tenant_tokens::add_tenant_tokens;
+pub(crate) use tenant_tokens::{add_tenant_tokens, shared_tokens};
 
 use mz_sink_config as config;
 use mz_sink_config::tenants::Origin;

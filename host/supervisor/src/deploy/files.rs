@@ -17,6 +17,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use mz_sink_admin::Problem;
+use mz_sink_config::input;
 use mz_sink_config::tenants::SinkName;
 use sha2::{Digest, Sha256};
 
@@ -189,7 +190,7 @@ impl SinkFiles {
 }
 
 fn read_optional(path: &Path) -> io::Result<Option<String>> {
-    match fs::read_to_string(path) {
+    match input::read_text(path, input::MAX_FILE) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read.map(Some),
     }

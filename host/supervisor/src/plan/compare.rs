@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
+use mz_sink_config::{ComponentPlace, TokenSource};
 use mz_sink_runtime::{Builtin, Failure, deployment};
 use mz_sink_sandbox::{Compiler, Engine, EngineOptions, Inspection};
 
 use super::diff::{self, Change};
 use super::effects::effects;
 use super::file::{Files, Plan, files};
+use crate::admin::shared_tokens;
 use crate::directory::read_directory;
+use crate::{env, sessions};
 
 /// The result of [`compare`].
 pub struct Comparison {
@@ -45,7 +47,19 @@ pub async fn compare(config_dir: &Path, now: &Listing, from: &Path) -> Result<Co
     let changes = diff::between(now, &new, |before, handle_failure| {
         digest(&now_files, config_dir, before) == digest(&new_files, from, handle_failure)
     });
-    let mut errors = config_errors(&new);
+    let mut errors = file_errors(&new);
+    // `apply` does not copy the files of tokens, so those in `config_dir` count.
+    errors.extend(shared_tokens(&new, |source| {
+        let relative = source
+            .file
+            .as_ref()
+            .and_then(|it| it.strip_prefix(from).ok());
+        let applied = TokenSource {
+            env: source.env.clone(),
+            file: relative.map(|file| config_dir.join(file)),
+        };
+        applied.read(&env).or_else(|_| source.read(&env)).ok()
+    }));
     let effects = check(now, &new, &changes, &mut errors).await?;
     Ok(Comparison {
         changes,
@@ -116,6 +130,18 @@ async fn inspect(
 
 /// All configuration errors of a listing.
 pub fn config_errors(listing: &Listing) -> Vec<String> {
+    let mut errors = file_errors(listing);
+    errors.extend(shared_tokens(listing, |source| source.read(&env).ok()));
+    errors
+}
+
+/// What the operator should know about a listing, if one process runs all of it. Internal.
+#[doc(hidden)]
+pub fn warnings(listing: &Listing) -> Vec<String> {
+    sessions::warnings(listing, |_| true)
+}
+
+fn file_errors(listing: &Listing) -> Vec<String> {
     let of_sinks = listing.sinks.iter().filter_map(|(name, sink)| {
         let error = sink.as_ref().err()?;
         Some(format!("{name}: {error}"))

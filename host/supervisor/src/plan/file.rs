@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mz_sink_config::input;
 use mz_sink_config::tenants::{self, Listing};
 use mz_sink_runtime::Failure;
 use serde::{Deserialize, Serialize};
@@ -78,7 +79,7 @@ impl Plan {
             let text = format!("{shown} is not a plan ({error}); create one with `plan --out`");
             Failure::usage("plan", text)
         };
-        let text = std::fs::read_to_string(path)
+        let text = input::read_text(path, input::MAX_GENERATED_FILE)
             .map_err(|error| Failure::usage("plan", format!("{shown} cannot be read: {error}")))?;
         let Versioned { format } = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
         if format > FORMAT {

@@ -4,7 +4,7 @@ use mz_sink_guest::{ColumnType, Error, Sink};
 use opensearch_sim::Fault;
 use serde_json::{Value, json};
 
-use crate::support::{Search, Worker, told, typed, view};
+use crate::support::{Search, Worker, chunk, told, typed, view};
 
 /// Opens the sink to write rows, which must fail. Returns code and message.
 fn refused(search: &Search, extra: Value) -> (String, String) {
@@ -237,6 +237,46 @@ fn a_blocked_or_closed_index_is_tried_again() {
     );
     search.ask("POST", &format!("/{index}/_open"), json!(null));
     worker.change(200, &CHANGED).expect("usable again");
+}
+
+#[test]
+fn a_block_of_new_indices_is_tried_again() {
+    // The block would affect the other tests on a real server.
+    let search = Search::emulated();
+    let block = |value| {
+        let settings = json!({ "persistent": { "cluster.blocks.create_index": value } });
+        search.ok("PUT", "/_cluster/settings", settings);
+    };
+    let assert_blocked = |error| {
+        let (class, code, message) = told(error);
+        assert_eq!((class, code.as_str()), ("retryable", "index-blocked"));
+        assert!(
+            message.contains("`cluster.blocks.create_index`"),
+            "{message}"
+        );
+    };
+    block(json!(true));
+    let first = search
+        .open(&json!({}), &[view("v")])
+        .and_then(|(sink, text)| {
+            let mut worker = Worker {
+                sink,
+                text,
+                frontier: None,
+                epoch: 1,
+                generation: 1,
+                rejected: Vec::new(),
+            };
+            worker.write(None, &[], [])
+        });
+    assert_blocked(first.expect_err("no index for the checkpoint"));
+    block(json!(null));
+    let mut worker = Worker::start(&search, json!({}));
+    let snapshot = |worker: &mut Worker| worker.write(Some(100), &[0], [chunk(0, 99, &CHANGED)]);
+    block(json!(true));
+    assert_blocked(snapshot(&mut worker).expect_err("no index for the snapshot"));
+    block(json!(null));
+    snapshot(&mut worker).expect("the block is gone");
 }
 
 #[test]

@@ -98,6 +98,14 @@ const VECTORS: &str = "
     jsonb; vector(2); [0.5,1]; {}
     real[]; halfvec(2); {0.5,1}; {0.1,1}";
 
+const GEOMETRIES: &str = r#"
+    text; geometry(Point,4326); POINT(1 2)|point(0.1 1e-7)|POINT EMPTY|{"type":"Point","coordinates":[1.5,2]}|0101000000000000000000F03F0000000000000040|NULL; secret|LINESTRING(0 0,1 1)|POINT(1 2 3)|{"type":"secret"}|01FF
+    jsonb; geometry(Point,4326); {"coordinates":[1,2.5],"type":"Point"}; {"type":"Feature"}|1
+    text; geometry(MultiPolygon,3857); POLYGON((0 0,1 0,1 1,0 0))|{"type":"MultiPolygon","coordinates":[[[[0,0],[9,0],[9,9],[0,0]],[[2,1],[3,1],[3,2],[2,1]]]]}; POINT(1 2)
+    text; geometry; POINTM(1 2 3)|POINT ZM (1 2 3 4)|GEOMETRYCOLLECTION(POINT(1 2),LINESTRING EMPTY)|{"type":"LineString","coordinates":[[1,2],[1,2,3]]}|CURVEPOLYGON(CIRCULARSTRING(0 0,1 1,0 0))|MULTICURVE((0 0,1 1))|TIN(((0 0 0,0 1 0,1 1 0,0 0 0))); x
+    text; geography(Point,4326); POINT(-73.985656 40.748433)|POINT(190.1 100)|POINT(180 -90); x
+    text; geometry(Point,4326)[]; {"POINT(1 2)"}; {x}; opaque"#;
+
 /// A database whose settings would change values if the sink relied on them.
 fn world() -> World {
     let world = World::new(Vec::new(), json!({ "on_violation": "reject" }), TYPES);
@@ -202,6 +210,37 @@ fn pgvector_columns_are_written_and_created() {
         ["2|[0,0.9]", "1|[1,0]"]
     );
     assert_eq!(permanent(world.write(&["0 + 3|{1}"])).0, "row-refused");
+}
+
+#[test]
+#[ignore = "needs PostGIS: the step `pgvector` of `cargo xtask test` runs it"]
+fn postgis_columns_store_what_insert_does_and_verify() {
+    let mut world = world();
+    RUNTIME.block_on(async {
+        let superuser = world.database.connect_as_superuser().await.unwrap();
+        superuser
+            .batch_execute("CREATE EXTENSION postgis")
+            .await
+            .unwrap();
+    });
+    check_values(&mut world, GEOMETRIES);
+    world.run("DROP TABLE t, mz_wasm_sink");
+    world.views = vec![view("t", "id integer, v text", &["id"])];
+    world.config = json!({ "tables": { "t": { "types": { "v": "geometry(Point,4326)" } } } });
+    world.start().unwrap();
+    world.snapshot(&["0 + 1|POINT(1 2)"]).unwrap();
+    world.write(&["0 + 2|SRID=4326;POINT(1 2)"]).unwrap();
+    assert_eq!(
+        world.query("SELECT ST_AsEWKT(v) FROM t"),
+        ["SRID=4326;POINT(1 2)"; 2]
+    );
+    let other_system = world.write(&["0 + 3|SRID=3857;POINT(1 2)"]);
+    assert!(matches!(
+        other_system,
+        Err(mz_sink_guest::Error::Permanent(_))
+    ));
+    world.run("UPDATE t SET v = 'POINT(1 3)' WHERE id = 2");
+    verify(&mut world, &["0 + 1|POINT(1 2)", "0 + 2|POINT(1 3)"]);
 }
 
 #[test]

@@ -1,9 +1,14 @@
 //! Views whose columns or keys change, and views that are removed.
 
+use mz_sink_guest::Error;
+use mz_sink_guest::embeddings::StoresEmbeddings;
+use mz_sink_guest::{Context, Sink};
+use postgres_sink::TableSink;
 use serde_json::json;
 
 use crate::deployment::{deployed, t};
-use crate::rows::view;
+use crate::rows::{for_sink, view};
+use crate::server::RUNTIME;
 use crate::world::{defaults, permanent};
 
 const ALL: &str = "SELECT * FROM t ORDER BY 1";
@@ -142,4 +147,87 @@ fn a_removed_table_loses_its_foreign_keys_with_live_tables_and_its_views_are_nam
             "{logs}"
         );
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_key_of_a_published_table_changes() {
+    for before in [
+        "",
+        "ALTER TABLE t ADD mine text",
+        "ALTER TABLE t ADD UNIQUE (k)",
+        "ALTER TABLE t ADD UNIQUE (k), ADD mine text",
+        "ALTER TABLE t REPLICA IDENTITY USING INDEX t_pkey",
+        "ALTER TABLE t REPLICA IDENTITY FULL",
+    ] {
+        let mut world = deployed(t("id integer, k text"), defaults(), &["0 + 1|a", "0 + 2|b"]);
+        world.run(before);
+        RUNTIME.block_on(async {
+            let superuser = world.database.connect_as_superuser().await.unwrap();
+            let publish = superuser.batch_execute("CREATE PUBLICATION p FOR ALL TABLES");
+            publish.await.unwrap();
+        });
+        world
+            .swap("k text, id integer", &["0 + a|3", "0 + c|3"])
+            .expect(before);
+        assert_eq!(
+            world.query("SELECT k, id FROM t ORDER BY k"),
+            ["a|3", "c|3"]
+        );
+        world.deploy(&["0 + c|4"]).expect(before);
+        assert_eq!(world.query("SELECT k, id FROM t"), ["c|4"]);
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_schema_change_that_a_reader_blocks_names_the_table_and_asks_for_a_retry() {
+    let a = || view("a", "id integer", &["id"]);
+    for after in [
+        vec![a(), view("t", "id integer, v text", &["id"])],
+        vec![a()],
+    ] {
+        let views = vec![a(), view("t", "id integer", &["id"])];
+        let mut world = deployed(views, json!({ "lock_timeout_ms": 20 }), &["1 + 1"]);
+        world.run("BEGIN; TABLE t");
+        world.views = after;
+        let Err(Error::Retryable(failure)) = world.deploy(&[]) else {
+            panic!("the reader does not block it");
+        };
+        assert!(
+            failure.message.contains(r#""public"."t" (lock timeout)"#),
+            "{failure:?}"
+        );
+        assert!(failure.retry_after_ms.is_some());
+        world.run("COMMIT");
+        world.deploy(&[]).unwrap();
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_role_without_temporary_tables_is_given_the_grant_by_check_and_by_a_snapshot() {
+    let mut world = deployed(t("id integer"), defaults(), &["0 + 1"]);
+    let name = world.database.name().to_owned();
+    let diagnose = |world: &crate::world::World| {
+        let context = Context {
+            sink_id: world.sink_id.into(),
+            config: serde_json::from_value(defaults()).unwrap(),
+            views: world.views.iter().map(for_sink).collect(),
+        };
+        let (mut sink, _) = TableSink::open(world.server.clone(), context).unwrap();
+        sink.diagnose_target().unwrap()
+    };
+    world.run(&format!(
+        "REVOKE TEMPORARY ON DATABASE {name} FROM PUBLIC, {name}"
+    ));
+    let warnings = diagnose(&world);
+    assert!(warnings[0].ends_with(&format!("run GRANT TEMPORARY ON DATABASE {name} TO {name}")));
+    for (columns, row) in [("id integer", "0 + 2"), ("id integer, v text", "0 + 2|a")] {
+        let (_, message) = permanent(world.swap(columns, &[row]));
+        assert_eq!(message, warnings[0]);
+    }
+    world.follow_advice(&warnings[0]);
+    world.deploy(&["0 + 2|a"]).unwrap();
+    assert!(diagnose(&world).is_empty());
 }

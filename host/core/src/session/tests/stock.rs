@@ -104,6 +104,31 @@ fn a_target_outage_is_retried_until_the_hold_limit() {
 }
 
 #[test]
+fn a_target_that_asks_to_wait_is_retried_as_long_without_holds() {
+    for (hold_limit, error, seconds) in [
+        (Some(Duration::from_secs(7200)), throttled(1000), 7200..7260),
+        (None, throttled(1000), 900..960),
+        (None, failure("down"), 0..304),
+    ] {
+        let mut script = Script::with_policy(
+            config(),
+            SourcePolicy {
+                hold_limit,
+                ..holding()
+            },
+        );
+        assert_eq!(script.source(), ["open"]);
+        let mut script = resume(script);
+        script.rows(&[put(100, 1), progress(101)]);
+        let failed = || Event::Written(Err(SinkError::Retryable(error.clone())));
+        while script.on(failed()) == ["retry after sink-retryable"] {
+            script.later();
+        }
+        assert!(seconds.contains(&script.now.as_secs()), "{:?}", script.now);
+    }
+}
+
+#[test]
 fn a_key_is_inferred_or_reported_by_what_the_plan_proves() {
     let start = |key: &[&str], keys, key_check| {
         let mut config = config();

@@ -37,11 +37,13 @@ impl Writer {
         let wait = self
             .retries
             .next_wait(&self.config.retry, now, asked, jitter);
-        // Stopping would release the holds, and so turn an outage into a new snapshot.
+        // Stopping would release the holds, and so turn an outage into a new snapshot. A target that
+        // asks to wait is available, and gets as long without holds.
+        let limit = asked.map_or(self.outage_limit, |_| self.throttle_limit);
         let outlasts = self.committed.is_some()
             && self.config.on_failure == OnFailure::Stall
             && !matches!(error, SessionError::SinkTrapped(_))
-            && now.saturating_sub(self.last_commit) < self.outage_limit;
+            && now.saturating_sub(self.last_commit) < limit;
         let extended = || self.config.retry.backoff(self.retries.failures(), jitter);
         let Some(wait) = wait.or_else(|| outlasts.then(extended)) else {
             return self.give_up(error, then, out);

@@ -1,0 +1,155 @@
+//! Counts the connections to Materialize that `sessions` does not limit.
+//!
+//! The key watches of version 2 are not charged, because released configurations would stop running.
+
+use std::collections::BTreeMap;
+
+use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
+use mz_sink_core::session::KeyCheck;
+
+/// A tenant's connections for the catalog, names and holds.
+const SHARED: usize = 6;
+
+/// Upper bounds, because only Materialize knows which keys are proved and need no watch.
+#[derive(Clone, Copy, Default)]
+struct Connections {
+    charged: usize,
+    watches: usize,
+    shared: usize,
+}
+
+impl Connections {
+    fn of(sink: &TenantSink) -> Self {
+        let (settings, views) = (sink.config.source_settings(), sink.config.source.views());
+        let mut all = Self {
+            charged: views.len() + 1,
+            ..Self::default()
+        };
+        if settings.key_check == KeyCheck::Watch {
+            if settings.keeps_duplicated_keys {
+                // A key that is not configured is inferred, and so proved.
+                all.watches = views.iter().filter(|view| !view.key.is_empty()).count();
+            } else {
+                all.charged += 2 * views.len();
+            }
+        }
+        all
+    }
+
+    fn add(&mut self, other: Self) {
+        self.charged += other.charged;
+        self.watches += other.watches;
+        self.shared += other.shared;
+    }
+
+    /// What remains when the sinks beyond the limit wait.
+    fn within(self, limit: usize) -> Self {
+        let charged = self.charged.min(limit);
+        Self {
+            charged,
+            watches: self.watches.min(charged.saturating_sub(1)),
+            ..self
+        }
+    }
+
+    fn warning(self, who: &str, limit: usize, file: &str) -> Option<String> {
+        let Self {
+            charged,
+            watches,
+            shared,
+        } = self;
+        let total = charged + watches + shared;
+        (watches > 0 && total > limit).then(|| {
+            format!(
+                "{who} can keep up to {total} connections to Materialize open, although `sessions` \
+                 in {file} is {limit}: {charged} within that limit, {watches} for key watches, and up \
+                 to {shared} for catalog queries and holds. A duplicated key or a streamed snapshot \
+                 briefly needs one more. Allow for them in Materialize's max_connections, or avoid \
+                 the watches with keys that Materialize can prove, or with source.key_check = \"trust\""
+            )
+        })
+    }
+}
+
+/// A warning for each tenant, and for the process, whose key watches can exceed its `sessions`.
+pub(crate) fn warnings(listing: &Listing, runs_here: impl Fn(&SinkName) -> bool) -> Vec<String> {
+    let of_process = listing.serve.sessions.max(1);
+    let mut tenants = BTreeMap::new();
+    for (name, sink) in &listing.sinks {
+        let Some(sink) = sink
+            .as_ref()
+            .ok()
+            .filter(|it| it.enabled && runs_here(name))
+        else {
+            continue;
+        };
+        let own = Connections::of(sink);
+        // A sink that needs more by itself is refused.
+        if own.charged <= sink.sessions.min(of_process) {
+            let shared = Connections {
+                shared: SHARED,
+                ..Connections::default()
+            };
+            let (_, sum) = tenants
+                .entry(&name.tenant)
+                .or_insert((sink.sessions, shared));
+            sum.add(own);
+        }
+    }
+    let (mut warnings, mut all) = (Vec::new(), Connections::default());
+    for (tenant, (limit, sum)) in tenants {
+        let sum = sum.within(limit.min(of_process));
+        let (who, file) = (format!("tenant {tenant}"), format!("tenants/{tenant}.toml"));
+        warnings.extend(sum.warning(&who, limit, &file));
+        all.add(sum);
+    }
+    warnings.extend(
+        all.within(of_process)
+            .warning("the process", of_process, "serve.toml"),
+    );
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::fs;
+
+    use crate::fixtures::{TENANT, one_tenant};
+
+    #[test]
+    fn key_watches_beyond_a_limit_are_counted() {
+        let views = (0..20).map(|at| format!("{{ object = 'v{at}', key = ['k'] }},"));
+        let views = format!("source.views = [{}]", views.collect::<String>());
+        let tenant = "tenant acme can keep up to 47 connections to Materialize open, although \
+                      `sessions` in tenants/acme.toml is 21: 21 within that limit, 20 for key watches";
+        let process = "the process can keep up to 47 connections";
+        for (limits, settings, expected) in [
+            ((21, 30), "version = 2", &[tenant, process][..]),
+            ((21, 47), "version = 2", &[tenant]),
+            ((47, 30), "version = 2", &[process]),
+            ((20, 30), "version = 2", &[]),
+            ((21, 30), "version = 1", &[]),
+            ((21, 30), "version = 2\nenabled = false", &[]),
+            ((21, 30), "version = 2\nsource.key_check = 'trust'", &[]),
+        ] {
+            let directory = one_tenant();
+            for (file, text) in [
+                (
+                    "tenants/acme.toml",
+                    format!("{TENANT}\nsessions = {}", limits.0),
+                ),
+                ("serve.toml", format!("sessions = {}", limits.1)),
+                ("sinks/acme/a.toml", format!("{settings}\n{views}")),
+            ] {
+                fs::write(directory.path().join(file), text).unwrap();
+            }
+            let listing = crate::read_directory(directory.path(), None).unwrap();
+            let warnings = crate::plan::warnings(&listing);
+            assert_eq!(warnings.len(), expected.len(), "{settings}: {warnings:?}");
+            for (warning, start) in warnings.iter().zip(expected) {
+                assert!(warning.starts_with(start), "{warning}");
+            }
+        }
+    }
+}
