@@ -35,13 +35,17 @@ pub fn test() -> Result<Option<&'static str>> {
     let folders = [installed.join("bin")]
         .into_iter()
         .chain(std::env::split_paths(&path));
-    let mut command = process::cargo(&["test", "--workspace", "--test", "postgres", "--"])?;
+    let mut command = process::cargo(&["test", "--workspace", "--test", "postgres"])?;
     command.args([
+        "--test",
+        "psql",
+        "--",
         "--include-ignored",
         "pgvector",
         "postgis",
         "foreign_keys::",
         "drift::",
+        "scram_works",
     ]);
     process::run(command.env("PATH", std::env::join_paths(folders)?)).map(|()| None)
 }

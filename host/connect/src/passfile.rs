@@ -8,7 +8,9 @@ use crate::refusal::Problem;
 
 /// The password for `config`. As in libpq, an unreadable file is no error: the server may not ask for one.
 pub(crate) fn password(path: &str, config: &Config) -> Result<Option<String>, Problem> {
-    let content = std::fs::read_to_string(path).unwrap_or_else(|error| {
+    let content = crate::secret::read_file(path.as_ref());
+    let content = content.and_then(|bytes| String::from_utf8(bytes).map_err(std::io::Error::other));
+    let content = content.unwrap_or_else(|error| {
         tracing::warn!("cannot read {path}, which passfile names: {error}");
         String::new()
     });

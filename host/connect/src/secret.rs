@@ -17,6 +17,23 @@ pub fn read(from: impl Read) -> io::Result<Option<String>> {
     Ok((length as u64 <= LONGEST).then_some(text))
 }
 
+/// The largest file of certificates, keys or passwords, in bytes.
+const MAX_FILE: u64 = 16 << 20;
+
+/// Reads a file that a URL or a setting names. A device or a pipe is not read beyond the limit.
+pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if File::open(path)?
+        .take(MAX_FILE + 1)
+        .read_to_end(&mut bytes)? as u64
+        > MAX_FILE
+    {
+        let message = format!("it is larger than the limit of {MAX_FILE} bytes");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
+}
+
 /// The content of a file, without a newline at its end. May wait, if it is a pipe.
 ///
 /// # Errors

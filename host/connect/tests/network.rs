@@ -94,6 +94,16 @@ async fn a_dead_peer_is_detected_and_a_slow_one_is_not() {
 }
 
 #[test]
+fn an_endless_certificate_file_is_refused() {
+    let url = "postgres://u@localhost/db?sslrootcert=/dev/zero";
+    let error = ConnectOptions::parse(Names::materialize(), url, None).unwrap_err();
+    assert!(
+        error.to_string().contains("larger than the limit"),
+        "{error}"
+    );
+}
+
+#[test]
 fn tcp_user_timeout_is_read_as_seconds_with_a_warning() {
     let url = "postgres://u@localhost/db?tcp_user_timeout=9000";
     ConnectOptions::parse(Names::materialize(), url, None).unwrap();

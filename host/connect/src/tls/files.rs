@@ -105,7 +105,7 @@ fn reload<T>(
 }
 
 fn read_without_bom(path: &Path) -> Result<Vec<u8>, FileError> {
-    let bytes = std::fs::read(path).map_err(|error| unusable(path, error))?;
+    let bytes = crate::secret::read_file(path).map_err(|error| unusable(path, error))?;
     Ok(bytes
         .strip_prefix("\u{feff}".as_bytes())
         .unwrap_or(&bytes)

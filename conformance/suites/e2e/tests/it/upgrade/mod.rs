@@ -140,7 +140,8 @@ fn with_checkpoint_digests(recording: &str) -> String {
         let request: RecordedRequest = serde_json::from_str(line).unwrap();
         let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
         for row in [&body["upsert_rows"][0], &body["patch_rows"][0]] {
-            if let (Some(text), Some(digest)) = (row["checkpoint"].as_str(), row["digest"].as_str()) {
+            if let (Some(text), Some(digest)) = (row["checkpoint"].as_str(), row["digest"].as_str())
+            {
                 corrected = corrected.replace(digest, &hex::encode(Sha256::digest(text)));
             }
         }
@@ -230,16 +231,28 @@ async fn resume(deployment: &mut Deployment, case: &Path) -> String {
 /// Resumes a sink, replays the release's dead letter and verifies the target. Returns the log.
 async fn upgrade(case: &Path, component: &Path) -> String {
     let mut deployment = restore(case, component).await;
-    let log = resume(&mut deployment, case).await;
     // These do not read the view with the key violation.
     let without_bids = [
         "turbopuffer-readme",
         "turbopuffer-tenants",
         "postgres-derived",
     ];
-    if !without_bids.iter().any(|name| case.ends_with(name)) {
+    let has_violation = !without_bids.iter().any(|name| case.ends_with(name));
+    if has_violation && case.starts_with(fixtures("8e1675f")) {
+        let list = deployment.sink_command(&["dlq", "list"]).await;
+        assert_contains(&list.unwrap(), "key-violation");
+    }
+    let log = resume(&mut deployment, case).await;
+    if has_violation {
+        // A key watch clears the dead letter once the key is unique.
+        let is_watched = log.contains("is watched for duplicates");
+        let expected = if is_watched {
+            "no dead letters"
+        } else {
+            "1 dead letter replayed"
+        };
         let replay = deployment.sink_command(&["dlq", "replay", "--all", "--yes"]);
-        assert_contains(&replay.await.unwrap(), "1 dead letter replayed");
+        assert_contains(&replay.await.unwrap(), expected);
     }
     deployment
         .sink_command(&["verify", "--values"])
