@@ -6,7 +6,7 @@
 /** @typedef {unknown[] | { encoding: string, start: number, end: number, nulls: number[] }} Values */
 /** @typedef {{ view: string, timestamp: string, columns: Column[], diffs: Values, values: Values[] }} Group */
 
-import { NumberLiteral, parseWithLiterals } from './json.js';
+import { NumberLiteral, parseWithLiterals, withToJSON } from './json.js';
 
 /**
  * @param {Omit<Batch, 'changes' | 'frontier'> & { changes: Group[], frontier: string | null }} message
@@ -14,13 +14,14 @@ import { NumberLiteral, parseWithLiterals } from './json.js';
  * @returns {Batch}
  */
 export function decodeBatch({ first, replace, changes, frontier, token }, payload) {
-  return {
+  // Defining `toJSON` for each change too would take longer than decoding it.
+  return withToJSON({
     first,
     replace,
-    changes: changes.flatMap((group) => decodeGroup(group, payload)),
+    changes: withToJSON(changes.flatMap((group) => decodeGroup(group, payload))),
     frontier: frontier === null ? null : BigInt(frontier),
     token,
-  };
+  });
 }
 
 /** @param {Values} column @param {Buffer} payload @returns {unknown[]} */

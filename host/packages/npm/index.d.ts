@@ -21,7 +21,11 @@ export interface Change<R = Row> {
   row: R;
 }
 
-/** The changes of complete timestamps, or one part of them. */
+/**
+ * The changes of complete timestamps, or one part of them.
+ *
+ * `JSON.stringify` accepts a batch and its `changes`, and prints each `bigint` as a decimal string.
+ */
 export interface Batch<R = Row> {
   /** Whether this is a first part, which cancels any parts since the last token. */
   first: boolean;
@@ -53,6 +57,8 @@ export interface SubscribeOptions {
   upTo?: bigint | number;
   /** The milliseconds between batches while nothing changes. */
   idleInterval?: number;
+  /** Whether to wait out any outage, even one before the first connection. */
+  retryForever?: boolean;
   /** Ends the program, and makes the loop throw the signal's reason. */
   signal?: AbortSignal;
 }
@@ -70,6 +76,58 @@ export class SubscribeError extends Error {
  * The program starts with the loop, and ends when the loop is left. `R` is not checked at run time.
  */
 export function subscribe<R = Row>(options: SubscribeOptions): AsyncGenerator<Batch<R>, void, undefined>;
+export function subscribe<R = Row>(
+  views: string | readonly string[],
+  options?: Omit<SubscribeOptions, 'views' | 'query'>,
+): AsyncGenerator<Batch<R>, void, undefined>;
 
-/** Returns the path in MZ_WASM_SINK_PROGRAM, or else that of the bundled program. */
+export interface LiveViewOptions extends Pick<SubscribeOptions, 'views' | 'query' | 'url' | 'password' | 'cluster'> {
+  /** The columns that identify a row, or an object with those of each view. */
+  key: string | readonly string[] | Readonly<Record<string, string | readonly string[]>>;
+  /** The milliseconds between updates of `staleness` while nothing changes. The default is 1000. */
+  idleInterval?: number;
+}
+
+/** The net change of one key. `JSON.stringify` accepts it and its rows. */
+export interface RowChange<R = Row> {
+  /** The name that was passed to `LiveView`, or "query". */
+  readonly view: string;
+  /** The value of the key column, or an array if there are several. */
+  readonly key: Value;
+  /** `null` for an insert. */
+  readonly before: Readonly<R> | null;
+  /** `null` for a delete. */
+  readonly after: Readonly<R> | null;
+}
+
+/**
+ * The rows of views or of a query by key, which are kept current until `close`.
+ *
+ * Between two `await`s, readers see all views at one complete timestamp. It retries without end during
+ * an outage, and serves the last rows meanwhile. After any other failure, its methods throw that
+ * {@link SubscribeError}. `R` is not checked at run time.
+ */
+export class LiveView<R = Row> {
+  constructor(options: LiveViewOptions);
+  constructor(views: string | readonly string[], options: Omit<LiveViewOptions, 'views' | 'query'>);
+  /** The rows include all changes before this time. It is `null` before the first snapshot. */
+  readonly frontier: bigint | null;
+  /** The milliseconds from `frontier` to now, or `Infinity` before the first snapshot. */
+  readonly staleness: number;
+  /** Waits for the first snapshot. An abort throws the signal's reason, and leaves the live view running. */
+  wait(options?: { signal?: AbortSignal }): Promise<void>;
+  /** Returns the row with this key, which is an array if it has several columns. `7`, `7n` and `'7'` are the same key. */
+  get(view: string, key: Value): Readonly<R> | undefined;
+  /** Returns all rows of a view, in no particular order. */
+  rows(view: string): Readonly<R>[];
+  /**
+   * Yields all current rows as inserts, and then the changes from one complete timestamp to a later one.
+   * For a slow consumer, the changes of each key are merged. An abort throws the signal's reason.
+   */
+  watch(options?: { signal?: AbortSignal }): AsyncGenerator<RowChange<R>[], void, undefined>;
+  /** Ends the program and every watch. The last rows stay readable. */
+  close(): Promise<void>;
+}
+
+/** Returns the path in MZ_WASM_SINK_PROGRAM, or else that of the package's program. Throws if it is missing. */
 export function findProgram(): string;

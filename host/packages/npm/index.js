@@ -1,1 +1,4 @@
-export { SubscribeError, findProgram, subscribe } from './subscription.js';
+export { SubscribeError } from './error.js';
+export { LiveView } from './live.js';
+export { findProgram } from './program.js';
+export { subscribe } from './subscription.js';

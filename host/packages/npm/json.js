@@ -1,4 +1,4 @@
-// Parses JSON without rounding. Node 20 does not give a reviver the source text of a number.
+// Parses and prints JSON without rounding. Node 20 does not give a reviver the source text of a number.
 
 import { randomUUID } from 'node:crypto';
 
@@ -44,4 +44,32 @@ export function parseWithLiterals(text) {
   return JSON.parse(quoted, (_, value) =>
     typeof value === 'string' && value.startsWith(MARKER) ? new NumberLiteral(value.slice(MARKER.length)) : value,
   );
+}
+
+/**
+ * Lets `JSON.stringify` print the `bigint`s in an object, as decimal strings. The method is not
+ * enumerable, so the object still equals a plain one.
+ *
+ * @template {object} T
+ * @param {T} object
+ * @returns {T}
+ */
+export function withToJSON(object) {
+  // A column can have this name.
+  if (Object.hasOwn(object, 'toJSON')) return object;
+  return Object.defineProperty(object, 'toJSON', { value: toJSON, writable: true, configurable: true });
+}
+
+/** @this {object} */
+function toJSON() {
+  return quoteBigInts(this);
+}
+
+/** @param {unknown} value @returns {unknown} */
+function quoteBigInts(value) {
+  // An application may have chosen its own form, with `BigInt.prototype.toJSON`.
+  if (typeof value === 'bigint') return 'toJSON' in BigInt.prototype ? value : String(value);
+  if (Array.isArray(value)) return value.map(quoteBigInts);
+  if (typeof value !== 'object' || value === null || Object.getPrototypeOf(value) !== Object.prototype) return value;
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, quoteBigInts(item)]));
 }

@@ -4,31 +4,66 @@
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { fileURLToPath } from 'node:url';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import { decodeBatch } from './batch.js';
+import { SubscribeError } from './error.js';
+import { findProgram } from './program.js';
 
 const PASSWORD_VARIABLE = 'MZ_WASM_SINK_SUBSCRIBE_PASSWORD';
 const USAGE_EXIT_CODE = 2;
+const MIN_BACKOFF_MS = 1000;
+const MAX_BACKOFF_MS = 60_000;
 
-export class SubscribeError extends Error {
-  /** @param {string} code @param {string} message */
-  constructor(code, message) {
-    super(message);
-    this.name = 'SubscribeError';
-    this.code = code;
+/**
+ * Turns the arguments of `subscribe` and `LiveView` into one object.
+ *
+ * @template {object} T
+ * @param {string | readonly string[] | T} views
+ * @param {object} [options]
+ * @returns {T}
+ */
+export function mergeArguments(views, options) {
+  if (typeof views === 'string' || Array.isArray(views)) return /** @type {T} */ ({ ...options, views });
+  if (typeof views !== 'object' || views === null) {
+    throw new SubscribeError('arguments', 'pass the names of views, or an object with `views` or `query`');
   }
+  return /** @type {T} */ (views);
 }
 
-export function findProgram() {
-  return process.env.MZ_WASM_SINK_PROGRAM || fileURLToPath(new URL('bin/mz-wasm-sink', import.meta.url));
+/**
+ * @param {string | readonly string[] | SubscribeOptions} views
+ * @param {SubscribeOptions} [more]
+ * @returns {AsyncGenerator<Batch, void, undefined>}
+ */
+export async function* subscribe(views, more) {
+  const { retryForever, ...options } = mergeArguments(views, more);
+  let backoff = MIN_BACKOFF_MS;
+  for (;;) {
+    try {
+      for await (const batch of tail(options)) {
+        // A part without a token leaves none, so that a restart replaces every view.
+        options.resume = batch.token;
+        backoff = MIN_BACKOFF_MS;
+        yield batch;
+      }
+      return;
+    } catch (error) {
+      if (!retryForever || !(error instanceof SubscribeError) || error.code !== 'connection') throw error;
+      const wait = backoff * Math.max(0.05, Math.random());
+      console.warn(`mz-wasm-sink: retrying in ${(wait / 1000).toFixed(1)}s: ${error.message}`);
+      // After an abort, the next attempt throws the signal's reason.
+      await sleep(wait, null, { signal: options.signal }).catch(() => {});
+      backoff = Math.min(2 * backoff, MAX_BACKOFF_MS);
+    }
+  }
 }
 
 /**
  * @param {SubscribeOptions} options
  * @returns {AsyncGenerator<Batch, void, undefined>}
  */
-export async function* subscribe(options) {
+async function* tail(options) {
   const { args, env } = command(options);
   const { signal } = options;
   signal?.throwIfAborted();
@@ -62,9 +97,6 @@ export async function* subscribe(options) {
 
 /** @param {SubscribeOptions} options */
 function command(options) {
-  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
-    throw new SubscribeError('arguments', 'pass an object with `views` or `query`');
-  }
   const { views, query, url, password, cluster, key, resume, upTo, idleInterval, ...rest } = options;
   const unknown = Object.keys(rest).find((name) => name !== 'signal');
   if (unknown) throw new SubscribeError('arguments', `unknown option \`${unknown}\``);

@@ -5,11 +5,12 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { beforeEach, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-const { SubscribeError, subscribe } = await import(createRequire(`${process.cwd()}/`).resolve('mz-wasm-sink'));
+import './bundle.test.mjs';
+import './live.test.mjs';
+import { SubscribeError, subscribe } from './installed.mjs';
 
 async function outcome(options) {
   const batches = [];
@@ -86,6 +87,36 @@ describe('a scripted program', () => {
     }
     process.env.MZ_WASM_SINK_PROGRAM = './missing';
     assert.equal((await outcome({ views })).code, 'program');
+  });
+
+  test('views can be the first argument', async () => {
+    for (const names of ['a', ['a', 'b']]) {
+      for await (const batch of subscribe(names, { cluster: 'c' })) if (batch.token) break;
+      assert(readFileSync('arguments', 'utf8').endsWith(`--cluster=c -- ${[names].flat().join(' ')}\n`));
+    }
+  });
+
+  test('a batch and its changes can be printed as JSON', async () => {
+    const columns = [{ name: 'n', type: 'int64' }, { name: 'toJSON', type: { array: 'int64' } }];
+    const group = { view: 'v', timestamp: '7', columns, diffs: [1], values: [['9007199254740993'], ['[1]']] };
+    Object.assign(process.env, { SCRIPT: 'batch; end', GROUP: JSON.stringify(group) });
+    const [batch] = (await outcome({ views })).batches;
+    const changes = [{ view: 'v', timestamp: '7', diff: 1, row: { n: '9007199254740993', toJSON: ['1'] } }];
+    assert.equal(JSON.stringify(batch.changes), JSON.stringify(changes));
+    assert.deepEqual(JSON.parse(JSON.stringify(batch)), { first: true, replace: [], changes, frontier: '1', token: 't' });
+    assert.equal(batch.changes[0].row.n, 2n ** 53n + 1n);
+  });
+
+  test('a restart after an outage resumes from the last part', async () => {
+    const outage = `echo '{"type":"error","code":"connection","message":"m"}'`;
+    for (const [edit, resume] of [['', ['--resume=t']], ['s/"t"/null/', null]]) {
+      const first = `batch | command -p sed '${edit}'; ${outage}`;
+      process.env.SCRIPT = `case "$*" in *=old*) ${first};; *) batch; end;; esac`;
+      assert.equal((await outcome({ views, resume: 'old' })).code, 'connection');
+      const { batches, code } = await outcome({ views, resume: 'old', retryForever: true });
+      assert.deepEqual([batches.length, code], [2, null]);
+      assert.deepEqual(readFileSync('arguments', 'utf8').match(/--resume\S*/g), resume);
+    }
   });
 
   test('credentials are passed in the environment', async () => {

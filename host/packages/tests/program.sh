@@ -11,4 +11,12 @@ flood() {
     : > "$RECORDS/flooded"
     end
 }
+# Prints the files 1, 2, ... as the test creates them.
+replay() {
+    step=0
+    while [ $((step += 1)) ]; do
+        until [ -e "$RECORDS/$step" ]; do command -p sleep 0.01; done
+        command -p cat "$RECORDS/$step"
+    done
+}
 eval "$SCRIPT"

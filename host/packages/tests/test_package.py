@@ -1,8 +1,10 @@
 """Tests the installed wheel. The end-to-end test `first_run::packages` installs it and runs this,
 with a table `orders` at MATERIALIZE_URL."""
 
+import asyncio
 import json
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -52,6 +54,26 @@ class BundledProgram(unittest.TestCase):
             # The program shares this stderr, which therefore closes only when both have ended.
             parent.communicate(timeout=60)
             self.assertEqual(parent.returncode, -number)
+
+    def test_a_forked_child_exits_and_leaves_the_subscription_to_its_parent(self):
+        ended = subprocess.run(
+            [sys.executable, HERE / "fork.py"], capture_output=True, timeout=60, check=False
+        )
+        self.assertEqual((ended.returncode, ended.stderr), (0, b""))
+
+    def test_a_forked_child_does_not_keep_the_program_alive(self):
+        source = (
+            "import os, mz_wasm_sink\n"
+            "subscription = mz_wasm_sink.subscribe('orders', idle_interval=3600)\n"
+            "next(subscription)\n"
+            "if os.fork() == 0: os.close(2), os.read(0, 1)\n"
+            "os._exit(0)"
+        )
+        pipes = {"stdin": subprocess.PIPE, "stderr": subprocess.PIPE}
+        with subprocess.Popen([sys.executable, "-c", source], **pipes) as parent:
+            # Only the program still has this stderr. The child waits until its stdin closes.
+            self.assertTrue(select.select([parent.stderr], [], [], 60)[0])
+            self.assertEqual(parent.stderr.read(), b"")
 
 
 class ScriptedProgram(unittest.TestCase):
@@ -132,6 +154,59 @@ class ScriptedProgram(unittest.TestCase):
         for _ in subscription:
             signal.setitimer(signal.ITIMER_REAL, 0.05)
         self.assert_ended()
+
+    def test_async_for_yields_batches_and_errors(self):
+        async def read(batches):
+            async for batch in subscribe("v"):
+                batches.append(batch)
+
+        os.environ["SCRIPT"], batches = "batch; batch; end", []
+        asyncio.run(read(batches))
+        os.environ["SCRIPT"] = "batch; exit 2"
+        self.assertRaisesRegex(SubscribeError, "arguments", asyncio.run, read(batches))
+        self.assertEqual(len(batches), 3)
+
+    def test_leaving_async_with_ends_the_program(self):
+        async def main():
+            async with subscribe("v") as subscription:
+                await anext(subscription)
+            self.assert_ended()
+
+        asyncio.run(main())
+
+    def test_cancellation_ends_the_program_although_the_subscription_is_kept(self):
+        async def main(is_busy):
+            subscription, started = subscribe("v"), asyncio.Event()
+
+            async def read():
+                async for _ in subscription:
+                    started.set()
+                    if is_busy:
+                        await asyncio.Future()
+
+            task = asyncio.create_task(read())
+            await started.wait()
+            task.cancel()
+            with self.assertRaises(asyncio.CancelledError):
+                await task
+            # The event loop finalizes an abandoned generator in a task of its own.
+            for _ in range(3):
+                await asyncio.sleep(0)
+            self.assert_ended()
+
+        for is_busy in (False, True):
+            asyncio.run(main(is_busy))
+
+    def test_a_restart_after_an_outage_resumes_from_the_last_part(self):
+        outage = """echo '{"type":"error","code":"connection","message":"m"}'"""
+        for edit, resume in [("", ["--resume=t"]), ('s/"t"/null/', [])]:
+            first = f"batch | command -p sed '{edit}'; {outage}"
+            os.environ["SCRIPT"] = f'case "$*" in *=old*) {first};; *) batch; end;; esac'
+            self.assertEqual(self.outcome("v", resume="old"), (1, "connection"))
+            with self.assertLogs("mz_wasm_sink"):
+                self.assertEqual(self.outcome("v", resume="old", retry_forever=True), (2, None))
+            arguments = (self.records / "arguments").read_text().split()
+            self.assertEqual([it for it in arguments if "resume" in it], resume)
 
     def test_a_slow_consumer_blocks_the_program(self):
         os.environ["SCRIPT"] = "flood"

@@ -1,68 +1,53 @@
-"""Runs `mz-wasm-sink tail`, which has all the protocol logic, and iterates over its output."""
+"""`subscribe()`, and the iterator that it returns."""
 
-import fcntl
-import json
+import asyncio
+import logging
 import math
 import os
-import sys
-import weakref
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
-from subprocess import PIPE, Popen
+import random
+import time
+from collections.abc import AsyncIterator, Iterator, Sequence
+from concurrent.futures import Future
+from threading import Thread
 from typing import Self
 
-from ._batch import Batch, decode_batch
-from ._program import find_program
+from ._batch import Batch
+from ._error import SubscribeError
+from ._tail import Tail
 
 PASSWORD_VARIABLE = "MZ_WASM_SINK_SUBSCRIBE_PASSWORD"
-USAGE_EXIT_CODE = 2
-# Holds a few batches, so that reading one does not wait for the program to be scheduled.
-PIPE_BYTES = 1 << 20
-
-
-class SubscribeError(Exception):
-    """A failed subscription.
-
-    `code` is one of mz-wasm-sink's error codes, or "program" if the program could not start or
-    ended unexpectedly.
-    """
-
-    def __init__(self, code: str, message: str) -> None:
-        super().__init__(code, message)
-        self.code = code
-        self.message = message
-
-    def __str__(self) -> str:
-        return f"{self.code}: {self.message}"
+MAX_BACKOFF_SECONDS = 60.0
+# A signal handler can call `close`, so a backoff polls instead of waiting on a lock.
+POLL_SECONDS = 0.05
 
 
 class Subscription:
-    """The iterator that `subscribe` returns. Leaving a `for` or `with` block over it closes it."""
+    """The iterator that `subscribe` returns, for `for` and `async for`.
 
-    def __init__(self, arguments: list[str], environment: dict[str, str]) -> None:
-        try:
-            # The program exits when its stdin closes, so it cannot outlive this process. In its
-            # own session it gets no Ctrl-C, which the application may want to handle. Its stderr
-            # is inherited, so there is no second pipe to drain.
-            self._process = Popen(
-                [find_program(), *arguments],
-                env=environment,
-                stdin=PIPE,
-                stdout=PIPE,
-                start_new_session=True,
-            )
-        except OSError as error:
-            raise SubscribeError("program", f"cannot start mz-wasm-sink: {error}") from error
-        except ValueError:
-            raise SubscribeError("arguments", "an option has an invalid character") from None
-        self._stop = weakref.finalize(self, _stop, self._process)
-        if sys.platform == "linux" and self._process.stdout:
-            with suppress(OSError):  # The user's quota of pipe buffers may be exhausted.
-                fcntl.fcntl(self._process.stdout, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+    Leaving a loop or a `with` block over it closes it, and so does cancelling a task that waits for
+    it. A forked child that iterates over it starts a subscription of its own.
+    """
+
+    def __init__(
+        self,
+        arguments: list[str],
+        environment: dict[str, str],
+        *,
+        resume: str | None = None,
+        retry_forever: bool = False,
+    ) -> None:
+        self._arguments = arguments
+        self._environment = environment
+        self._retry_forever = retry_forever
+        self._resume = resume
+        self._has_read = False
+        self._is_closed = False
+        self._start()
 
     def close(self) -> None:
         """Ends the program and the iteration. Other threads and signal handlers can call it."""
-        self._stop()
+        self._is_closed = True
+        self._tail.close()
 
     def __enter__(self) -> Self:
         return self
@@ -70,12 +55,23 @@ class Subscription:
     def __exit__(self, *exception: object) -> None:
         self.close()
 
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        self.close()
+
     def __iter__(self) -> Iterator[Batch]:
-        if not self._stop.alive:
-            raise ValueError("the subscription is closed; subscribe again with its last token")
+        self._check_open()
         # Only the loop refers to this generator, so it is finalized even if `self` is kept.
         with self:
             while batch := next(self, None):
+                yield batch
+
+    async def __aiter__(self) -> AsyncIterator[Batch]:
+        self._check_open()
+        with self:
+            while batch := await anext(self, None):
                 yield batch
 
     def __next__(self) -> Batch:
@@ -86,49 +82,69 @@ class Subscription:
             self.close()
             raise
 
-    def _receive(self, size: int | None = None) -> bytes:
-        """Reads so many bytes, or else a line."""
-        pipe, data = self._process.stdout, b""
-        assert pipe
-        with suppress(ValueError):  # The pipe was closed by `close`.
-            data = pipe.readline() if size is None else pipe.read(size)
-        if not self._stop.alive:
-            raise StopIteration
-        if not (data.endswith(b"\n") if size is None else len(data) == size):
-            raise _exit_error(self._process.wait())
-        return data
+    async def __anext__(self) -> Batch:
+        result: Future[Batch | None] = Future()
+        result.set_running_or_notify_cancel()
+
+        def read() -> None:
+            try:
+                result.set_result(next(self, None))
+            except BaseException as error:  # noqa: BLE001 (the waiting task raises it)
+                result.set_exception(error)
+
+        # An executor's thread would be joined at exit, and so could wait for a batch forever.
+        Thread(target=read, name="mz-wasm-sink", daemon=True).start()
+        try:
+            batch = await asyncio.wrap_future(result)
+        except BaseException:
+            self.close()
+            raise
+        if batch is None:
+            raise StopAsyncIteration
+        return batch
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise ValueError("the subscription is closed; subscribe again with its last token")
+
+    def _start(self) -> None:
+        command, *rest = self._arguments
+        resume = [] if self._resume is None else [f"--resume={self._resume}"]
+        self._tail = Tail([command, *resume, *rest], self._environment)
 
     def _read(self) -> Batch:
-        line = self._receive()
-        try:
-            message = json.loads(line)
-            if message["type"] == "end":
-                raise StopIteration
-            if message["type"] == "error":
-                raise SubscribeError(message["code"], message["message"])
-            return decode_batch(message, memoryview(self._receive(message.get("payload", 0))))
-        except (ArithmeticError, LookupError, RecursionError, TypeError, ValueError):
-            # The cause may quote row values.
-            raise SubscribeError("program", "cannot decode the output of mz-wasm-sink") from None
+        if self._tail.parent_pid != os.getpid() and not self._is_closed:
+            if self._has_read:
+                # The fork may have come before another thread had applied the last batch.
+                self._resume = None
+            self._start()
+        backoff = 1.0
+        while not self._is_closed:
+            try:
+                batch = self._tail.read()
+            except SubscribeError as error:
+                if not self._retry_forever or error.code != "connection":
+                    raise
+                self._restart(error, backoff * random.uniform(0.05, 1))
+                backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
+            else:
+                # A part without a token leaves none, so that a restart replaces every view.
+                self._resume, self._has_read = batch.token, True
+                return batch
+        raise StopIteration
+
+    def _restart(self, error: SubscribeError, seconds: float) -> None:
+        self._tail.close()
+        logging.getLogger("mz_wasm_sink").warning("retrying in %.1fs: %s", seconds, error)
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            time.sleep(POLL_SECONDS)
+            if self._is_closed:
+                return
+        self._start()
 
 
-def _stop(process: Popen[bytes]) -> None:
-    # The program has no state to save.
-    process.kill()
-    process.wait()
-    for pipe in filter(None, (process.stdin, process.stdout)):
-        with suppress(RuntimeError):  # A signal handler has interrupted a read of this pipe.
-            pipe.close()
-
-
-def _exit_error(status: int) -> SubscribeError:
-    if status == USAGE_EXIT_CODE:
-        return SubscribeError("arguments", "mz-wasm-sink rejected an option; see standard error")
-    cause = f"signal {-status}" if status < 0 else f"exit code {status}"
-    return SubscribeError("program", f"mz-wasm-sink ended unexpectedly ({cause})")
-
-
-def _as_list(names: str | Sequence[str] | None) -> list[str]:
+def as_list(names: str | Sequence[str] | None) -> list[str]:
     return [names] if isinstance(names, str) else list(names or [])
 
 
@@ -143,6 +159,7 @@ def subscribe(
     resume: str | None = None,
     up_to: int | None = None,
     idle_interval: float | None = None,
+    retry_forever: bool = False,
 ) -> Subscription:
     """Subscribes to views or a query. Failures raise SubscribeError, and warnings go to stderr.
 
@@ -156,15 +173,15 @@ def subscribe(
         resume: The token of the last batch that was applied.
         up_to: The time to stop before, in milliseconds since the epoch.
         idle_interval: The seconds between batches while nothing changes.
+        retry_forever: Whether to wait out any outage, even one before the first connection.
     """
-    names = _as_list(views)
+    names = as_list(views)
     if bool(names) == (query is not None):
         raise SubscribeError("arguments", "pass either `views` or `query`")
     if any(name.startswith(("postgres://", "postgresql://")) for name in names):
         raise SubscribeError("arguments", "pass the URL as `url`, not as a view")
     flags = {
         "cluster": cluster,
-        "resume": resume,
         "up-to": up_to,
         "idle-interval": None if idle_interval is None else f"{math.ceil(idle_interval * 1000)}ms",
     }
@@ -176,5 +193,6 @@ def subscribe(
         flags["password-env"] = PASSWORD_VARIABLE
     arguments = ["tail", "--format=parts-v1", "--until-stdin-closes"]
     arguments += [f"--{flag}={value}" for flag, value in flags.items() if value is not None]
-    arguments += [f"--key-column={name}" for name in _as_list(key)]
-    return Subscription([*arguments, "--", *names, *_as_list(query)], environment)
+    arguments += [f"--key-column={name}" for name in as_list(key)]
+    arguments += ["--", *names, *as_list(query)]
+    return Subscription(arguments, environment, resume=resume, retry_forever=retry_forever)

@@ -1,0 +1,137 @@
+// Keeps the rows of views in memory, by applying the batches of `subscribe()`.
+
+/** @import { LiveViewOptions, SubscribeOptions, Value } from './index.js' */
+/** @import { Table } from './rows.js' */
+
+import { EventEmitter, once } from 'node:events';
+
+import { SubscribeError } from './error.js';
+import { PendingChanges, Transaction, encodeKey, rowChange } from './rows.js';
+import { mergeArguments, subscribe } from './subscription.js';
+
+export class LiveView {
+  /** @type {Map<string, Table>} */
+  #tables = new Map();
+  /** @type {Set<PendingChanges>} */
+  #watches = new Set();
+  /** @type {bigint | null} */
+  #frontier = null;
+  /** @type {unknown} */
+  #error = null;
+  #hasEnded = false;
+  #events = new EventEmitter().setMaxListeners(0);
+  #controller = new AbortController();
+  #running;
+
+  /** @param {string | readonly string[] | LiveViewOptions} source @param {object} [more] */
+  constructor(source, more) {
+    const { views, query, url, password, cluster, key, idleInterval = 1000, ...rest } = mergeArguments(source, more);
+    const [unknown] = Object.keys(rest);
+    if (unknown) throw new SubscribeError('arguments', `unknown option \`${unknown}\``);
+    const names = [views ?? 'query'].flat();
+    const keys = typeof key === 'string' || Array.isArray(key) ? Object.fromEntries(names.map((name) => [name, key])) : key;
+    for (const [view, columns] of Object.entries(keys ?? {})) {
+      this.#tables.set(view, { columns: [columns ?? []].flat(), rows: new Map() });
+    }
+    if (this.#tables.size > names.length || !names.every((name) => this.#tables.get(name)?.columns.length)) {
+      throw new SubscribeError('arguments', '`key` must name columns for each view, and no other');
+    }
+    this.#running = this.#run({ views, query, url, password, cluster, idleInterval });
+  }
+
+  get frontier() {
+    return this.#frontier;
+  }
+
+  get staleness() {
+    return this.#frontier === null ? Infinity : Math.max(0, Date.now() - Number(this.#frontier));
+  }
+
+  /** @param {{ signal?: AbortSignal }} [options] */
+  async wait({ signal } = {}) {
+    await this.#until(() => this.#frontier !== null, signal);
+    this.#checkReadable();
+  }
+
+  /** @param {string} view @param {Value} key */
+  get(view, key) {
+    return this.#rows(view).get(encodeKey(key));
+  }
+
+  /** @param {string} view */
+  rows(view) {
+    return [...this.#rows(view).values()];
+  }
+
+  /** @param {{ signal?: AbortSignal }} [options] */
+  async *watch({ signal } = {}) {
+    await this.#until(() => this.#frontier !== null, signal);
+    if (this.#error) throw this.#error;
+    if (this.#frontier === null) return;
+    const pending = new PendingChanges();
+    this.#watches.add(pending);
+    try {
+      yield [...this.#tables].flatMap(([view, table]) =>
+        Array.from(table.rows.values(), (row) => rowChange(view, table, null, row)),
+      );
+      while (pending.size > 0 || !this.#hasEnded) {
+        await this.#until(() => pending.size > 0, signal);
+        if (pending.size > 0) yield pending.take();
+      }
+      if (this.#error) throw this.#error;
+    } finally {
+      this.#watches.delete(pending);
+    }
+  }
+
+  async close() {
+    this.#controller.abort();
+    await this.#running;
+  }
+
+  /** @param {SubscribeOptions} options */
+  async #run(options) {
+    const { signal } = this.#controller;
+    /** @type {Map<string, Transaction>} */
+    const transactions = new Map();
+    try {
+      for await (const batch of subscribe({ ...options, retryForever: true, signal })) {
+        for (const [view, table] of batch.first ? this.#tables : []) {
+          transactions.set(view, new Transaction(view, table, batch.replace.includes(view)));
+        }
+        for (const change of batch.changes) transactions.get(change.view)?.add(change);
+        if (!batch.token) continue;
+        for (const transaction of transactions.values()) transaction.commit(this.#watches);
+        transactions.clear();
+        this.#frontier = batch.frontier;
+        this.#events.emit('update');
+      }
+    } catch (error) {
+      if (error !== signal.reason) this.#error = error;
+    }
+    this.#hasEnded = true;
+    this.#events.emit('update');
+  }
+
+  /** Waits for a condition, or for the end. @param {() => boolean} condition @param {AbortSignal} [signal] */
+  async #until(condition, signal) {
+    signal?.throwIfAborted();
+    while (!condition() && !this.#hasEnded) {
+      await once(this.#events, 'update', { signal }).catch(() => signal?.throwIfAborted());
+    }
+  }
+
+  #checkReadable() {
+    if (this.#error) throw this.#error;
+    if (this.#frontier !== null) return;
+    throw new Error(`the LiveView has no rows yet; ${this.#hasEnded ? 'it was closed' : 'wait for the first snapshot'}`);
+  }
+
+  /** @param {string} view */
+  #rows(view) {
+    this.#checkReadable();
+    const table = this.#tables.get(view);
+    if (!table) throw new RangeError(`the LiveView has no view "${view}"`);
+    return table.rows;
+  }
+}

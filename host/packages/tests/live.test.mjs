@@ -1,0 +1,229 @@
+// Tests `LiveView` and its examples. `package.test.mjs` runs this.
+
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { on, once } from 'node:events';
+import { mkdtempSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { get } from 'node:http';
+import { connect, createServer } from 'node:net';
+import { createInterface } from 'node:readline';
+import { pipeline } from 'node:stream';
+import { afterEach, beforeEach, describe, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { runInNewContext } from 'node:vm';
+
+import { LiveView } from './installed.mjs';
+
+const read = (path) => readFileSync(new URL(path, import.meta.url), 'utf8');
+const lines = (input) => createInterface({ input })[Symbol.asyncIterator]();
+const next = async (iterator) => (await iterator.next()).value;
+const sorted = (items) => items.map((item) => JSON.stringify(item)).sort();
+const connectToSimulator = () => connect(new URL(process.env.MATERIALIZE_URL).port, '127.0.0.1');
+
+/** Runs a statement on the simulator, which asks for no password. */
+async function sql(statement) {
+  const server = connectToSimulator();
+  const responses = on(server, 'data');
+  for (const [tag, body] of [['', '\0\x03\0\0user\0materialize\0database\0materialize\0\0'], ['Q', `${statement}\0`]]) {
+    server.write(`${tag}\0\0\0${String.fromCharCode(body.length + 4)}${body}`, 'latin1');
+    let response = '';
+    while (!response.endsWith('Z\0\0\0\x05I')) response += (await next(responses))[0];
+    assert.doesNotMatch(response, /SERROR/);
+  }
+  server.destroy();
+}
+
+function run(t, source) {
+  const options = { env: { ...process.env, PORT: 0 }, stdio: ['ignore', 'pipe', 'inherit'] };
+  const child = spawn(process.execPath, ['--input-type=module', '--eval', source], options);
+  t.after(() => child.kill());
+  return lines(child.stdout);
+}
+
+describe('a live view with the bundled program', { timeout: 180_000 }, () => {
+  beforeEach(() => delete process.env.MZ_WASM_SINK_PROGRAM);
+
+  test('outages are waited out, and only net changes arrive', async (t) => {
+    await sql('CREATE TABLE live_node (id bigint, item text)');
+    t.after(() => sql('DROP TABLE live_node'));
+    await sql("INSERT INTO live_node VALUES (1, 'tea'), (2, 'milk')");
+    let isDown = true;
+    const sockets = [];
+    const proxy = createServer((socket) => {
+      if (isDown) return socket.destroy();
+      sockets.push(socket);
+      pipeline(socket, connectToSimulator(), socket, () => {});
+    });
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    t.after(() => proxy.close());
+    const url = new URL(process.env.MATERIALIZE_URL);
+    url.port = proxy.address().port;
+    const live = new LiveView(['live_node', 'orders'], { key: { live_node: 'id', orders: 'item' }, url: url.href });
+    t.after(() => live.close());
+    await once(proxy, 'connection');
+    isDown = false;
+    const watch = live.watch();
+    assert.deepEqual((await next(watch)).map(({ key }) => key).sort(), [1n, 2n, 'tea']);
+
+    isDown = true;
+    for (const socket of sockets) socket.destroy();
+    await Promise.all([once(proxy, 'connection'), sql("UPDATE live_node SET item = 'oats' WHERE id = 2")]);
+    const [before, after] = [{ id: 2n, item: 'milk' }, { id: 2n, item: 'oats' }];
+    for (const key of [2, 2n, '2']) assert.deepEqual(live.get('live_node', key), before);
+    isDown = false;
+    assert.deepEqual(await next(watch), [{ view: 'live_node', key: 2n, before, after }]);
+    assert.equal(JSON.stringify(live.get('live_node', 2)), '{"id":"2","item":"oats"}');
+  });
+
+  test('an error that is not an outage ends it', async () => {
+    await assert.rejects(new LiveView('missing', { key: 'id' }).wait(), { code: 'unknown-object' });
+    await assert.rejects(new LiveView({ query: 'SELECT id FROM orders', key: 'di' }).wait(), { code: 'no-key' });
+  });
+
+  test('the example of the manual prints the rows', async (t) => {
+    const printed = run(t, read('../../docs/subscribe.md').split('```js\n')[1].split('```')[0]);
+    const row = "{ id: 1, item: 'tea' }";
+    assert.deepEqual([await next(printed), await next(printed)], [row, `1 null ${row}`]);
+  });
+
+  test('the page of the browser example follows the view', async (t) => {
+    await sql('CREATE TABLE browser (id bigint, item text)');
+    await sql("INSERT INTO browser VALUES (1, '<b>')");
+    const source = read('../npm/examples/browser.js').replace("'orders'", "'browser'");
+    const origin = (await next(run(t, source))).match(/http:\S+/)[0];
+    t.after(() => sql('DROP TABLE browser'));
+    const items = new Set();
+    const list = { appendChild: (item) => items.add(item) && item, replaceChildren: () => items.clear() };
+    const document = { createElement: () => ({ remove() { items.delete(this); } }) };
+    const script = (await (await fetch(origin)).text()).match(/<script>(.*)<\/script>/s)[1];
+    class EventSource extends URL {
+      constructor(path) {
+        super(path, origin);
+      }
+    }
+    const events = runInNewContext(`${script}; events`, { list, document, EventSource });
+    const [response] = await once(get(events.href), 'response');
+    assert.equal(response.headers['content-type'], 'text/event-stream');
+    const received = lines(response);
+    events.onopen();
+    for (const [statement, shown] of [
+      [null, ['{"id":"1","item":"<b>"}']],
+      ["UPDATE browser SET item = 'tea'", ['{"id":"1","item":"tea"}']],
+      ['DELETE FROM browser', []],
+    ]) {
+      if (statement) await sql(statement);
+      events.onmessage({ data: (await next(received)).match(/^data: (.*)/)[1] });
+      assert.equal(await next(received), '');
+      assert.deepEqual([...items].map((item) => item.textContent), shown);
+    }
+    response.destroy();
+  });
+});
+
+describe('a live view with a scripted program', { timeout: 180_000 }, () => {
+  let live, steps, frontier;
+
+  function send(...messages) {
+    const { RECORDS } = process.env;
+    writeFileSync(`${RECORDS}/next`, messages.map((message) => `${JSON.stringify(message)}\n`).join(''));
+    renameSync(`${RECORDS}/next`, `${RECORDS}/${++steps}`);
+  }
+
+  function part({ changes, first = false, last = false, replace = [], type = 'int32' }) {
+    if (last) frontier += 1000n;
+    const columns = [{ name: 'k', type }, { name: 'v', type: 'text' }];
+    const groups = changes.map(([view, diff, k, v]) => ({ view, timestamp: '0', columns, diffs: [diff], values: [[k], [v]] }));
+    return { type: 'batch', first, replace, changes: groups, frontier: last ? String(frontier) : null, token: last ? 't' : null };
+  }
+
+  async function play(...parts) {
+    send(...parts.map(part));
+    while (live.frontier !== frontier) await sleep(5);
+  }
+
+  beforeEach(() => {
+    const program = `${import.meta.dirname}/program.sh`;
+    Object.assign(process.env, { MZ_WASM_SINK_PROGRAM: program, RECORDS: mkdtempSync('records-'), SCRIPT: 'replay' });
+    [live, steps, frontier] = [new LiveView(['a', 'b'], { key: { a: 'k', b: ['k', 'v'] } }), 0, 0n];
+  });
+
+  afterEach(() => live.close());
+
+  test('readers see complete timestamps and net changes', async () => {
+    const watch = live.watch();
+    const copy = new Map();
+    const assertRows = () => assert.deepEqual(sorted([...live.rows('a'), ...live.rows('b')]), sorted([...copy.values()]));
+    for (const step of JSON.parse(read('live.json'))) {
+      await play(...step.parts);
+      const found = (await next(watch)).map(({ view, key, before, after }) => {
+        const id = JSON.stringify([view, key]);
+        if (after) copy.set(id, after);
+        else copy.delete(id);
+        assert.equal(live.get(view, key), after ?? undefined);
+        return [view, key, before && before.v, after && after.v];
+      });
+      assert.deepEqual(sorted(found), sorted(step.watch), step.name);
+      assertRows();
+    }
+    send({ type: 'end' });
+    assert((await watch.next()).done);
+    assertRows();
+  });
+
+  test('there are no rows before the first snapshot', async (t) => {
+    await assert.rejects(live.wait({ signal: AbortSignal.timeout(1) }), { name: 'TimeoutError' });
+    assert.throws(() => live.get('a', 1), /wait for/);
+    assert.equal(live.staleness, Infinity);
+    await play({ first: true, last: true, replace: ['a', 'b'], changes: [] });
+    await live.wait();
+    assert.deepEqual([live.rows('a'), await next(live.watch())], [[], []]);
+    assert.throws(() => live.rows('c'), RangeError);
+    for (const [now, staleness] of [[3500, 2500], [500, 0]]) {
+      const { mock } = t.mock.method(Date, 'now', () => now);
+      assert.equal(live.staleness, staleness);
+      mock.restore();
+    }
+  });
+
+  test('close ends a wait', async () => {
+    await Promise.all([assert.rejects(live.wait(), /closed/), live.close()]);
+    assert((await live.watch().next()).done);
+  });
+
+  test('an abort ends only its own watch', async () => {
+    const controller = new AbortController();
+    const watches = [live.watch(controller), live.watch()];
+    await play({ first: true, last: true, changes: [] });
+    await Promise.all(watches.map(next));
+    const [aborted, other] = watches.map(next);
+    controller.abort(new RangeError());
+    await assert.rejects(aborted, RangeError);
+    await play({ first: true, last: true, changes: [['a', 1, 1, 'x']] });
+    assert.equal((await other).length, 1);
+  });
+
+  for (const [name, replace, changes] of [['key', [], [['a', 1, 1, 'y']]], ['row', ['a'], [['a', 2, 2, 'x']]]]) {
+    test(`a duplicated ${name} is an error for every reader`, async () => {
+      await play({ first: true, last: true, changes: [['a', 1, 1, 'x']] });
+      const watch = live.watch();
+      await watch.next();
+      send(part({ first: true, last: true, replace, changes }));
+      for (const reader of [() => watch.next(), () => live.wait(), async () => live.rows('b')]) {
+        await assert.rejects(reader, { code: 'key-violation' });
+      }
+    });
+  }
+
+  test('keys are compared by value', async () => {
+    const changes = [null, '"null"', '{"a":[1],"b":2}'].map((key, index) => ['a', 1, key, String(index)]);
+    await play({ first: true, last: true, type: 'json', changes });
+    assert.deepEqual([null, 'null', { b: 2, a: [1] }].map((key) => live.get('a', key).v), ['0', '1', '2']);
+  });
+
+  test('every view needs a key', () => {
+    for (const key of [undefined, [], { a: 'k' }, { a: 'k', b: [] }, { a: 'k', b: 'k', c: 'k' }]) {
+      assert.throws(() => new LiveView(['a', 'b'], { key }), { code: 'arguments' });
+    }
+    assert.throws(() => new LiveView('a', { key: 'k', resume: 't' }), /unknown option/);
+  });
+});
