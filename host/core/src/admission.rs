@@ -4,7 +4,11 @@
 //! Every writer passes [`admit`]. It checks the environment, the component, the objects and the
 //! settings. The tenant's grants were applied when the objects were looked up.
 
+mod templates;
+
 use std::collections::BTreeSet;
+
+pub(crate) use templates::Templates;
 
 use crate::catalog::{CatalogError, Object, Reconciled};
 use crate::checkpoint::{Checkpoint, Component, ViewIdentity};
@@ -92,6 +96,7 @@ pub fn admit_command(
     strict.identity.refollow = false;
     let mut unchanged = SchemaPolicy {
         settings: policy.settings.clone(),
+        templates: policy.templates.clone(),
         ..SchemaPolicy::default()
     };
     // A caller that does not describe its sink, such as the test kit, gets the form of the checkpoint.

@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 pub use crate::checkpoint::settings::{StoredSettings, address};
 
+use crate::admission::Templates;
 use crate::catalog::{CatalogError, Change, Object, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::session::SessionConfig;
@@ -40,6 +41,7 @@ pub struct SchemaPolicy {
     pub sink_follows: bool,
     /// The sink's settings that affect stored rows.
     pub settings: StoredSettings,
+    pub(crate) templates: Templates,
     pub(crate) value_form: ValueForm,
     /// The types that the sink stores in the same way in both forms.
     pub(crate) native_types: Vec<String>,
@@ -66,6 +68,7 @@ impl SchemaPolicy {
             on_change,
             sink_follows: schema["mz:schema-changes"] == true,
             settings: StoredSettings::new(&schema, settings),
+            templates: Templates::of(settings),
             value_form: ValueForm::Text,
             native_types: Vec::deserialize(&schema["mz:native-types"]).unwrap_or_default(),
         }
@@ -203,7 +206,15 @@ impl SchemaPolicy {
         if !reconciled.needs_snapshot() && stored.frontier.is_some() {
             annotations.check_settings(&self.settings, then)?;
         }
+        if self.binds_templates(config) {
+            self.templates.check(stored, then)?;
+        }
         Ok(reconciled)
+    }
+
+    /// Whether checkpoints record the templates. That takes a known sink that stores rows.
+    pub(crate) fn binds_templates(&self, config: &SessionConfig) -> bool {
+        self.settings.component.is_some() && config.guarantee != Guarantee::AtLeastOnce
     }
 
     /// Describes the difference behind `error` if it may be followed.

@@ -163,9 +163,21 @@ pub fn accept_environment(
     }
 }
 
-/// Goes on from a checkpoint that was exported. `stored` is the text in the target, which may be
-/// damaged; `views` are those of the configuration. If rows are counted in the target, changes must not
-/// come twice, so a snapshot follows.
+/// What the target of an import holds. Internal.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TargetContents {
+    /// Nothing that the sink could rewrite.
+    Events,
+    /// The rows that its own checkpoint describes.
+    Rows,
+    /// The rows of the imported checkpoint, according to the operator.
+    CopiedRows,
+}
+
+/// Continues from a checkpoint that was exported. `stored` is the text in the target, which may be
+/// damaged; `views` are those of the configuration. With `counts_rows`, which says that the target
+/// stores rows, a snapshot follows if it may lack some or would count changes twice.
 ///
 /// # Errors
 /// When it was written for another sink or other views, or is ahead of the target.
@@ -175,6 +187,27 @@ pub fn import(
     sink_id: &str,
     views: &[ViewIdentity],
     counts_rows: bool,
+    operator: Operator,
+) -> Result<Checkpoint, SteerError> {
+    let contents = if counts_rows {
+        TargetContents::Rows
+    } else {
+        TargetContents::Events
+    };
+    import_into(stored, given, sink_id, views, contents, operator)
+}
+
+/// [`import`] that can trust the rows of a target without a checkpoint. Internal.
+///
+/// # Errors
+/// As [`import`].
+#[doc(hidden)]
+pub fn import_into(
+    stored: Option<&str>,
+    given: &str,
+    sink_id: &str,
+    views: &[ViewIdentity],
+    contents: TargetContents,
     operator: Operator,
 ) -> Result<Checkpoint, SteerError> {
     let mut given = Checkpoint::parse(given.trim(), sink_id).map_err(|error| match error {
@@ -196,9 +229,23 @@ pub fn import(
             committed: text(committed),
         });
     }
-    let repeats = given.frontier.is_some() && committed != Some(given.frontier);
-    for view in &mut given.views {
-        view.needs_snapshot |= counts_rows && repeats && view.envelope == Envelope::Diff;
+    let repeats = committed != Some(given.frontier);
+    let found = stored.and_then(|text| Checkpoint::parse(text, sink_id).ok());
+    // A damaged checkpoint still shows that the sink has written here.
+    let lacks_rows = |name: &str| match &found {
+        Some(found) => {
+            let mut complete = found.views.iter().filter(|view| !view.needs_snapshot);
+            !complete.any(|view| view.name == name)
+        }
+        None => stored.is_none(),
+    };
+    for view in given.views.iter_mut().filter(|_| given.frontier.is_some()) {
+        let counts_twice = repeats && view.envelope == Envelope::Diff;
+        view.needs_snapshot |= match contents {
+            TargetContents::Events => false,
+            TargetContents::Rows => counts_twice || lacks_rows(&view.name),
+            TargetContents::CopiedRows => counts_twice,
+        };
     }
     // The ledger describes the target as the stored checkpoint left it, and a resync that has begun
     // there must still be completed.
@@ -206,9 +253,9 @@ pub fn import(
     annotations.ledger = None;
     let of_target = stored.map(Checkpoint::annotations_in).unwrap_or_default();
     // The target's rows keep their form, unless a snapshot has yet to give them the recorded one.
-    let found = stored.and_then(|text| Checkpoint::parse(text, sink_id).ok());
     if found.is_some_and(|found| found.views.iter().all(|view| !view.needs_snapshot)) {
         annotations.inherit_writer(&of_target);
+        annotations.templates = of_target.templates;
     }
     annotations.resync.extend(of_target.resync);
     annotations.snapshots.extend(of_target.snapshots);
@@ -355,6 +402,31 @@ mod tests {
         };
         let other = import(Some(&stored), &other);
         assert!(matches!(other, Err(SteerError::OtherViews { .. })));
+    }
+
+    #[test]
+    fn an_import_takes_a_snapshot_of_the_views_whose_rows_the_target_may_lack() {
+        use TargetContents::{CopiedRows, Events, Rows};
+        let whole = checkpoint(9, Some(100));
+        let (mut pending, mut without) = (whole.clone(), whole.clone());
+        pending.views[1].needs_snapshot = true;
+        without.views.pop();
+        let [whole, pending, without] = [whole, pending, without].map(|it| it.encode().unwrap());
+        for (stored, contents, expected) in [
+            (None, Rows, [true, true]),
+            (None, CopiedRows, [false, false]),
+            (None, Events, [false, false]),
+            (Some("{"), Rows, [false, false]),
+            (Some(&*whole), Rows, [false, false]),
+            (Some(&*pending), Rows, [false, true]),
+            (Some(&*pending), CopiedRows, [false, false]),
+            (Some(&*without), Rows, [false, true]),
+        ] {
+            let views = [view("a"), view("b")];
+            let next = import_into(stored, &whole, "s", &views, contents, OPERATOR).unwrap();
+            let found = [0, 1].map(|view| next.views[view].needs_snapshot);
+            assert_eq!(found, expected, "{stored:?} {contents:?}");
+        }
     }
 
     #[test]

@@ -16,6 +16,7 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::ledger::{self, BucketSums, Plan, Report, Status, SumRequest};
 use mz_sink_core::owner::Owner;
+use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::{SessionConfig, SessionError, Write};
 use mz_sink_core::types::{Envelope, Frontier, Guarantee, View};
 use tracing::Instrument as _;
@@ -23,7 +24,7 @@ use tracing::Instrument as _;
 use crate::batch::Prepare;
 use crate::command_rows::Rows;
 use crate::disk::blocking;
-use crate::ledger::Ledger;
+use crate::ledger::{Ledger, check_checkpoint};
 use crate::sink::{Page, ReadBack, Retire, Sink};
 use crate::state::SinkState;
 
@@ -266,8 +267,15 @@ impl<'a, S: Sink> Writer<'a, S> {
                 written.await.map_err(WriteError::Ledger)??;
             }
             (Payload::Batch { batch, prepare, .. }, ledger) => {
-                if let Some(ledger) = ledger.as_mut().filter(|_| batch.info.rows > 0) {
-                    ledger.check_ownership(self.sink, expected).await?;
+                let spec = self.state.as_ref().map(|state| state.spec());
+                let is_unchecked = spec.is_some_and(SinkSpec::writes_before_commit)
+                    && !self.sink.checks_checkpoint_first();
+                match ledger {
+                    _ if batch.info.rows == 0 => {}
+                    Some(ledger) => ledger.check_ownership(self.sink, expected).await?,
+                    // A successor may keep a ledger although this worker does not.
+                    None if is_unchecked => check_checkpoint(self.sink, expected).await?,
+                    None => {}
                 }
                 let written = self
                     .sink

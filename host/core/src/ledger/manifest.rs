@@ -1,6 +1,6 @@
 //! The manifest: the one mutable record of a ledger, stored as JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -84,6 +84,10 @@ pub struct Manifest {
     pub next_page: u64,
     /// By view name.
     pub tables: BTreeMap<String, Table>,
+    /// The views that an event sink no longer reads. Their tables are kept for their return, unless the
+    /// space is needed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed: BTreeSet<String>,
 }
 
 impl Manifest {
@@ -97,6 +101,7 @@ impl Manifest {
             latest: 0,
             next_page: 0,
             tables: BTreeMap::new(),
+            removed: BTreeSet::new(),
         }
     }
 

@@ -141,6 +141,11 @@ impl SinkSpec {
         self.hold_limit
     }
 
+    /// Whether a replaced worker's rows can reach the target although its commit fails.
+    pub fn writes_before_commit(&self) -> bool {
+        self.guarantee != Guarantee::Transactional
+    }
+
     pub(crate) fn sends_events(&self) -> bool {
         self.guarantee == Guarantee::AtLeastOnce
     }

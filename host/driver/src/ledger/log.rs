@@ -28,6 +28,10 @@ pub(super) struct Log {
     staged_bytes: u64,
     /// Whether the next update deletes the pages that the manifest does not list.
     collects: bool,
+    /// The removed views whose tables may be evicted: those that the current batch does not add again.
+    pub(super) evictable: Vec<String>,
+    /// Whether the pages of an evicted table are still stored.
+    pub(super) has_evicted: bool,
     max_bytes: u64,
 }
 
@@ -44,6 +48,8 @@ impl Log {
             unsent: Vec::new(),
             staged_bytes: 0,
             collects: false,
+            evictable: Vec::new(),
+            has_evicted: false,
             max_bytes,
         }
     }
@@ -86,11 +92,13 @@ impl Log {
         self.commit(false).await
     }
 
-    /// Empties the ledger, so that it belongs to no checkpoint.
-    pub(super) async fn clear(&mut self) -> Result<(), Error> {
+    /// Empties the ledger except for the tables that it `keeps`, so that it belongs to no checkpoint.
+    pub(super) async fn clear(&mut self, keeps: impl Fn(&str) -> bool) -> Result<(), Error> {
         self.manifest.tags.clear();
-        self.manifest.tables.clear();
-        self.manifest.latest = 0;
+        self.manifest.tables.retain(|name, _| keeps(name));
+        if self.manifest.tables.is_empty() {
+            self.manifest.latest = 0;
+        }
         self.discard_staged();
         self.collects = true;
         self.commit(true).await
@@ -110,7 +118,7 @@ impl Log {
 
     /// Stores the manifest, and deletes every page that it does not list.
     pub(super) async fn publish_and_collect(&mut self, is_durable: bool) -> Result<(), Error> {
-        (self.staged_bytes, self.collects) = (0, true);
+        (self.staged_bytes, self.collects, self.has_evicted) = (0, true, false);
         let listed = |id: &u64| self.manifest.runs().any(|run| run.pages.contains(id));
         self.unsent.retain(|(id, _)| listed(id));
         self.commit(is_durable).await
@@ -177,8 +185,10 @@ impl Log {
     pub(super) async fn stage(&mut self, mut pages: PageWriter) -> Result<Run, Error> {
         let mut run = Run::default();
         self.append(&mut run, &mut pages).await?;
-        if !self.has_room(0) {
-            return Err(Error::Full(self.max_bytes));
+        while !self.has_room(0) {
+            if !self.evict_removed_view() {
+                return Err(Error::Full(self.max_bytes));
+            }
         }
         Ok(run)
     }

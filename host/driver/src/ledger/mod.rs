@@ -16,6 +16,7 @@ mod memory;
 mod options;
 mod record;
 mod rejections;
+mod removed;
 mod scan;
 mod spool;
 mod store;
@@ -388,7 +389,7 @@ impl Ledger {
     async fn clear(&mut self, sink: &mut impl Sink, expected: Option<&str>) {
         let tag = expected.and_then(ledger::tag);
         if self.fence(sink, expected, tag.as_deref()).await.is_ok()
-            && let Err(Error::Store(StoreError::Corrupt)) = self.log.clear().await
+            && let Err(Error::Store(StoreError::Corrupt)) = self.log.clear(|_| false).await
         {
             drop(self.log.store.remove().await);
         }
@@ -397,7 +398,10 @@ impl Ledger {
 
 /// Fails if another checkpoint is stored. A missing one is left for `write` to report: it shows no
 /// successor, and a sink that never stores one must keep working.
-async fn check_checkpoint(sink: &mut impl Sink, expected: Option<&str>) -> Result<(), SinkError> {
+pub(crate) async fn check_checkpoint(
+    sink: &mut impl Sink,
+    expected: Option<&str>,
+) -> Result<(), SinkError> {
     let found = sink.checkpoint().await?;
     if found.is_none() || found.as_deref() == expected {
         Ok(())

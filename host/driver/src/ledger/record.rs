@@ -10,7 +10,7 @@ use mz_sink_core::ledger::{
 };
 use mz_sink_core::release::STREAMED;
 use mz_sink_core::session::Write;
-use mz_sink_core::types::{Envelope, Frontier, View};
+use mz_sink_core::types::{Envelope, Frontier};
 
 use super::compare::{ViewRows, sort_memory};
 use super::log::Sorter;
@@ -121,6 +121,9 @@ impl Ledger {
     ) -> Result<Pending, Error> {
         self.log.discard_staged();
         self.begin(write, plan, committed.as_deref()).await?;
+        if self.deletes_in_snapshots() {
+            self.track_removed_views(write);
+        }
         let mut pending = Pending {
             tag: plan.tag.clone(),
             upper: write.info.upper,
@@ -137,12 +140,11 @@ impl Ledger {
             tables.extend(table.await?.map(|table| (view.name.clone(), table)));
         }
 
-        if self.deletes_in_snapshots() {
-            self.warn_of_forgotten_keys(&write.views);
-        }
-
         let manifest = &mut self.log.manifest;
-        manifest.tables = tables;
+        let removed = &mut manifest.removed;
+        removed.retain(|name| !tables.contains_key(name));
+        manifest.tables.retain(|name, _| removed.contains(name));
+        manifest.tables.extend(tables);
         manifest.tags = committed
             .filter(|_| plan.mode == Mode::Append)
             .into_iter()
@@ -187,6 +189,7 @@ impl Ledger {
     async fn begin(&mut self, write: &Write, plan: &Plan, tag: Option<&str>) -> Result<(), Error> {
         let is_versioned = !plan.resync_of.is_empty()
             || (self.deletes_in_snapshots() && !write.info.snapshot_of.is_empty());
+        let keeps_removed = self.deletes_in_snapshots();
         let manifest = &mut self.log.manifest;
         match plan.mode {
             Mode::Append if !manifest.belongs_to(tag) => Err(Error::Outdated(
@@ -207,21 +210,11 @@ impl Ledger {
                 manifest.tags.clear();
                 Ok(())
             }
-            _ => self.log.clear().await,
-        }
-    }
-
-    /// A delete has to name the view and the key under which its row was sent.
-    fn warn_of_forgotten_keys(&self, views: &[View]) {
-        for (name, table) in &self.log.manifest.tables {
-            let is_kept = |view: &View| view.name == *name && table.layout.identifies_rows_of(view);
-            if !table.runs.is_empty() && !views.iter().any(is_kept) {
-                tracing::warn!(
-                    sink_id = %self.sink_id,
-                    view = %name,
-                    "the view was removed or renamed, or its key has changed, so the rows that were \
-                     sent for it get no deletes; remove them at the receiver"
-                );
+            // A removed view cannot be read again.
+            _ => {
+                let is_removed = |name: &str| write.views.iter().all(|view| view.name != name);
+                let keeps = |name: &str| keeps_removed && is_removed(name);
+                self.log.clear(keeps).await
             }
         }
     }
@@ -257,6 +250,7 @@ impl Ledger {
             .clone()
             .filter(|it| it.layout.identifies_rows_of(view));
         let deletes_in_snapshots = self.deletes_in_snapshots();
+        let has_stale_doubts = self.was_removed_in_flight(write, &view.name);
         let mut rows = ViewRows {
             log: &mut self.log,
             reader,
@@ -330,7 +324,8 @@ impl Ledger {
                 marks = rows.record_with_deletes(&table, time, spool).await?;
             } else {
                 // In a ledger that does not match the checkpoint, no change is known to be committed.
-                let committed = write.info.committed.filter(|_| plan.mode == Mode::Append);
+                let is_current = plan.mode == Mode::Append && !has_stale_doubts;
+                let committed = write.info.committed.filter(|_| is_current);
                 let mut letters = Vec::new();
                 if convertible.is_some() {
                     letters = blocking(|| (self.dead_letters)()).map_err(Error::DeadLetters)?;
@@ -363,6 +358,7 @@ impl Ledger {
     /// Records that the batch is committed, and merges runs if that is due.
     pub(super) async fn confirm(&mut self, pending: Pending) -> Result<(), Error> {
         let collects = pending.has_selections
+            || self.log.has_evicted
             || !pending.replacements.is_empty()
             || !pending.spool.segments.is_empty();
         let mut tables = self.log.manifest.tables.clone();

@@ -115,7 +115,9 @@ impl Log {
     /// Merges runs until none is due. Nothing else may be staged.
     pub(super) async fn compact(&mut self, committed: Frontier) -> Result<(), Error> {
         loop {
-            let mut tables = self.manifest.tables.iter();
+            // The frontier says nothing about the changes that were in flight when a view was removed.
+            let tables = self.manifest.tables.iter();
+            let mut tables = tables.filter(|(name, _)| !self.manifest.removed.contains(*name));
             let due = tables.find_map(|(name, table)| {
                 let runs = table.next_merge()?;
                 Some((name.clone(), runs.len() == table.runs.len(), runs))

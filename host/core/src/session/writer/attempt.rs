@@ -192,8 +192,13 @@ impl Writer {
         };
         self.attempt += 1;
         in_flight.unknown = None;
-        let settings = &self.spec.settings.schema.settings;
-        self.annotations = self.annotations.next(settings, &in_flight.next.views);
+        let (schema, identities) = (&self.spec.settings.schema, &in_flight.next.views);
+        self.annotations = self.annotations.next(&schema.settings, identities);
+        if schema.binds_templates(&self.config) {
+            let advances = Some(in_flight.info.upper) > self.committed;
+            let templates = &schema.templates;
+            templates.record(&mut self.annotations, identities, advances);
+        }
         self.annotations.ledger.clone_from(&in_flight.tag);
         if self.environment.is_some() {
             self.annotations.environment.clone_from(&self.environment);

@@ -6,6 +6,8 @@ use e2e::Host;
 
 use super::{ORDERS, Site, logged, until};
 
+const ONCE: &str = "run --once";
+
 impl Site {
     /// Waits for a commit after the present, checks the target with `verify`, and stops the worker.
     /// Returns the namespace that readers use.
@@ -72,4 +74,86 @@ async fn postgres_keeps_a_ledger_only_on_request() {
     let generation = site.verified(site.start("run")).await;
     site.gap().await;
     assert_eq!(site.verified(site.start("run")).await, generation);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_snapshot_after_lost_history_does_not_pick_up_another_namespace_template() {
+    let site = Site::new().await;
+    let sink = site.turbopuffer().replace("--key k", "--key k,v");
+    site.init(&format!("{sink} --set sink.namespace=t-{{k}}"), "")
+        .await;
+    site.command(ONCE, 0).await;
+    let exported = site.command("checkpoint export", 0).await;
+
+    fs::remove_dir_all(site.world.file("user-state")).unwrap();
+    site.world.lose_history(ORDERS).await.unwrap();
+    site.edit("t-{k}", "t-{v}");
+    for command in [ONCE, "verify --repair --yes"] {
+        let output = site.refuses(command, "settings-changed").await;
+        assert!(output.contains("sink.namespace changed"), "{output}");
+    }
+    assert!(site.command("check", 1).await.contains("sink.namespace"));
+    assert_eq!(site.command("checkpoint export", 0).await, exported);
+
+    site.command("resnapshot --view orders --yes", 0).await;
+    site.verified(site.start("run")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_fenced_worker_without_a_ledger_writes_nothing_that_a_resync_would_miss() {
+    let site = Site::new().await;
+    site.init(&site.turbopuffer(), "").await;
+    site.control.set_retention(ORDERS, 86_400_000).unwrap();
+    // Without idle commits, only its next batch shows it that it was replaced.
+    let mut fenced =
+        site.start("run --set source.on_history_loss=resnapshot --set commit.idle_interval=10min");
+    until(&mut fenced, async |_| {
+        !site.status().await["frontier"].is_null()
+    })
+    .await;
+    site.command(ONCE, 0).await;
+    let generation = site.status().await["generation"].to_string();
+
+    site.sql(&["INSERT INTO data.blue VALUES (9, 'late')"])
+        .await;
+    let ended = fenced.end(e2e::PATIENCE).await.unwrap();
+    ended.assert(3, &["error[fenced]"]);
+    site.sql(&["DELETE FROM data.blue WHERE k = 9"]).await;
+    site.control.set_retention(ORDERS, 1000).unwrap();
+    site.world.lose_history(ORDERS).await.unwrap();
+    assert_eq!(site.verified(site.start("run")).await, generation);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn an_import_into_an_empty_target_takes_a_snapshot_unless_the_rows_were_copied() {
+    let site = Site::new().await;
+    site.control.set_retention(ORDERS, 3_600_000).unwrap();
+    let redis = redis_server::Server::start(&[]).await.unwrap();
+    let url = redis.url();
+    site.configure(&format!(
+        "component.file = 'redis'\ncapabilities.redis.main.url = '{url}'"
+    ));
+    site.command(ONCE, 0).await;
+    let exported = site.command("checkpoint export", 0).await;
+    fs::write(site.directory.join("old"), exported).unwrap();
+    let import = "checkpoint import --from old --yes";
+
+    redis.query::<()>(&["FLUSHALL"]).await.unwrap();
+    // The second import finds a checkpoint, but still no rows.
+    for _ in 0..2 {
+        let output = site.command(import, 0).await;
+        assert!(output.contains("takes a snapshot of orders"), "{output}");
+    }
+    site.command(ONCE, 0).await;
+    site.command("verify", 0).await;
+
+    redis.query::<()>(&["DEL", "mz-wasm-sink:s"]).await.unwrap();
+    site.command(&format!("{import} --rows-copied"), 0).await;
+    let generation = site.status().await["generation"].clone();
+    site.command(ONCE, 0).await;
+    assert_eq!(site.status().await["generation"], generation);
+    site.command("verify", 0).await;
 }

@@ -14,6 +14,7 @@ mod ledger;
 mod once;
 mod previous_rows;
 mod queries;
+mod removed_views;
 mod state;
 
 use std::ffi::OsStr;

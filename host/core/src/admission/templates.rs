@@ -1,0 +1,168 @@
+//! Settings that route rows by their key, such as `namespace = "docs-{tenant}"`.
+//!
+//! Readers apply the same template, so rows that were written with another one reach the wrong reader.
+//! Unlike other stored settings, a template is therefore not picked up by a snapshot that the host
+//! takes by itself, for example after lost history. The sink cannot tell the two kinds apart.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use crate::catalog::CatalogError;
+use crate::checkpoint::{Annotations, Checkpoint, ViewIdentity};
+
+/// The top-level strings of `[sink]` that have placeholders, without URLs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Templates(Vec<Template>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Template {
+    setting: String,
+    placeholders: Vec<String>,
+    digest: String,
+}
+
+impl Template {
+    fn parse(setting: &str, value: &Value) -> Option<Self> {
+        // An address may change.
+        let text = value.as_str().filter(|text| !text.contains("://"))?;
+        let opened = text.split('{').skip(1);
+        let placeholders: Vec<_> = opened
+            .filter_map(|rest| Some(rest.split_once('}')?.0.to_owned()))
+            .collect();
+        (!placeholders.is_empty()).then(|| Self {
+            setting: setting.into(),
+            placeholders,
+            digest: hex::encode(&Sha256::digest(text)[..8]),
+        })
+    }
+
+    /// Whether it names a key column of `view`, or a position in its key.
+    fn routes(&self, view: &ViewIdentity) -> bool {
+        self.placeholders.iter().any(|name| {
+            let position = name.parse::<usize>();
+            view.key.contains(name) || position.is_ok_and(|it| (1..=view.key.len()).contains(&it))
+        })
+    }
+}
+
+impl Templates {
+    pub(crate) fn of(settings: &Value) -> Self {
+        let settings = settings.as_object().into_iter().flatten();
+        let templates = settings.filter_map(|(name, value)| Template::parse(name, value));
+        Self(templates.collect())
+    }
+
+    fn digests(&self, views: &[ViewIdentity]) -> BTreeMap<String, String> {
+        let templates = self.0.iter();
+        templates
+            .filter(|template| views.iter().any(|view| template.routes(view)))
+            .map(|template| (template.setting.clone(), template.digest.clone()))
+            .collect()
+    }
+
+    /// Records them in a worker's checkpoint. One that has none yet adopts them only with a write that
+    /// `advances` its frontier, because a sink that knows its earlier template refuses just those.
+    pub(crate) fn record(&self, next: &mut Annotations, views: &[ViewIdentity], advances: bool) {
+        if advances || next.templates.is_some() {
+            next.templates = Some(self.digests(views));
+        }
+    }
+
+    /// Refuses other templates than the recorded ones, unless a command has just asked for a snapshot.
+    pub(crate) fn check(
+        &self,
+        stored: &Checkpoint,
+        view: &ViewIdentity,
+    ) -> Result<(), CatalogError> {
+        let is_requested = view.needs_snapshot && stored.is_released();
+        let recorded = stored.annotations().templates;
+        let Some(then) = recorded.filter(|_| stored.frontier.is_some() && !is_requested) else {
+            return Ok(());
+        };
+        let now = self.digests(&stored.views);
+        let added = now.keys().filter(|name| !then.contains_key(*name));
+        let changed: Vec<_> = (then.keys().chain(added))
+            .filter(|name| then.get(*name) != now.get(*name))
+            .map(|name| format!("sink.{name}"))
+            .collect();
+        if changed.is_empty() {
+            return Ok(());
+        }
+        Err(CatalogError::SettingsChanged {
+            view: view.name.clone(),
+            settings: changed.join(", "),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::steer::{self, Operator};
+    use crate::types::Envelope;
+
+    const OPERATOR: Operator = Operator {
+        command: 1,
+        beyond: 9,
+    };
+
+    fn templates(namespace: &str) -> Templates {
+        Templates::of(&json!({ "namespace": namespace }))
+    }
+
+    /// A worker's checkpoint.
+    fn written(namespace: &str, advances: bool) -> Checkpoint {
+        let view = ViewIdentity {
+            name: "docs".into(),
+            object: "d.s.docs".into(),
+            id: "u1".into(),
+            shard: None,
+            envelope: Envelope::Upsert,
+            key: vec!["tenant".into(), "id".into()],
+            columns: Vec::new(),
+            needs_snapshot: false,
+        };
+        let mut annotations = Annotations::default();
+        let views = vec![view];
+        templates(namespace).record(&mut annotations, &views, advances);
+        Checkpoint {
+            nonce: annotations.append_to("0-1".into()),
+            views,
+            ..steer::reset(None, "s", "d", Vec::new(), OPERATOR)
+        }
+    }
+
+    fn admits(namespace: &str, stored: &Checkpoint) -> bool {
+        templates(namespace).check(stored, &stored.views[0]).is_ok()
+    }
+
+    #[test]
+    fn only_a_requested_snapshot_picks_up_another_template() {
+        for (then, now, is_same) in [
+            ("t-{tenant}", "t-{tenant}", true),
+            ("t-{tenant}", "t-{id}", false),
+            ("t-{1}", "t-{2}", false),
+            ("t-{tenant}", "t", false),
+            ("t", "t-{tenant}", false),
+            ("t", "u", true),
+            ("{app}", "{other}-{3}", true),
+            ("http://a/{id}", "http://b/{id}", true),
+        ] {
+            let mut stored = written(then, true);
+            assert_eq!(admits(now, &stored), is_same, "{then} {now}");
+            let requested = steer::ask_for_snapshot(&stored, &[], OPERATOR);
+            assert!(requested.is_ok_and(|it| admits(now, &it)), "{then} {now}");
+            stored.views[0].needs_snapshot = true;
+            assert_eq!(admits(now, &stored), is_same, "interrupted: {then} {now}");
+        }
+    }
+
+    #[test]
+    fn a_claim_does_not_adopt_a_template_that_the_sink_may_still_refuse() {
+        assert!(admits("t-{tenant}", &written("t-{id}", false)));
+    }
+}
