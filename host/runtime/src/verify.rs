@@ -11,7 +11,9 @@ use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::Guarantee;
 use mz_sink_core::verify::Fault;
-use mz_sink_driver::{Verified, VerifyFailure, VerifyOptions, VerifyProgress};
+#[doc(hidden)]
+pub use mz_sink_driver::{Verified, VerifyProgress};
+use mz_sink_driver::{VerifyFailure, VerifyOptions};
 
 use crate::{Deployment, Failure, dead_letters, random_seed};
 use spawned::SpawnedReadBack;

@@ -20,6 +20,8 @@ mod debounce;
 mod deploy;
 mod desired;
 mod directory;
+#[doc(hidden)]
+pub mod executor;
 #[cfg(test)]
 mod fixtures;
 mod handle;

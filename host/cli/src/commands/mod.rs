@@ -35,6 +35,7 @@ pub mod serve;
 mod settings;
 pub mod shell;
 pub mod tail;
+mod target;
 #[cfg(not(server_only))]
 pub mod test;
 pub mod verify;

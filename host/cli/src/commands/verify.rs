@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use bytesize::ByteSize;
 use clap::Args;
 use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressStyle};
-use mz_sink_admin::recovery::{MAX_DIFFERENCES, VerifyOptions, ViewReport};
-use mz_sink_driver::{Verified, VerifyProgress};
-use mz_sink_runtime::verify::{VerifyRequest, compare};
-use mz_sink_runtime::{Deployment, Failure};
+use mz_sink_admin::recovery::{Command, VerifyOptions, ViewReport};
+use mz_sink_driver::VerifyProgress;
+use mz_sink_runtime::Failure;
 
 use crate::commands::chosen::ChosenSink;
-use crate::commands::remote::{ProcessArguments, ServedSink};
+use crate::commands::remote::ProcessArguments;
 use crate::commands::runtime::block_on;
+use crate::commands::target::{Intent, Target};
 use crate::output::{self, LiveLine};
 use crate::telemetry::{self, LogFormat};
 
@@ -60,12 +60,6 @@ pub struct Arguments {
     server: ProcessArguments,
 }
 
-/// Where the comparison runs.
-enum Verifier {
-    Local(Box<Deployment>),
-    Remote(Box<ServedSink>),
-}
-
 fn percent(text: &str) -> Result<f64, String> {
     match text.trim_end_matches('%').parse() {
         Ok(percent) if percent > 0.0 && percent <= 100.0 => Ok(percent),
@@ -79,30 +73,31 @@ fn percent(text: &str) -> Result<f64, String> {
 /// When they differ, or cannot be compared.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let served = arguments.sink.on_server(&arguments.server)?;
+    let repairs = arguments.repair || arguments.dry_run;
+    let intent = Intent {
+        is_query: arguments.json && !arguments.repair,
+        ..Intent::action("verify", arguments.yes)
+    };
+    let mut target = Target::of(&arguments.sink, &arguments.server, intent)?;
+    if let Target::Local(executor) = &mut target {
+        executor.keeps_differences = repairs;
+    }
     block_on(async {
-        let verifier = match served {
-            Some(sink) => Verifier::Remote(sink.into()),
-            None => {
-                let (component, config) = arguments.sink.find()?;
-                Verifier::Local(Deployment::load(&component, config, None).await?.into())
-            }
-        };
-        let (views, verified) = verifier.verify(arguments).await?;
+        let views = verify(&mut target, arguments).await?;
         print(&views, arguments)?;
         if is_right(&views) {
             return Ok(());
         }
-        if !arguments.repair && !arguments.dry_run {
+        if !repairs {
             return Err(Failure::failed(
                 "different",
                 "the target differs from its view; check for other writers and duplicate keys, and use \
                  --repair to correct it",
             ));
         }
-        repair::repair(&verifier, (&views, &verified), arguments).await?;
+        repair::repair(&mut target, &views, arguments).await?;
         // The target can have rows that no write replaces, for example without a key.
-        let (views, _) = verifier.verify(arguments).await?;
+        let views = verify(&mut target, arguments).await?;
         if is_right(&views) {
             return output::print(if views.iter().any(|view| view.rejected > 0) {
                 "the target now matches except for dead letters\n"
@@ -111,10 +106,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             });
         }
         print(&views, arguments)?;
-        Err(Failure::failed(
-            "different",
-            "the target still differs from its view; use `resnapshot` to rewrite all rows",
-        ))
+        let text = "the target still differs from its view; use `resnapshot` to rewrite all rows";
+        Err(target.advise(Failure::failed("different", text)))
     })
 }
 
@@ -131,47 +124,20 @@ fn print(views: &[ViewReport], arguments: &Arguments) -> Result<(), Failure> {
     output::print(&output::json(&text))
 }
 
-impl Verifier {
-    /// Returns the reports and, for a local repair, the differences behind them.
-    async fn verify(
-        &self,
-        arguments: &Arguments,
-    ) -> Result<(Vec<ViewReport>, Vec<Verified>), Failure> {
-        match self {
-            Self::Local(deployment) => {
-                let verified = verify(deployment, arguments).await?;
-                let report = |view| ViewReport::new(view, arguments.show, arguments.values);
-                Ok((verified.iter().map(report).collect(), verified))
-            }
-            Self::Remote(sink) => {
-                let options = VerifyOptions {
-                    view: arguments.view.clone(),
-                    sample: arguments.sample,
-                    show: arguments.show,
-                    values: arguments.values,
-                    memory: arguments.memory.as_u64(),
-                };
-                Ok((sink.post("verify", &options).await?, Vec::new()))
-            }
-        }
-    }
-}
-
-async fn verify(deployment: &Deployment, arguments: &Arguments) -> Result<Vec<Verified>, Failure> {
-    let request = VerifyRequest {
+async fn verify(target: &mut Target, arguments: &Arguments) -> Result<Vec<ViewReport>, Failure> {
+    let command = Command::Verify(VerifyOptions {
         view: arguments.view.clone(),
-        sample: arguments.sample / 100.0,
-        memory_bytes: arguments.memory.as_u64() as usize,
-        max_differences: if arguments.repair || arguments.dry_run {
-            MAX_DIFFERENCES.max(arguments.show)
-        } else {
-            // One more shows whether there are more.
-            arguments.show.saturating_add(1)
-        },
+        sample: arguments.sample,
+        show: arguments.show,
+        values: arguments.values,
+        memory: arguments.memory.as_u64(),
+    });
+    let Target::Local(executor) = &*target else {
+        return target.execute(command).await;
     };
-    let progress = VerifyProgress::default();
+    let progress = executor.progress();
     tokio::select! {
-        verified = compare(deployment, request, &progress) => verified,
+        views = target.execute(command) => views,
         () = show(&progress) => Ok(Vec::new()),
     }
 }

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use mz_sink_admin::recovery::DeadLetterSummary;
-use mz_sink_core::dead_letter::Selection;
+use mz_sink_admin::recovery::{Command, DeadLetterSummary};
 use mz_sink_runtime::Failure;
-use mz_sink_runtime::dead_letters::{self, counted, entries};
-use serde_json::json;
+use mz_sink_runtime::dead_letters::counted;
+use serde_json::{Value, json};
 
-use super::{FileArguments, Filters, select, warn_of_cut};
-use crate::commands::{component, remote};
+use super::{FileArgument, Filters, NONE, SinkArguments, select};
+use crate::commands::component;
+use crate::commands::runtime::block_on;
+use crate::commands::target::Intent;
 use crate::config::ComponentPlace;
 use crate::format;
 use crate::output::{self, one_line};
@@ -18,15 +19,15 @@ use crate::output::{self, one_line};
 /// As much of an id as is shown.
 const SHORT: usize = 12;
 
-const NONE: &str = "no dead letters\n";
-
 /// Arguments of `dlq list`.
 #[derive(Args)]
 pub struct ListArguments {
     #[arg(value_name = "SINK", help = component::HELP, conflicts_with_all = ["sink", "file"], value_parser = component::argument())]
     component: Option<ComponentPlace>,
     #[command(flatten)]
-    place: FileArguments,
+    file: FileArgument,
+    #[command(flatten)]
+    sink: SinkArguments,
     #[command(flatten)]
     filters: Filters,
     /// Print one JSON object per line.
@@ -43,7 +44,9 @@ pub struct ShowArguments {
     /// The dead letter's id, or a unique prefix of it.
     id: String,
     #[command(flatten)]
-    place: FileArguments,
+    file: FileArgument,
+    #[command(flatten)]
+    sink: SinkArguments,
 }
 
 /// Shows which there are.
@@ -51,26 +54,10 @@ pub struct ShowArguments {
 /// # Errors
 /// When the file cannot be read.
 pub fn list(mut arguments: ListArguments) -> Result<(), Failure> {
-    arguments.filters.sink_id = arguments.place.sink_id_filter(arguments.component.as_ref());
-    let (place, sink) = (&arguments.place, arguments.component.as_ref());
-    let selection = arguments.filters.selection(&[]);
-    if let Some(sink) = place.on_server(sink)? {
-        return print(&select(&selection, sink.dead_letters()?)?, &arguments);
-    }
-    let store = if place.file.is_some() {
-        place.read(sink)?
-    } else {
-        let config = place.config(sink, false)?;
-        // A sink makes its file when it starts. One that somebody names should be there.
-        let path = config.dead_letter.path.as_ref();
-        if path.is_some_and(|path| !path.exists()) {
-            return output::print(if arguments.json { "" } else { NONE });
-        }
-        dead_letters::read(&config)?
-    };
-    warn_of_cut(&*store);
-    let chosen = entries(&*store, &selection)?;
-    let chosen: Vec<_> = chosen.iter().map(DeadLetterSummary::from).collect();
+    let (named, file) = (arguments.component.as_ref(), arguments.file.file.as_deref());
+    let (filters, intent) = (&mut arguments.filters, Intent::query("dlq list"));
+    let mut target = arguments.sink.target(named, file, filters, intent)?;
+    let chosen = block_on(select(&mut target, &filters.selection(&[])))?;
     print(&chosen, &arguments)
 }
 
@@ -120,29 +107,21 @@ fn print(chosen: &[DeadLetterSummary], arguments: &ListArguments) -> Result<(), 
 ///
 /// # Errors
 /// When the file cannot be read, or has no such entry.
-pub fn show(arguments: &ShowArguments) -> Result<(), Failure> {
-    let selection = Selection {
-        ids: vec![arguments.id.clone()],
-        ..Selection::default()
-    };
-    if let Some(sink) = arguments.place.on_server(arguments.component.as_ref())? {
-        sink.require_recovery()?;
-        for letter in select(&selection, sink.dead_letters()?)? {
-            let value: serde_json::Value =
-                sink.get(&format!("dead-letters/{}", remote::part(&letter.id)))?;
+pub fn show(mut arguments: ShowArguments) -> Result<(), Failure> {
+    let (named, file) = (arguments.component.as_ref(), arguments.file.file.as_deref());
+    let (filters, intent) = (&mut Filters::default(), Intent::query("dlq show"));
+    let mut target = arguments.sink.target(named, file, filters, intent)?;
+    target.require_recovery()?;
+    block_on(async {
+        for letter in select(&mut target, &filters.selection(&[arguments.id])).await? {
+            let value: Value = target.execute(Command::ShowDeadLetter(letter.id)).await?;
             output::print(&output::json(&format!("{value:#}\n")))?;
         }
-        return Ok(());
-    }
-    let store = arguments.place.read(arguments.component.as_ref())?;
-    for entry in entries(&*store, &selection)? {
-        let value: serde_json::Value = serde_json::from_str(&entry.line).unwrap_or_default();
-        output::print(&output::json(&format!("{value:#}\n")))?;
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
-fn to_json(entry: &DeadLetterSummary) -> serde_json::Value {
+fn to_json(entry: &DeadLetterSummary) -> Value {
     json!({
         "id": entry.id,
         "sink_id": entry.sink_id,

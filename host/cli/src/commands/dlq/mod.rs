@@ -5,27 +5,26 @@ mod list;
 mod replay;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use mz_sink_admin::recovery::DeadLetterSummary;
-use mz_sink_core::dead_letter::{Entry, Selection};
-use mz_sink_driver::LetterFile;
-use mz_sink_runtime::dead_letters::{self, LetterStore, entries, file_failure};
+use mz_sink_admin::recovery::{self, DeadLetterSummary};
+use mz_sink_core::dead_letter::Selection;
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate;
 
 use crate::commands::chosen::Scope;
 use crate::commands::component;
 use crate::commands::endpoints::Endpoints;
-use crate::commands::remote::{ProcessArguments, ServedSink};
-use crate::commands::runtime::block_on;
-use crate::config::{ComponentPlace, Config};
-use crate::output;
+use crate::commands::remote::ProcessArguments;
+use crate::commands::target::{Intent, Target};
+use crate::config::ComponentPlace;
 use crate::telemetry::{self, LogFormat};
 
 /// As many ids as fit into the admin API's limit of 1 MiB.
 const IDS_PER_REQUEST: usize = 10_000;
+
+const NONE: &str = "no dead letters\n";
 
 /// Arguments of `dlq`.
 #[derive(Args)]
@@ -70,19 +69,23 @@ pub fn run(arguments: Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     match arguments.command {
         Command::List(arguments) => list::list(arguments),
-        Command::Show(arguments) => list::show(&arguments),
+        Command::Show(arguments) => list::show(arguments),
         Command::Replay(arguments) => replay::run(arguments),
         Command::Discard(arguments) => discard::run(arguments),
     }
 }
 
-/// Where the dead letters are.
 #[derive(Args)]
-struct FileArguments {
+struct FileArgument {
     /// The dead-letter file. Default: `dead_letter.path` or `dead_letter.store` from the
     /// configuration.
     #[arg(long, value_name = "FILE", conflicts_with = "from")]
     file: Option<PathBuf>,
+}
+
+/// Whose dead letters they are.
+#[derive(Args)]
+struct SinkArguments {
     #[command(flatten)]
     scope: Scope,
     #[command(flatten)]
@@ -91,51 +94,49 @@ struct FileArguments {
     server: ProcessArguments,
 }
 
-impl FileArguments {
-    fn sink_id_filter(&mut self, sink: Option<&ComponentPlace>) -> Option<String> {
-        self.scope
-            .sink_id_filter(sink, &self.endpoints, &self.server)
-    }
-
-    fn on_server(&self, sink: Option<&ComponentPlace>) -> Result<Option<ServedSink>, Failure> {
-        let is_local = self.file.is_some() || self.endpoints.is_given();
-        self.scope.on_server(sink, is_local, &self.server)
-    }
-
-    fn read(&self, sink: Option<&ComponentPlace>) -> Result<Box<dyn LetterStore>, Failure> {
-        match &self.file {
-            Some(file) => Ok(Box::new(LetterFile::read(file).map_err(file_failure)?)),
-            None => dead_letters::read(&self.config(sink, false)?),
+impl SinkArguments {
+    /// Also passes `--sink-id` to `filters`.
+    fn target(
+        &mut self,
+        named: Option<&ComponentPlace>,
+        file: Option<&Path>,
+        filters: &mut Filters,
+        intent: Intent,
+    ) -> Result<Target, Failure> {
+        let Self {
+            scope,
+            endpoints,
+            server,
+        } = self;
+        filters.sink_id = scope.sink_id_filter(named, endpoints, server);
+        let is_local = file.is_some() || endpoints.is_given();
+        if let Some(sink) = scope.on_server(named, is_local, server)? {
+            return Ok(Target::remote(sink, intent));
         }
-    }
-
-    fn lock(&self, sink: Option<&ComponentPlace>) -> Result<Box<dyn LetterStore>, Failure> {
-        match &self.file {
-            Some(file) => Ok(Box::new(LetterFile::lock(file).map_err(file_failure)?)),
-            None => dead_letters::lock(&self.config(sink, true)?),
+        let mut target = match file {
+            Some(file) => Target::dead_letter_file(file, intent),
+            None => {
+                let found = scope.find_or_derive(named, endpoints)?;
+                // The component may never be loaded, so a mistyped name or id would go unnoticed.
+                if let Some(name) = named.and_then(locate::as_name)
+                    && Builtin::named(name).is_none()
+                    && found.component().ok().as_ref() == named
+                {
+                    let text = format!("{name} is neither this sink nor the id of a dead letter");
+                    return Err(Failure::usage("arguments", text));
+                }
+                Target::local(found, server, intent)?
+            }
+        };
+        if let Target::Local(executor) = &mut target {
+            executor.other_sink_id.clone_from(&filters.sink_id);
         }
-    }
-
-    fn config(&self, sink: Option<&ComponentPlace>, for_update: bool) -> Result<Config, Failure> {
-        let found = self.scope.find_or_derive(sink, &self.endpoints)?;
-        // The component is not loaded here, so a mistyped name or id would go unnoticed.
-        if let Some(name) = sink.and_then(locate::as_name)
-            && Builtin::named(name).is_none()
-            && found.component().ok().as_ref() == sink
-        {
-            let text = format!("{name} is neither this sink nor the id of a dead letter");
-            return Err(Failure::usage("arguments", text));
-        }
-        block_on(dead_letters::locate(
-            found.component(),
-            found.config,
-            for_update,
-        ))
+        Ok(target)
     }
 }
 
 /// Which dead letters are meant.
-#[derive(Args)]
+#[derive(Default, Args)]
 struct Filters {
     /// Select only dead letters of this view.
     #[arg(long, value_name = "NAME")]
@@ -196,27 +197,24 @@ impl Chosen {
         Ok(None)
     }
 
-    fn of(&self, letters: &dyn LetterStore) -> Result<Vec<Entry>, Failure> {
-        entries(letters, &self.selection()?)
-    }
-
-    /// Returns the number of selected dead letters, and their ids for each request. After a prompt,
+    /// Returns the number of selected dead letters, and their ids for each command. After a prompt,
     /// ids are always explicit, so that a dead letter that arrives meanwhile is not affected.
-    fn on_server(
+    async fn select(
         &self,
-        sink: &ServedSink,
+        target: &mut Target,
         is_unprompted: bool,
     ) -> Result<(usize, Vec<Vec<String>>), Failure> {
-        sink.require_recovery()?;
-        let chosen = select(&self.selection()?, sink.dead_letters()?)?;
+        target.require_recovery()?;
+        let chosen = select(target, &self.selection()?).await?;
         if self.all && self.filters.sink_id.is_none() && is_unprompted {
             return Ok((chosen.len(), vec![Vec::new()]));
         }
         let ids: Vec<_> = chosen.into_iter().map(|letter| letter.id).collect();
-        Ok((
-            ids.len(),
-            ids.chunks(IDS_PER_REQUEST).map(Vec::from).collect(),
-        ))
+        let max_ids = match target {
+            Target::Local(_) => usize::MAX,
+            Target::Remote(_) => IDS_PER_REQUEST,
+        };
+        Ok((ids.len(), ids.chunks(max_ids).map(Vec::from).collect()))
     }
 
     fn selection(&self) -> Result<Selection, Failure> {
@@ -232,26 +230,17 @@ impl Chosen {
     }
 }
 
-/// Applies a selection to a server's list.
-fn select(
+/// Lists the selected dead letters.
+async fn select(
+    target: &mut Target,
     selection: &Selection,
-    mut letters: Vec<DeadLetterSummary>,
 ) -> Result<Vec<DeadLetterSummary>, Failure> {
+    let mut letters: Vec<DeadLetterSummary> =
+        target.execute(recovery::Command::ListDeadLetters).await?;
     let entries: Vec<_> = letters.iter().map(DeadLetterSummary::to_entry).collect();
     let chosen = selection.of(&entries);
     let chosen = chosen.map_err(|error| Failure::usage("arguments", error))?;
     let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
     letters.retain(|letter| ids.contains(&letter.id));
     Ok(letters)
-}
-
-/// What a worker that was killed has left of a line.
-fn warn_of_cut(letters: &dyn LetterStore) {
-    if letters.letters().fragment.is_some() {
-        // Without a reader nothing is lost.
-        drop(output::tell(
-            "ignoring the last line, which was only partly written; its row will be delivered \
-             again",
-        ));
-    }
 }

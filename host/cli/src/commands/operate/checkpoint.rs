@@ -4,16 +4,18 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use mz_sink_core::checkpoint::{Checkpoint, MAX_BYTES, ViewIdentity};
-use mz_sink_core::steer;
-use mz_sink_core::types::Guarantee;
+use mz_sink_core::steer::{self, TargetContents};
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
 
-use super::{table, time};
+use super::{table, time, with_sink};
 use crate::commands::chosen::{ChosenSink, NamedSink};
 use crate::commands::confirm::confirm;
-use crate::commands::runtime::block_on;
+use crate::commands::target::Intent;
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
+
+const UNCHANGED: &str = "nothing was changed\n";
 
 /// Arguments of `checkpoint`.
 #[derive(clap::Args)]
@@ -38,12 +40,17 @@ enum Command {
         sink: ChosenSink,
     },
     /// Resume from a previously exported checkpoint. The sink redelivers the changes since then.
+    ///
+    /// A sink that stores rows takes a snapshot instead if its target has no checkpoint.
     Import {
         #[command(flatten)]
         sink: NamedSink,
         /// The file with the exported checkpoint, or `-` for standard input.
         #[arg(long, value_name = "FILE")]
         from: PathBuf,
+        /// Take no snapshot, because the target already has the rows of this checkpoint.
+        #[arg(long)]
+        rows_copied: bool,
         /// Skip the confirmation prompt.
         #[arg(long, short)]
         yes: bool,
@@ -73,37 +80,53 @@ enum Command {
 /// When there is none, or it cannot be read or written.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    match &arguments.command {
+    let text = match &arguments.command {
         Command::Show { sink, json } => {
-            let (deployment, text) = block_on(stored(sink))?;
-            let found = Checkpoint::parse(&text, &deployment.config.sink_id);
-            let found = found.map_err(|e| Failure::failed("checkpoint-unusable", e))?;
-            output::print(&match json {
-                true => output::json(&format!("{text}\n")),
-                false => shown(&found),
+            with_sink(sink, Intent::query("checkpoint show"), async |deployment| {
+                let text = stored(&deployment).await?;
+                let found = Checkpoint::parse(&text, &deployment.config.sink_id);
+                let found = found.map_err(|e| Failure::failed("checkpoint-unusable", e))?;
+                Ok(if *json {
+                    output::json(&format!("{text}\n"))
+                } else {
+                    shown(&found)
+                })
             })
         }
         Command::Export { sink } => {
-            let (_, text) = block_on(stored(sink))?;
-            output::print(&format!("{text}\n"))
+            let export = async |deployment| Ok(stored(&deployment).await? + "\n");
+            with_sink(sink, Intent::query("checkpoint export"), export)
         }
-        Command::Import { sink, from, yes } => {
+        Command::Import {
+            sink,
+            from,
+            rows_copied,
+            yes,
+        } => {
             let given = read(from)?;
-            import(&sink.clone().into(), &given, *yes)
+            let intent = Intent::action("checkpoint import", *yes);
+            let import = async |deployment| import(&deployment, &given, *rows_copied, *yes).await;
+            with_sink(&sink.clone().into(), intent, import)
         }
-        Command::AcceptComponent { sink, yes } => block_on(accept_component(sink, *yes)),
-        Command::Reset { sink, yes } => reset(sink, *yes),
-    }
+        Command::AcceptComponent { sink, yes } => {
+            let intent = Intent::action("checkpoint accept-component", *yes);
+            with_sink(sink, intent, async |it| accept_component(&it, *yes).await)
+        }
+        Command::Reset { sink, yes } => {
+            let intent = Intent::action("checkpoint reset", *yes);
+            with_sink(sink, intent, async |it| reset(&it, *yes).await)
+        }
+    };
+    output::print(&text?)
 }
 
-async fn stored(sink: &ChosenSink) -> Result<(Deployment, String), Failure> {
-    let deployment = super::load(sink).await?;
+async fn stored(deployment: &Deployment) -> Result<String, Failure> {
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let session = deployment.session();
     let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
     let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
     match standing.stored {
-        Some(text) => Ok((deployment, text)),
+        Some(text) => Ok(text),
         None => Err(Failure::failed(
             "nothing-committed",
             "there is no checkpoint yet: run the sink first",
@@ -155,69 +178,67 @@ fn read(from: &Path) -> Result<String, Failure> {
     read().map_err(|e| Failure::usage("arguments", format!("{}: {e}", from.display())))
 }
 
-fn import(sink: &ChosenSink, given: &str, is_sure: bool) -> Result<(), Failure> {
+async fn import(
+    deployment: &Deployment,
+    given: &str,
+    rows_copied: bool,
+    is_sure: bool,
+) -> Result<String, Failure> {
     let question = "resume from this checkpoint? The sink redelivers the changes since then, and \
                     the target is consistent again once it has caught up.";
     if !confirm(question, is_sure)? {
-        return output::print("nothing was changed\n");
+        return Ok(UNCHANGED.into());
     }
-    let written = block_on(async {
-        let deployment = super::load(sink).await?;
-        let sink_id = &deployment.config.sink_id;
-        let counts = deployment.inspection.guarantee != Guarantee::AtLeastOnce;
-        let decide = |stored: Option<&str>, views: Vec<_>| {
-            steer::import(
-                stored,
-                given,
-                sink_id,
-                &views,
-                counts,
-                checkpoint_ops::operator(),
-            )
-        };
-        checkpoint_ops::update(&deployment, decide).await
-    })?;
-    output::print(&format!(
-        "the sink resumes from {}\n",
-        written.frontier.map_or("the beginning".into(), time)
-    ))
+    let contents = match deployment.inspection.guarantee {
+        Guarantee::AtLeastOnce => TargetContents::Events,
+        _ if rows_copied => TargetContents::CopiedRows,
+        _ => TargetContents::Rows,
+    };
+    let sink_id = &deployment.config.sink_id;
+    let decide = |stored: Option<&str>, views: Vec<_>| {
+        let operator = checkpoint_ops::operator();
+        steer::import_into(stored, given, sink_id, &views, contents, operator)
+    };
+    let written = checkpoint_ops::update(deployment, decide).await?;
+    let frontier = written.frontier.map_or("the beginning".into(), time);
+    let mut text = format!("the sink resumes from {frontier}\n");
+    let reloaded = written.views.iter().filter(|view| view.needs_snapshot);
+    let reloaded: Vec<_> = reloaded.map(|view| view.name.as_str()).collect();
+    if !reloaded.is_empty() {
+        text += &format!("it takes a snapshot of {}", one_line(&reloaded.join(", ")));
+        if contents == TargetContents::Rows && deployment.session().envelope == Envelope::Upsert {
+            text += ", because the target may lack rows; if you have copied them, import again \
+                     with --rows-copied";
+        }
+        text.push('\n');
+    }
+    Ok(text)
 }
 
-async fn accept_component(sink: &ChosenSink, is_sure: bool) -> Result<(), Failure> {
-    let deployment = super::load(sink).await?;
+async fn accept_component(deployment: &Deployment, is_sure: bool) -> Result<String, Failure> {
     let name = &deployment.inspection.name;
     let question = format!("does {name:?} store its rows exactly as the previous component did?");
     if !confirm(&question, is_sure)? {
-        return output::print("nothing was changed\n");
+        return Ok(UNCHANGED.into());
     }
-    checkpoint_ops::accept_component(&deployment).await?;
-    output::print(&format!(
+    checkpoint_ops::accept_component(deployment).await?;
+    Ok(format!(
         "{name:?} resumes from the checkpoint when the sink is started or restarted\n"
     ))
 }
 
-fn reset(sink: &ChosenSink, is_sure: bool) -> Result<(), Failure> {
-    let text = block_on(async {
-        let deployment = super::load(sink).await?;
-        let about = checkpoint_ops::snapshot_effect(&deployment);
-        let question = format!(
-            "discard the sink's progress? It restarts with a snapshot of every view. {about}"
-        );
-        if !confirm(&question, is_sure)? {
-            return Ok("nothing was changed\n".to_owned());
-        }
-        let (sink_id, digest) = (&deployment.config.sink_id, &deployment.inspection.digest);
-        let decide = |stored: Option<&str>, views| {
-            Ok(steer::reset(
-                stored,
-                sink_id,
-                digest,
-                views,
-                checkpoint_ops::operator(),
-            ))
-        };
-        checkpoint_ops::update(&deployment, decide).await?;
-        Ok(format!("the sink restarts with a snapshot. {about}\n"))
-    })?;
-    output::print(&text)
+async fn reset(deployment: &Deployment, is_sure: bool) -> Result<String, Failure> {
+    let about = checkpoint_ops::snapshot_effect(deployment);
+    let question =
+        format!("discard the sink's progress? It restarts with a snapshot of every view. {about}");
+    if !confirm(&question, is_sure)? {
+        return Ok(UNCHANGED.into());
+    }
+    let (sink_id, digest) = (&deployment.config.sink_id, &deployment.inspection.digest);
+    let decide = |stored: Option<&str>, views| {
+        let operator = checkpoint_ops::operator();
+        Ok(steer::reset(stored, sink_id, digest, views, operator))
+    };
+    checkpoint_ops::update(deployment, decide).await?;
+    Ok(format!("the sink restarts with a snapshot. {about}\n"))
 }

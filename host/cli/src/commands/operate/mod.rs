@@ -20,13 +20,20 @@ use mz_sink_core::types::{CLOSED, Frontier};
 use mz_sink_runtime::{Deployment, Failure};
 
 use crate::commands::chosen::ChosenSink;
+use crate::commands::runtime::block_on;
+use crate::commands::target::{Intent, announce_local};
 use crate::format;
 use crate::output;
 
-/// Loads a sink.
-async fn load(sink: &ChosenSink) -> Result<Deployment, Failure> {
+/// Says which sink a local command acts on, and runs it.
+fn with_sink<T>(
+    sink: &ChosenSink,
+    intent: Intent,
+    command: impl AsyncFnOnce(Deployment) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let (component, config) = sink.find()?;
-    Deployment::load(&component, config, None).await
+    announce_local(&component, &config, intent);
+    block_on(async { command(Deployment::load(&component, config, None).await?).await })
 }
 
 /// A frontier as a time, with the number that Materialize uses.

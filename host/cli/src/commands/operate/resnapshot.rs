@@ -1,12 +1,13 @@
 //! `mz-wasm-sink resnapshot`.
 
-use mz_sink_runtime::{Failure, checkpoint_ops};
-use serde_json::{Value, json};
+use mz_sink_admin::recovery::Command;
+use mz_sink_runtime::Failure;
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
 use crate::commands::remote;
 use crate::commands::runtime::block_on;
+use crate::commands::target::{Intent, Target};
 use crate::output;
 use crate::telemetry::{self, LogFormat};
 
@@ -40,50 +41,37 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         [] => "all views".into(),
         views => views.join(", "),
     };
-    let mut details = json!({ "views": arguments.view });
-    // An older process refuses unknown fields.
-    if arguments.accept_environment {
-        details["accept_environment"] = true.into();
-    }
-    let is_confirmed = |name: &str| {
-        confirm(
-            &format!("take a new snapshot of {what} of {name}?"),
-            arguments.yes,
-        )
+    let command = if arguments.accept_environment {
+        Command::AcceptEnvironment
+    } else {
+        Command::Resnapshot(arguments.view.clone())
     };
-    if let Some(sink) = arguments.sink.on_server(&arguments.server)? {
-        sink.require_recovery()?;
-        if !is_confirmed(&sink.name)? {
+    let (sink, server) = (&arguments.sink, &arguments.server);
+    let intent = Intent::action("resnapshot", arguments.yes);
+    let mut target = if let Some(served) = sink.on_server(server)? {
+        Target::remote(served, intent)
+    } else if let Some(name) = sink.running() {
+        // Its process has the sink's environment variables, and restarts a version that has failed.
+        Target::running(name, server, intent)?
+    } else {
+        Target::local(sink.summarized()?.0, server, intent)?
+    };
+    target.require_recovery()?;
+    block_on(async {
+        let (question, prefix) = match &mut target {
+            Target::Local(executor) => {
+                let effect = executor.snapshot_effect().await?;
+                (format!("{what}? {effect}"), String::new())
+            }
+            Target::Remote(sink) => {
+                let name = &sink.selector.name;
+                (format!("{what} of {name}?"), format!("{name}: "))
+            }
+        };
+        if !confirm(&format!("take a new snapshot of {question}"), arguments.yes)? {
             return output::print("nothing was changed\n");
         }
-        let done: Value = block_on(sink.post("resnapshot", &details))?;
-        let message = output::one_line(done["message"].as_str().unwrap_or("done"));
-        return output::print(&format!("{}: {message}\n", sink.name));
-    }
-    if let Some(name) = arguments.sink.running() {
-        if !is_confirmed(name)? {
-            return output::print("nothing was changed\n");
-        }
-        return output::print(&remote::ask_running(name, "resnapshot", &details)?);
-    }
-    let asked = block_on(async {
-        let deployment = super::load(&arguments.sink).await?;
-        let about = checkpoint_ops::snapshot_effect(&deployment);
-        if !confirm(
-            &format!("take a new snapshot of {what}? {about}"),
-            arguments.yes,
-        )? {
-            return Ok(None);
-        }
-        if arguments.accept_environment {
-            return checkpoint_ops::accept_environment(&deployment)
-                .await
-                .map(Some);
-        }
-        checkpoint_ops::request_snapshot(&deployment, &arguments.view)
-            .await
-            .map(Some)
-    })?;
-    let text = asked.unwrap_or_else(|| "nothing was changed".into());
-    output::print(&format!("{text}\n"))
+        let message = target.message(command).await?;
+        output::print(&format!("{prefix}{message}\n"))
+    })
 }

@@ -8,8 +8,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::client::part;
-use super::{ProcessArguments, here, name, resolve_name};
+use super::{ProcessArguments, name, resolve_name};
 use crate::commands::runtime::block_on;
+use crate::commands::target::Intent;
 use crate::output::{self, one_line};
 
 /// The states in which a sink has a worker.
@@ -34,7 +35,7 @@ pub struct Arguments {
 ///
 /// # Errors
 /// When one cannot be reached, or refuses.
-pub fn run(arguments: &Arguments, action: &str) -> Result<(), Failure> {
+pub fn run(arguments: &Arguments, action: &'static str) -> Result<(), Failure> {
     let Arguments {
         sink,
         config,
@@ -50,7 +51,7 @@ pub fn run(arguments: &Arguments, action: &str) -> Result<(), Failure> {
             .ok_or(failure)
     })?;
     let done = block_on(async {
-        let done = ask(place, &sink, action, &json!({})).await?;
+        let done = ask(place, &sink, action).await?;
         if action == "pause" {
             await_pause(place, &sink).await;
         }
@@ -74,33 +75,20 @@ async fn await_pause(place: &ProcessArguments, sink: &str) {
     let _ = tokio::time::timeout(PAUSE_WAIT, stopped).await;
 }
 
-/// The same with details, for a sink of this user on this machine. Returns what has happened.
-///
-/// # Errors
-/// When it does not run, or refuses.
-pub fn ask_running(sink: &str, action: &str, details: &Value) -> Result<String, Failure> {
-    block_on(ask(&here(), sink, action, details))
-}
-
 async fn ask(
     place: &ProcessArguments,
     sink: &str,
-    action: &str,
-    details: &Value,
+    action: &'static str,
 ) -> Result<String, Failure> {
     let mut text = String::new();
-    let mut found = place.find(sink).await?;
-    // The others follow what is written to the target.
-    if action == "resnapshot" {
-        found.truncate(1);
-    }
-    for (process, sink) in found {
+    for (process, sink) in place.find(sink).await? {
+        Intent::action(action, true).announce(&process.describe(&name(&sink)));
         let path = format!(
             "/api/v1/sinks/{}/{}/{action}",
             part(&sink.tenant),
             part(&sink.sink)
         );
-        let request = process.request(Method::POST, &path).json(details);
+        let request = process.request(Method::POST, &path).json(&json!({}));
         let key = format!("{:016x}{:016x}", random_seed(), random_seed());
         let answer = process.send(request.header("idempotency-key", key)).await?;
         let answer: Value = answer

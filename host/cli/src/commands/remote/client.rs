@@ -80,6 +80,11 @@ impl Process {
         })
     }
 
+    /// Names one of its sinks for messages.
+    pub fn describe(&self, sink: &str) -> String {
+        format!("the sink {sink} of the process at {}", self.place)
+    }
+
     /// A request to a path.
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let request = self.client.request(method, format!("{}{path}", self.base));

@@ -11,9 +11,11 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
 use super::ProcessArguments;
+use super::advice::Selector;
 use super::client::{Process, part, refusal};
 use crate::commands::component;
 use crate::commands::runtime::block_on;
+use crate::commands::target::Intent;
 use crate::config::Document;
 use crate::config::tenants::LONGEST;
 use crate::output::{self, one_line};
@@ -61,11 +63,12 @@ struct Server {
 pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
     let upload = Upload::read(arguments)?;
     let mut body = json!({ "config": upload.config });
-    let name = arguments.name.clone().or_else(|| upload.default_name());
+    let name = arguments.name.clone();
+    let name = name.or_else(|| default_name(&upload.path, upload.component.as_ref()));
     let name =
         name.ok_or_else(|| Failure::usage("arguments", "the sink has no name; add --name NAME"))?;
     block_on(async {
-        let sink = arguments.server.sink(&name).await?;
+        let sink = arguments.server.sink(&name, "deploy").await?;
         match &upload.component {
             Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => {
                 let max_bytes = sink.max_component_bytes.unwrap_or(u64::MAX - 1);
@@ -75,7 +78,10 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
             Some(reference) => body["reference"] = reference.to_string().into(),
             None => {}
         }
-        let progress = format!("deploying {} and waiting for its first commit", sink.name);
+        let progress = format!(
+            "deploying {} and waiting for its first commit",
+            sink.selector.name
+        );
         drop(output::tell(&progress));
         let sent = sink.send(sink.request(Method::PUT).json(&body)).await;
         sent.map_err(|failure| match failure.code() {
@@ -97,7 +103,7 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
 /// Returns an error if the process cannot be reached or refuses, or that version fails to start.
 pub fn rollback(arguments: &NameArguments) -> Result<(), Failure> {
     block_on(async {
-        let sink = arguments.server.sink(&arguments.name).await?;
+        let sink = arguments.server.sink(&arguments.name, "rollback").await?;
         let path = format!("{}/rollback", sink.path);
         let request = sink.process.request(Method::POST, &path);
         // Some load balancers respond with 411 to a POST without a length.
@@ -111,7 +117,7 @@ pub fn rollback(arguments: &NameArguments) -> Result<(), Failure> {
 /// Returns an error if the process cannot be reached, or refuses.
 pub fn remove(arguments: &NameArguments) -> Result<(), Failure> {
     block_on(async {
-        let sink = arguments.server.sink(&arguments.name).await?;
+        let sink = arguments.server.sink(&arguments.name, "remove").await?;
         sink.send(sink.request(Method::DELETE)).await
     })
 }
@@ -172,28 +178,29 @@ impl Upload {
         )));
         Ok(Self { config, ..self })
     }
+}
 
-    fn default_name(&self) -> Option<String> {
-        let file = match &self.component {
-            _ if !self.path.ends_with(load::CONFIG_FILE) => &self.path,
-            Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => path,
-            _ => return None,
-        };
-        Some(file.file_stem()?.to_str()?.to_owned())
-    }
+/// The name under which `deploy` uploads a configuration file.
+pub fn default_name(config: &Path, component: Option<&ComponentPlace>) -> Option<String> {
+    let file = match component {
+        _ if !config.ends_with(load::CONFIG_FILE) => config,
+        Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => path,
+        _ => return None,
+    };
+    Some(file.file_stem()?.to_str()?.to_owned())
 }
 
 /// A sink of one process.
 struct RemoteSink {
     process: Process,
-    name: String,
+    selector: Selector,
     path: String,
     max_component_bytes: Option<u64>,
     json: bool,
 }
 
 impl Server {
-    async fn sink(&self, name: &str) -> Result<RemoteSink, Failure> {
+    async fn sink(&self, name: &str, command: &'static str) -> Result<RemoteSink, Failure> {
         let usage = |text: &str| Failure::usage("arguments", text);
         let process = self.place.single()?;
         let token: TokenInfo = process.get("/api/v1/token").await?;
@@ -220,8 +227,10 @@ impl Server {
             let text = format!("{name:?} is not a valid sink name; use only A-Z a-z 0-9 _ -");
             return Err(usage(&text));
         }
+        let selector = self.place.selector(&format!("{tenant}/{sink}"));
+        Intent::action(command, true).announce(&process.describe(&selector.name));
         Ok(RemoteSink {
-            name: format!("{tenant}/{sink}"),
+            selector,
             path: format!("/api/v1/sinks/{}/{}", part(tenant), part(sink)),
             max_component_bytes: token.max_component_bytes,
             json: self.json,
@@ -236,16 +245,18 @@ impl RemoteSink {
     }
 
     async fn send(&self, request: RequestBuilder) -> Result<(), Failure> {
-        let response = self.process.send(request).await?.json::<Value>().await;
+        let response = self.process.send(request).await;
+        let response = response.map_err(|failure| self.selector.qualify(failure))?;
+        let response = response.json::<Value>().await;
         let response = response.map_err(|error| Failure::failed("http", error))?;
         let message = response["message"].as_str().unwrap_or("done");
         output::print(&if self.json {
             output::json(&format!(
                 "{}\n",
-                json!({ "sink": self.name, "message": message })
+                json!({ "sink": self.selector.name, "message": message })
             ))
         } else {
-            format!("{}: {}\n", self.name, one_line(message))
+            format!("{}: {}\n", self.selector.name, one_line(message))
         })
     }
 }

@@ -1,15 +1,17 @@
 //! The commands that look at running processes and steer their sinks.
 
 mod act;
+mod advice;
 mod client;
 mod deploy;
 mod list;
 mod logs;
 mod recover;
 
-pub use act::{Arguments as ActArguments, ask_running, run as act};
-pub use client::part;
-pub use deploy::{Arguments as DeployArguments, NameArguments, deploy, remove, rollback};
+pub use act::{Arguments as ActArguments, run as act};
+pub use deploy::{
+    Arguments as DeployArguments, NameArguments, default_name, deploy, remove, rollback,
+};
 pub use list::{Arguments as ListArguments, run as list};
 pub use logs::{Arguments as LogsArguments, run as logs};
 pub use recover::ServedSink;
@@ -24,7 +26,12 @@ use mz_sink_supervisor::locate;
 
 use crate::commands::runtime::block_on;
 use crate::output;
+use advice::{Selector, shell_word};
 use client::Process;
+
+const URL_VARIABLE: &str = "MZ_WASM_SINK_URL";
+const TOKEN_VARIABLE: &str = "MZ_WASM_SINK_TOKEN";
+const CA_FILE_VARIABLE: &str = "MZ_WASM_SINK_CA_FILE";
 
 /// The state of a sink that another process writes.
 const STANDING_BY: &str = "standing-by";
@@ -34,18 +41,18 @@ const STANDING_BY: &str = "standing-by";
 pub struct ProcessArguments {
     /// The address of a process, such as http://127.0.0.1:6880. Default: all of your user's
     /// processes on this machine.
-    #[arg(long, visible_alias = "server", env = "MZ_WASM_SINK_URL")]
+    #[arg(long, visible_alias = "server", env = URL_VARIABLE)]
     url: Option<String>,
     /// The environment variable that holds the token for this address.
     #[arg(
         long,
         value_name = "VARIABLE",
-        default_value = "MZ_WASM_SINK_TOKEN",
+        default_value = TOKEN_VARIABLE,
         requires = "url"
     )]
     token_env: String,
     /// A PEM file with the certificate or CA to trust for an https:// address.
-    #[arg(long, value_name = "FILE", env = "MZ_WASM_SINK_CA_FILE")]
+    #[arg(long, value_name = "FILE", env = CA_FILE_VARIABLE)]
     ca_file: Option<PathBuf>,
     /// The socket of a process, if it is not in the default location. Overrides the address.
     #[arg(long, value_name = "PATH")]
@@ -53,6 +60,36 @@ pub struct ProcessArguments {
 }
 
 impl ProcessArguments {
+    /// For a command that has none of these options.
+    pub fn from_environment() -> Self {
+        Self {
+            url: std::env::var(URL_VARIABLE).ok(),
+            token_env: TOKEN_VARIABLE.into(),
+            ca_file: std::env::var_os(CA_FILE_VARIABLE).map(PathBuf::from),
+            socket: None,
+        }
+    }
+
+    /// How another command line selects the sink `name` of these processes.
+    fn selector(&self, name: &str) -> Selector {
+        let path = |path: &Option<PathBuf>| Some(path.as_ref()?.display().to_string());
+        let address = self.address().map(String::from);
+        let token_env = address.as_ref().map(|_| self.token_env.clone());
+        let options = [
+            ("--server", address),
+            ("--token-env", token_env.filter(|it| it != TOKEN_VARIABLE)),
+            ("--ca-file", path(&self.ca_file)),
+            ("--socket", path(&self.socket)),
+        ];
+        let options = options
+            .into_iter()
+            .filter_map(|(option, value)| Some(format!(" {option} {}", shell_word(&value?))));
+        Selector {
+            name: output::one_line(name),
+            options: options.collect(),
+        }
+    }
+
     fn address(&self) -> Option<&str> {
         self.url.as_deref().filter(|_| self.socket.is_none())
     }
@@ -159,6 +196,11 @@ impl ProcessArguments {
         }
         Ok(found)
     }
+}
+
+/// Whether the environment names a server.
+pub fn is_in_environment() -> bool {
+    std::env::var_os(URL_VARIABLE).is_some()
 }
 
 /// The processes of this user on this machine.

@@ -1,14 +1,15 @@
 //! The requests of `status`, `dlq`, `verify` and `resnapshot` to a server.
 
-use mz_sink_admin::recovery::DeadLetterSummary;
+use mz_sink_admin::recovery::{Command, DeadLetterSummary};
 use mz_sink_admin::{Problem, Status, TokenInfo};
 use mz_sink_runtime::Failure;
-use reqwest::{Method, RequestBuilder};
-use serde::Serialize;
+use reqwest::Method;
 use serde::de::DeserializeOwned;
+use serde_json::json;
 
-use super::ProcessArguments;
+use super::advice::Selector;
 use super::client::{Process, part, refusal};
+use super::{ProcessArguments, here};
 use crate::commands::runtime::block_on;
 use crate::output::one_line;
 
@@ -17,8 +18,8 @@ pub struct ServedSink {
     process: Process,
     token: TokenInfo,
     path: String,
-    /// `TENANT/NAME`.
-    pub name: String,
+    /// How a command line selects it.
+    pub selector: Selector,
 }
 
 impl ServedSink {
@@ -45,13 +46,62 @@ impl ServedSink {
                     (status.tenant, status.sink)
                 }
             };
-            Ok(Self {
-                path: format!("/api/v1/sinks/{}/{}", part(&tenant), part(&sink)),
-                name: one_line(&format!("{tenant}/{sink}")),
-                process,
-                token,
-            })
+            Ok(Self::new(server, process, token, (&tenant, &sink)))
         })
+    }
+
+    /// The sink, if the server has it.
+    ///
+    /// # Errors
+    /// Returns an error if the server is unreachable or refuses the token.
+    pub fn find(server: &ProcessArguments, wanted: &str) -> Result<Option<Self>, Failure> {
+        let found = Self::connect(server, wanted).and_then(|sink| {
+            // Only the pod that runs a sink has its status.
+            let status = sink.status().map(drop);
+            status.or_else(|error| sink.dead_letters().map(drop).map_err(|_| error))?;
+            Ok(sink)
+        });
+        match found {
+            Err(error) if ["unknown-sink", "other-tenant"].contains(&error.code()) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// A sink of this user on this machine, in the process that writes it. The others follow that one.
+    ///
+    /// # Errors
+    /// Returns an error if no process runs it.
+    pub fn running(wanted: &str) -> Result<Self, Failure> {
+        block_on(async {
+            let (process, status) = here().find(wanted).await?.swap_remove(0);
+            let token = process.get("/api/v1/token").await?;
+            let name = (&*status.tenant, &*status.sink);
+            Ok(Self::new(&here(), process, token, name))
+        })
+    }
+
+    fn new(
+        server: &ProcessArguments,
+        process: Process,
+        token: TokenInfo,
+        (tenant, sink): (&str, &str),
+    ) -> Self {
+        Self {
+            path: format!("/api/v1/sinks/{}/{}", part(tenant), part(sink)),
+            selector: server.selector(&format!("{tenant}/{sink}")),
+            process,
+            token,
+        }
+    }
+
+    /// Its name and its process, for messages.
+    pub fn describe(&self) -> String {
+        self.process.describe(&self.selector.name)
+    }
+
+    /// Whether it has this id, and a process on this machine runs it.
+    pub fn runs_here(&self, sink_id: &str) -> bool {
+        self.status().is_ok_and(|it| it.sink_id == sink_id) && super::is_running(sink_id)
     }
 
     /// Fails before a confirmation prompt, instead of after it.
@@ -68,7 +118,7 @@ impl ServedSink {
     /// What its worker reports.
     ///
     /// # Errors
-    /// As [`Self::get`].
+    /// Returns an error if the server is unreachable or does not run it.
     pub fn status(&self) -> Result<Status, Failure> {
         block_on(self.process.get(&self.path)).map_err(|failure| {
             if failure.code() != "unknown-sink" {
@@ -77,7 +127,7 @@ impl ServedSink {
             let text = format!(
                 "this server does not run {}; `sinks` lists what it runs, and `kubectl get sinks` \
                  what other pods do",
-                self.name
+                self.selector.name
             );
             Failure::usage("unknown-sink", text)
         })
@@ -86,46 +136,43 @@ impl ServedSink {
     /// Lists the dead letters.
     ///
     /// # Errors
-    /// As [`Self::get`].
+    /// As [`Self::execute`].
     pub fn dead_letters(&self) -> Result<Vec<DeadLetterSummary>, Failure> {
-        self.get("dead-letters")
+        block_on(self.execute(Command::ListDeadLetters))
     }
 
-    /// Reads from a route below the sink.
+    /// Has the server's executor run a command, for as long as it takes.
     ///
     /// # Errors
     /// Returns an error if the server is unreachable or refuses, or the command fails.
-    pub fn get<T: DeserializeOwned>(&self, route: &str) -> Result<T, Failure> {
-        block_on(self.send(self.request(Method::GET, route)))
-    }
-
-    /// Runs a command, for as long as it takes.
-    ///
-    /// # Errors
-    /// As [`Self::get`].
-    pub async fn post<T: DeserializeOwned>(
-        &self,
-        route: &str,
-        body: &impl Serialize,
-    ) -> Result<T, Failure> {
-        self.send(self.request(Method::POST, route).json(body))
-            .await
-    }
-
-    fn request(&self, method: Method, route: &str) -> RequestBuilder {
-        let path = format!("{}/{route}", self.path);
-        self.process.request(method, &path)
-    }
-
-    async fn send<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, Failure> {
-        self.process
-            .json(request)
-            .await
-            .map_err(|failure| match failure.code() {
-                "unknown-sink" => {
-                    Failure::usage("unknown-sink", format!("there is no sink {}", self.name))
-                }
-                _ => failure,
-            })
+    pub async fn execute<T: DeserializeOwned>(&self, command: Command) -> Result<T, Failure> {
+        let request = |method, route: &str| {
+            let path = format!("{}/{route}", self.path);
+            self.process.request(method, &path)
+        };
+        let post = |route, body| request(Method::POST, route).json(&body);
+        let request = match command {
+            Command::ListDeadLetters => request(Method::GET, "dead-letters"),
+            Command::ShowDeadLetter(id) => {
+                request(Method::GET, &format!("dead-letters/{}", part(&id)))
+            }
+            Command::Replay { ids, dry_run } => post(
+                "dead-letters/replay",
+                json!({ "ids": ids, "dry_run": dry_run }),
+            ),
+            Command::Discard(ids) => post("dead-letters/discard", json!({ "ids": ids })),
+            Command::Resnapshot(views) => post("resnapshot", json!({ "views": views })),
+            Command::AcceptEnvironment => post("resnapshot", json!({ "accept_environment": true })),
+            Command::Verify(options) => post("verify", json!(options)),
+            Command::Repair(options) => post("repair", json!(options)),
+        };
+        let response = self.process.json(request).await;
+        response.map_err(|failure| match failure.code() {
+            "unknown-sink" => {
+                let text = format!("there is no sink {}", self.selector.name);
+                Failure::usage("unknown-sink", text)
+            }
+            _ => self.selector.qualify(failure),
+        })
     }
 }

@@ -170,3 +170,22 @@ async fn a_file_that_was_moved_under_a_worker_is_begun_anew() {
     }
     stop(host).await;
 }
+
+#[tokio::test]
+async fn a_command_leaves_the_dead_letters_of_other_sinks_in_the_same_file() {
+    let (world, _, _) = given_up().await;
+    let path = world.file("dead-letters.jsonl");
+    let whole = std::fs::read_to_string(&path).unwrap();
+    let shared = whole.replacen(r#""sink_id":"e2e""#, r#""sink_id":"other""#, 1);
+    std::fs::write(&path, shared).unwrap();
+    let discarded = dlq(&world, "discard --config CONFIG --all --yes").await;
+    for text in [
+        "acting on the sink e2e on this machine",
+        "ignoring 1 dead letter of other sinks",
+        "2 dead letters discarded",
+    ] {
+        says(&discarded, 0, text);
+    }
+    let list = format!("list --file {}", path.display());
+    says(&dlq(&world, &list).await, 0, "1 dead letter: ");
+}

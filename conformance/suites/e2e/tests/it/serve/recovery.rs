@@ -72,6 +72,67 @@ async fn commands_use_the_running_version_and_the_current_grants() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_project_that_is_also_deployed_is_told_which_sink_a_command_acts_on() {
+    let mut fixture = Fixture::start().await;
+    fixture.deploy().await;
+    fixture.delivers(1).await;
+    let (directory, url) = (&fixture.directory, &fixture.url);
+    let deployed = std::fs::read_to_string(directory.path("../home/s0.toml")).unwrap();
+    let project = format!(
+        "sink_id = 'mine'\ncomponent.file = 's0.wasm'\nmaterialize.url = '{}'\n\
+         grants.http = ['{}']\n{}",
+        directory.kv.world.url(),
+        directory.kv.server.url(),
+        deployed.replace("acme-s0", "mine")
+    );
+    let file = "../home/mz-wasm-sink.toml";
+    directory.write(file, &project).unwrap();
+    let run = async |token, words: &str| {
+        let home = directory.path("../home");
+        let variables = [
+            ("MZ_WASM_SINK_TOKEN", token),
+            ("MZ_WASM_SINK_URL", url),
+            ("MZ_WASM_SINK_CA_FILE", "../directory/tls.crt"),
+        ];
+        let words: Vec<_> = words.split(' ').map(AsRef::as_ref).collect();
+        let host = Host::start_from(&home, &words, &home, &variables).unwrap();
+        host.end(PATIENCE).await.unwrap()
+    };
+    run(RECOVERY, "run --once").await.assert_clean();
+
+    let served = format!("the sink acme/s0 of the process at {url}");
+    for words in [
+        "status",
+        "verify",
+        "dlq discard --all --yes",
+        "resnapshot --yes",
+        "checkpoint reset --yes",
+        "retire --yes",
+    ] {
+        let output = run(RECOVERY, words).await.assert_clean();
+        let is_told = output.contains("acting on the sink mine on this machine")
+            && output.contains(&format!("does not act on {served}"));
+        assert!(is_told, "{words}: {output}");
+    }
+
+    let rekeyed = e2e::edited(&deployed, "key = ['k']", "key = ['k', 'v']");
+    directory.write("../home/s0.toml", &rekeyed).unwrap();
+    let deploy = "deploy s0.wasm --config s0.toml";
+    let refused = run(DEPLOY, deploy).await;
+    let advised = |command| {
+        let mut spans = refused.error().split('`');
+        let found = spans.find(|it| it.starts_with(&format!("mz-wasm-sink {command} acme/s0")));
+        found.expect(&refused.output).replace("mz-wasm-sink ", "")
+    };
+    run(DEPLOY, &advised("pause")).await.assert_clean();
+    run(DEPLOY, deploy).await.assert_clean();
+    let requested = run(RECOVERY, &(advised("resnapshot") + " --yes")).await;
+    requested.prints(&format!("acting on {served}"));
+    run(DEPLOY, &advised("resume")).await.assert_clean();
+}
+
 /// Runs a statement on the sink's table, and waits for its commit.
 async fn commit(fixture: &mut Fixture, statement: &str) {
     let (_, table, store) = &fixture.directory.sinks[0];

@@ -1,0 +1,264 @@
+//! Decides where a command runs, and says which sink it acts on.
+
+use std::io::{IsTerminal, stderr, stdin, stdout};
+use std::path::Path;
+
+use mz_sink_admin::recovery::Command;
+use mz_sink_runtime::{ComponentPlace, Config, Failure};
+use mz_sink_supervisor::executor::Executor;
+use mz_sink_supervisor::locate::LocatedSink;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::commands::chosen::ChosenSink;
+use crate::commands::confirm::prompt;
+use crate::commands::remote::{self, ProcessArguments, ServedSink};
+use crate::output::{self, one_line};
+
+/// What a command is about to do.
+#[derive(Clone, Copy)]
+pub struct Intent {
+    /// Its name, such as `dlq replay`.
+    pub command: &'static str,
+    /// Whether it only prints data, which a script may read together with standard error.
+    pub is_query: bool,
+    /// Whether it must not prompt.
+    pub yes: bool,
+}
+
+impl Intent {
+    /// Of a command that prints data.
+    pub fn query(command: &'static str) -> Self {
+        Self {
+            command,
+            is_query: true,
+            yes: false,
+        }
+    }
+
+    /// Of any other command.
+    pub fn action(command: &'static str, yes: bool) -> Self {
+        Self {
+            command,
+            is_query: false,
+            yes,
+        }
+    }
+
+    fn may_prompt(self) -> bool {
+        !self.yes && stdin().is_terminal() && (!self.is_query || stdout().is_terminal())
+    }
+
+    /// Says what the command acts on. A query whose arguments leave no doubt says it only to a person.
+    pub fn announce(self, subject: &str) {
+        if !self.is_query || stderr().is_terminal() || remote::is_in_environment() {
+            tell(&format!("acting on {subject}"));
+        }
+    }
+}
+
+/// Without a reader nothing is lost.
+fn tell(line: &str) {
+    drop(output::tell(line));
+}
+
+/// A sink on this machine.
+struct LocalSink {
+    description: String,
+    sink_id: String,
+    /// The names that a server would have for it, the most likely first.
+    names: Vec<String>,
+}
+
+impl LocalSink {
+    fn new(component: Option<&ComponentPlace>, config: &Config) -> Self {
+        let (file, sink_id) = (config.path(), config.sink_id.clone());
+        let (origin, deployed) = if file.is_file() {
+            let origin = format!("as {} configures it", file.display());
+            (origin, remote::default_name(file, component))
+        } else {
+            ("as the flags configure it".into(), None)
+        };
+        let mut names: Vec<_> = deployed.into_iter().chain([sink_id.clone()]).collect();
+        names.dedup();
+        Self {
+            description: format!("the sink {sink_id} on this machine, {origin}"),
+            sink_id,
+            names,
+        }
+    }
+
+    /// The sink of the same name at MZ_WASM_SINK_URL, unless it is this one.
+    fn namesake(&self, server: &ProcessArguments, intent: Intent) -> Option<ServedSink> {
+        if !server.is_given() {
+            return None;
+        }
+        let mut found = self.names.iter().map(|it| ServedSink::find(server, it));
+        let warning = match found.find_map(Result::transpose) {
+            Some(Ok(found)) => return Some(found).filter(|it| !it.runs_here(&self.sink_id)),
+            Some(Err(error)) => format!("cannot check whether it has this sink too: {error}"),
+            // `deploy --name` may have given it any name.
+            None => "for a sink there, pass its name and --server".into(),
+        };
+        if !intent.is_query {
+            tell(&format!(
+                "warning: this command does not use MZ_WASM_SINK_URL; {warning}"
+            ));
+        }
+        None
+    }
+
+    /// Returns the namesake if the user chooses it.
+    fn disambiguate(
+        &self,
+        server: &ProcessArguments,
+        intent: Intent,
+    ) -> Result<Option<ServedSink>, Failure> {
+        let Some(served) = self.namesake(server, intent) else {
+            return Ok(None);
+        };
+        let remote = served.describe();
+        if !intent.may_prompt() {
+            let command = served.selector.command_line(intent.command, "");
+            tell(&format!(
+                "warning: this command does not act on {remote}; for that one, run `{command}`"
+            ));
+            return Ok(None);
+        }
+        tell(&format!("  [l]ocal:  {}", self.description));
+        tell(&format!("  [s]erver: {remote}"));
+        match prompt("which sink do you mean? [l/s]")?.as_deref() {
+            Some("l" | "L" | "local") => Ok(None),
+            Some("s" | "S" | "server") => Ok(Some(served)),
+            _ => Err(Failure::usage(
+                "arguments",
+                "no sink was chosen; pass --server, or unset MZ_WASM_SINK_URL",
+            )),
+        }
+    }
+}
+
+/// Says which sink a command that only runs locally acts on. Must not be called inside a runtime.
+pub fn announce_local(component: &ComponentPlace, config: &Config, intent: Intent) {
+    let local = LocalSink::new(Some(component), config);
+    if let Some(served) = local.namesake(&ProcessArguments::from_environment(), intent) {
+        tell(&format!(
+            "warning: this command does not act on {}; only that server's operator can run `{}` for it",
+            served.describe(),
+            intent.command
+        ));
+    }
+    intent.announce(&local.description);
+}
+
+/// Where the commands for a sink are executed.
+pub enum Target {
+    /// In this process.
+    Local(Box<Executor>),
+    /// In the process that runs the sink.
+    Remote(Box<ServedSink>),
+}
+
+impl Target {
+    /// The sink that the arguments name. This and the other constructors must not be called inside a
+    /// runtime.
+    ///
+    /// # Errors
+    /// Returns an error if it is not found, or the user chooses none.
+    pub fn of(
+        sink: &ChosenSink,
+        server: &ProcessArguments,
+        intent: Intent,
+    ) -> Result<Self, Failure> {
+        match sink.on_server(server)? {
+            Some(served) => Ok(Self::remote(served, intent)),
+            None => Self::local(sink.summarized()?.0, server, intent),
+        }
+    }
+
+    /// A sink on a server.
+    pub fn remote(sink: ServedSink, intent: Intent) -> Self {
+        intent.announce(&sink.describe());
+        Self::Remote(sink.into())
+    }
+
+    /// A sink on this machine, or its namesake on the server if the user chooses that.
+    ///
+    /// # Errors
+    /// Returns an error if the user chooses neither.
+    pub fn local(
+        sink: LocatedSink,
+        server: &ProcessArguments,
+        intent: Intent,
+    ) -> Result<Self, Failure> {
+        let local = LocalSink::new(sink.component().ok().as_ref(), &sink.config);
+        if let Some(served) = local.disambiguate(server, intent)? {
+            return Ok(Self::remote(served, intent));
+        }
+        intent.announce(&local.description);
+        Ok(Self::Local(Executor::new(sink).into()))
+    }
+
+    /// As [`Self::local`], but through the process that runs the sink.
+    ///
+    /// # Errors
+    /// As [`Self::local`], or if that process has ended.
+    pub fn running(name: &str, server: &ProcessArguments, intent: Intent) -> Result<Self, Failure> {
+        let sink = ServedSink::running(name)?;
+        let local = LocalSink {
+            description: sink.describe(),
+            sink_id: sink.status()?.sink_id,
+            names: vec![name.to_owned()],
+        };
+        let chosen = local.disambiguate(server, intent)?;
+        Ok(Self::remote(chosen.unwrap_or(sink), intent))
+    }
+
+    /// The dead letters in a file.
+    pub fn dead_letter_file(path: &Path, intent: Intent) -> Self {
+        intent.announce(&format!("the dead letters in {}", path.display()));
+        Self::Local(Executor::of_dead_letter_file(path.into()).into())
+    }
+
+    /// Fails before a confirmation prompt, instead of after it.
+    ///
+    /// # Errors
+    /// Returns an error if the token may only list dead letters.
+    pub fn require_recovery(&self) -> Result<(), Failure> {
+        match self {
+            Self::Local(_) => Ok(()),
+            Self::Remote(sink) => sink.require_recovery(),
+        }
+    }
+
+    /// Completes the commands that an error advises, if the sink is on a server.
+    pub fn advise(&self, failure: Failure) -> Failure {
+        match self {
+            Self::Local(_) => failure,
+            Self::Remote(sink) => sink.selector.qualify(failure),
+        }
+    }
+
+    /// Runs a command, and returns the result that [`Command`] describes.
+    ///
+    /// # Errors
+    /// Returns the command's error, or that of the connection.
+    pub async fn execute<T: DeserializeOwned>(&mut self, command: Command) -> Result<T, Failure> {
+        let executor = match self {
+            Self::Local(executor) => executor,
+            Self::Remote(sink) => return sink.execute(command).await,
+        };
+        let result = executor.execute(command).await;
+        executor.take_notes().iter().for_each(|note| tell(note));
+        serde_json::from_value(result?).map_err(|error| Failure::failed("output", error))
+    }
+
+    /// Runs a command whose result is a message.
+    ///
+    /// # Errors
+    /// As [`Self::execute`].
+    pub async fn message(&mut self, command: Command) -> Result<String, Failure> {
+        let done: Value = self.execute(command).await?;
+        Ok(one_line(done["message"].as_str().unwrap_or("done")))
+    }
+}

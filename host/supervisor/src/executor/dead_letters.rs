@@ -1,0 +1,148 @@
+//! Lists, shows, replays and discards dead letters.
+
+use std::collections::BTreeSet;
+
+use mz_sink_admin::recovery::{DeadLetterSummary, ReplayReport};
+use mz_sink_core::dead_letter::{Entry, Selection};
+use mz_sink_driver::LetterFile;
+use mz_sink_runtime::Failure;
+use mz_sink_runtime::dead_letters::{self, LetterStore, counted, file_failure};
+use serde_json::Value;
+
+use super::{Executor, Subject};
+
+pub(crate) const NO_DEAD_LETTERS: &str = "there are no dead letters";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Update,
+}
+
+/// The selected dead letters with their store, which a sink that has not run yet lacks.
+type Selected = (Option<Box<dyn LetterStore>>, Vec<Entry>);
+
+impl Executor {
+    pub(super) async fn list(&mut self) -> Result<Vec<DeadLetterSummary>, Failure> {
+        let (store, entries) = self.select(Vec::new(), Access::Read).await?;
+        if let Some(letters) = store.as_ref().map(|store| store.letters()) {
+            self.notes.extend(letters.fragment.is_some().then(|| {
+                "ignoring the last line, which was only partly written; its row will be delivered \
+                 again"
+                    .into()
+            }));
+            let others = letters.entries.len() - entries.len();
+            if let Subject::Sink(sink) = &self.subject
+                && others > 0
+                && self.other_sink_id.is_none()
+                && let Some(path) = &sink.config.dead_letter.path
+            {
+                self.notes.push(format!(
+                    "ignoring {} of other sinks; `mz-wasm-sink dlq list --file {}` shows all",
+                    counted(others),
+                    path.display()
+                ));
+            }
+        }
+        Ok(entries.iter().map(DeadLetterSummary::from).collect())
+    }
+
+    pub(super) async fn show(&mut self, id: String) -> Result<Value, Failure> {
+        let (_, found) = self.select(vec![id], Access::Read).await?;
+        let line = found.first().map(|entry| entry.line.as_str());
+        serde_json::from_str(line.unwrap_or_default())
+            .map_err(|error| Failure::failed("dead-letter", error))
+    }
+
+    pub(super) async fn replay(
+        &mut self,
+        ids: Vec<String>,
+        dry_run: bool,
+    ) -> Result<ReplayReport, Failure> {
+        let access = if dry_run {
+            Access::Read
+        } else {
+            Access::Update
+        };
+        let (text, is_complete) = match self.select(ids, access).await? {
+            (Some(mut store), entries) if !entries.is_empty() => {
+                let deployment = self.deployment().await?;
+                dead_letters::replay_into(&mut *store, &deployment, entries, dry_run).await?
+            }
+            _ => (NO_DEAD_LETTERS.into(), true),
+        };
+        let lines: Vec<_> = text.lines().map(String::from).collect();
+        Ok(ReplayReport {
+            message: lines.join("; "),
+            lines,
+            is_incomplete: !is_complete,
+        })
+    }
+
+    pub(super) async fn discard(&mut self, ids: Vec<String>) -> Result<String, Failure> {
+        match self.select(ids, Access::Update).await? {
+            (Some(mut store), entries) if !entries.is_empty() => {
+                dead_letters::remove(&mut *store, &entries)
+            }
+            _ => Ok(NO_DEAD_LETTERS.into()),
+        }
+    }
+
+    /// `ids` may be prefixes. None select all.
+    async fn select(&mut self, ids: Vec<String>, access: Access) -> Result<Selected, Failure> {
+        let store = self.open(access).await?;
+        let stored = store.iter().flat_map(|store| &store.letters().entries);
+        let sink_id = self.other_sink_id.as_ref().or(match &self.subject {
+            Subject::Sink(sink) => Some(&sink.config.sink_id),
+            Subject::DeadLetterFile(_) => None,
+        });
+        let is_own = |entry: &&Entry| sink_id.is_none_or(|it| *it == entry.sink_id);
+        let entries = with_ids(stored.filter(is_own).cloned().collect(), ids)?;
+        Ok((store, entries))
+    }
+
+    async fn open(&mut self, access: Access) -> Result<Option<Box<dyn LetterStore>>, Failure> {
+        let sink = match &mut self.subject {
+            Subject::Sink(sink) => sink,
+            Subject::DeadLetterFile(path) => {
+                let file = match access {
+                    Access::Read => LetterFile::read(path),
+                    Access::Update => LetterFile::lock(path),
+                };
+                return Ok(Some(Box::new(file.map_err(file_failure)?)));
+            }
+        };
+        let for_update = access == Access::Update;
+        let config =
+            dead_letters::locate(sink.component(), sink.config.clone(), for_update).await?;
+        if config.dead_letter_store.is_none() && !dead_letters::configured_path(&config)?.exists() {
+            return Ok(None);
+        }
+        match access {
+            Access::Read => dead_letters::read(&config).map(Some),
+            Access::Update => dead_letters::lock(&config).map(Some),
+        }
+    }
+}
+
+fn with_ids(mut entries: Vec<Entry>, ids: Vec<String>) -> Result<Vec<Entry>, Failure> {
+    if ids.is_empty() {
+        return Ok(entries);
+    }
+    // A filter arrives as a list of whole ids, which is too long to compare each as a prefix.
+    let stored: BTreeSet<_> = entries.iter().map(|entry| entry.id.as_str()).collect();
+    let (whole, prefixes): (Vec<_>, Vec<_>) =
+        ids.into_iter().partition(|id| stored.contains(id.as_str()));
+    let mut selected = BTreeSet::from_iter(whole);
+    if !prefixes.is_empty() {
+        let selection = Selection {
+            ids: prefixes,
+            ..Selection::default()
+        };
+        let found = selection.of(&entries);
+        let found = found.map_err(|error| Failure::usage("arguments", error))?;
+        selected.extend(found.into_iter().map(|entry| entry.id.clone()));
+    }
+    entries.retain(|entry| selected.contains(&entry.id));
+    Ok(entries)
+}

@@ -1,0 +1,215 @@
+//! Runs `dlq`, `verify` and `resnapshot` for one sink. Internal.
+//!
+//! ```text
+//!   command line ──────────────────────────────────────────┐
+//!        └── --server ──> admin API ──> quotas, worker ────┴──> Executor ──> runtime
+//! ```
+//!
+//! A [`Command`] has the same effect and the same result on both paths. The command line only prompts
+//! and prints, and the admin API only authorizes, limits, and stops the worker where that is needed.
+
+mod dead_letters;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use mz_sink_admin::recovery::{
+    Command, MAX_DIFFERENCES, RepairOptions, RepairReport, VerifyOptions, ViewReport,
+};
+use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
+use mz_sink_runtime::verify::{self, Repaired, Verified, VerifyProgress, VerifyRequest};
+use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
+use mz_sink_sandbox::Engine;
+use serde_json::{Value, json};
+
+use crate::admin::SinkSpec;
+use crate::locate::LocatedSink;
+
+pub(crate) use dead_letters::NO_DEAD_LETTERS;
+
+/// Runs the commands of one invocation or request. Its futures block, so each needs its own thread.
+pub struct Executor {
+    subject: Subject,
+    /// Selects the dead letters of this id instead of the sink's own. Several sinks may use one file.
+    pub other_sink_id: Option<String>,
+    /// Whether a repair rewrites the rows that the previous comparison found, instead of comparing again.
+    pub keeps_differences: bool,
+    differences: Option<Vec<Verified>>,
+    progress: Arc<VerifyProgress>,
+    notes: Vec<String>,
+}
+
+enum Subject {
+    Sink(Box<Sink>),
+    DeadLetterFile(PathBuf),
+}
+
+struct Sink {
+    /// Or the error of a configuration without one, which is enough for most dead-letter commands.
+    component: Result<ComponentPlace, String>,
+    config: Config,
+    loaded: Option<LoadedComponent>,
+    accounting: Option<Accounting>,
+    engine: Option<Engine>,
+}
+
+impl Sink {
+    fn component(&self) -> Result<ComponentPlace, Failure> {
+        let component = self.component.clone();
+        component.map_err(|text| Failure::usage("config", text))
+    }
+
+    async fn deployment(&mut self) -> Result<Deployment, Failure> {
+        let config = self.config.clone();
+        let mut deployment = match self.loaded.clone() {
+            Some(loaded) => Deployment::with(loaded, config)?,
+            None => Deployment::load(&self.component()?, config, self.engine.as_ref()).await?,
+        };
+        self.loaded = Some(deployment.loaded());
+        deployment.accounting.clone_from(&self.accounting);
+        Ok(deployment)
+    }
+}
+
+impl Executor {
+    /// For a sink that was found in files or derived from flags.
+    pub fn new(sink: LocatedSink) -> Self {
+        Self::of_sink(Sink {
+            component: sink.component().map_err(|error| error.text().to_owned()),
+            config: sink.config,
+            loaded: None,
+            accounting: None,
+            engine: None,
+        })
+    }
+
+    /// For the dead letters of all sinks in a file. They cannot be replayed.
+    pub fn of_dead_letter_file(path: PathBuf) -> Self {
+        Self::of(Subject::DeadLetterFile(path))
+    }
+
+    /// For a sink of this process, with its component and its quotas.
+    pub(crate) fn beside_worker(sink: &SinkSpec, engine: Option<Engine>) -> Self {
+        Self::of_sink(Sink {
+            component: Ok(sink.component.clone()),
+            config: sink.config.clone(),
+            loaded: sink.loaded.clone(),
+            accounting: sink.accounting.clone(),
+            engine,
+        })
+    }
+
+    fn of_sink(sink: Sink) -> Self {
+        Self::of(Subject::Sink(sink.into()))
+    }
+
+    fn of(subject: Subject) -> Self {
+        Self {
+            subject,
+            other_sink_id: None,
+            keeps_differences: false,
+            differences: None,
+            progress: Arc::default(),
+            notes: Vec::new(),
+        }
+    }
+
+    /// How far the current comparison is.
+    pub fn progress(&self) -> Arc<VerifyProgress> {
+        self.progress.clone()
+    }
+
+    /// Remarks about the commands so far that are not part of their results.
+    pub fn take_notes(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.notes)
+    }
+
+    /// What a new snapshot means for the target.
+    ///
+    /// # Errors
+    /// Returns an error if the sink cannot be loaded.
+    pub async fn snapshot_effect(&mut self) -> Result<&'static str, Failure> {
+        Ok(checkpoint_ops::snapshot_effect(&self.deployment().await?))
+    }
+
+    /// Returns the result that [`Command`] describes.
+    ///
+    /// # Errors
+    /// Returns the command's error, with its exit code.
+    pub async fn execute(&mut self, command: Command) -> Result<Value, Failure> {
+        let message = match command {
+            Command::ListDeadLetters => return Ok(json!(self.list().await?)),
+            Command::ShowDeadLetter(id) => return self.show(id).await,
+            Command::Replay { ids, dry_run } => return Ok(json!(self.replay(ids, dry_run).await?)),
+            Command::Verify(options) => return Ok(json!(self.verify(options).await?)),
+            Command::Repair(options) => return Ok(json!(self.repair(options).await?)),
+            Command::Discard(ids) => self.discard(ids).await?,
+            Command::Resnapshot(views) => {
+                checkpoint_ops::request_snapshot(&self.deployment().await?, &views).await?
+            }
+            Command::AcceptEnvironment => {
+                checkpoint_ops::accept_environment(&self.deployment().await?).await?
+            }
+        };
+        Ok(json!({ "message": message }))
+    }
+
+    async fn deployment(&mut self) -> Result<Deployment, Failure> {
+        match &mut self.subject {
+            Subject::Sink(sink) => sink.deployment().await,
+            Subject::DeadLetterFile(_) => Err(Failure::usage(
+                "arguments",
+                "this command needs a sink; pass its name or --config instead of --file",
+            )),
+        }
+    }
+
+    async fn verify(&mut self, options: VerifyOptions) -> Result<Vec<ViewReport>, Failure> {
+        // One more shows whether there are more.
+        let mut max_differences = options.show.saturating_add(1);
+        if self.keeps_differences {
+            max_differences = max_differences.max(MAX_DIFFERENCES);
+        }
+        let verified = self.compare(&options, max_differences).await?;
+        let report = |view| ViewReport::new(view, options.show, options.values);
+        let reports = verified.iter().map(report).collect();
+        self.differences = self.keeps_differences.then_some(verified);
+        Ok(reports)
+    }
+
+    async fn compare(
+        &mut self,
+        options: &VerifyOptions,
+        max_differences: usize,
+    ) -> Result<Vec<Verified>, Failure> {
+        let request = VerifyRequest {
+            view: options.view.clone(),
+            sample: options.sample / 100.0,
+            memory_bytes: options.memory as usize,
+            max_differences,
+        };
+        self.progress.of_views.store(0, Relaxed);
+        self.progress.of_targets.store(0, Relaxed);
+        verify::compare(&self.deployment().await?, request, &self.progress).await
+    }
+
+    async fn repair(&mut self, options: RepairOptions) -> Result<RepairReport, Failure> {
+        let verified = match self.differences.take() {
+            Some(verified) => verified,
+            None => {
+                let all_keys = VerifyOptions {
+                    view: options.view,
+                    ..VerifyOptions::default()
+                };
+                self.compare(&all_keys, MAX_DIFFERENCES).await?
+            }
+        };
+        let deployment = self.deployment().await?;
+        let wrong = verify::rows_to_repair(&deployment.config.sink_id, &verified)?;
+        let Repaired { written, left } =
+            verify::repair(&deployment, wrong, options.dry_run).await?;
+        Ok(RepairReport { written, left })
+    }
+}
