@@ -36,6 +36,19 @@ const COMMANDS: [(&str, &str); 6] = [
     ("use --repair", "verify --repair --yes"),
 ];
 
+/// Removes the sink and the server from the commands that a server advises. The operator adds its own.
+fn without_selectors(text: &str) -> String {
+    let spans = text.split('`').map(|span| {
+        if !span.starts_with("mz-wasm-sink ") {
+            return span.to_owned();
+        }
+        let command = span.split(" --server ").next().unwrap_or(span);
+        let words: Vec<_> = command.split(' ').filter(|it| !it.contains('/')).collect();
+        words.join(" ")
+    });
+    spans.collect::<Vec<_>>().join("`")
+}
+
 impl Report {
     pub fn of(ended: &Ended) -> Option<Self> {
         let (_, error) = ended.output.rsplit_once("error[")?;
@@ -76,6 +89,7 @@ impl Report {
         if text.contains("= \"replace\"") {
             return Some(Advice::Replace);
         }
+        let text = &without_selectors(text);
         if let Some((_, command)) = COMMANDS.iter().find(|(words, _)| text.contains(words)) {
             return Some(Advice::Run(command));
         }

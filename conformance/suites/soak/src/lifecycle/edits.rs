@@ -57,7 +57,7 @@ impl<T: Target> Scenario<T> {
             Edit::Component => "component-changed",
             // Commands compare the settings before the sink can.
             Edit::Setting if keeps_running || command == "run" => traits.setting_error,
-            Edit::Setting | Edit::Table | Edit::Address => "settings-changed",
+            Edit::Setting | Edit::Table | Edit::Address | Edit::Template => "settings-changed",
         };
         let edited = self.sink.toggled(edit);
         if keeps_running {

@@ -53,6 +53,11 @@ impl Gate {
         self.upstream.send_replace(Some(self.server));
     }
 
+    /// Leads to another gate's server until [`Self::open`].
+    pub fn divert(&self, other: &Self) {
+        self.upstream.send_replace(Some(other.server));
+    }
+
     /// Takes effect with the next [`Self::open`].
     pub fn set_server(&mut self, server: SocketAddr) {
         self.server = server;

@@ -7,15 +7,18 @@
 //!                     source ─> sink (mz-wasm-sink) ─> gate ─> target <── read directly
 //! ```
 //!
-//! A seed also decides how the sink is deployed: with `run` or as a tenant of `serve`, with one view
-//! or two, and with default or explicit paths for its state. Every sequence ends with a resync.
+//! A seed also decides how the sink is deployed: with `run` or as a tenant of `serve`, with a file or
+//! with flags, with one view or two, and with default or explicit paths for its state. Some steps run
+//! it with `--once`, on a second machine, or beside a staging copy. Every sequence ends with a resync.
 //!
 //! To add a sink, implement [`targets::Target`] and list it in [`targets::SINKS`]. To add a command
 //! or an event, add a variant to [`plan::Action`], with its weight there and its arm in [`steps`].
 
 mod advice;
 mod checks;
+mod deployments;
 mod edits;
+mod flags;
 mod gaps;
 mod gate;
 mod operator;
@@ -26,6 +29,7 @@ mod scenario;
 mod serve;
 mod sink;
 mod source;
+mod staging;
 mod steps;
 mod targets;
 
@@ -50,7 +54,8 @@ pub struct Options {
     /// Run only these seeds, separated by commas.
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["seeds", "first"])]
     seed: Vec<u64>,
-    /// The number of random steps before the final resync.
+    /// The number of random steps before the final resync, besides up to two that deploy the sink in
+    /// another way.
     #[arg(long, default_value_t = 5)]
     length: usize,
     /// Run only these steps of the seed, as a failure prints them.

@@ -10,7 +10,7 @@ use super::plan::Step;
 use super::scenario::Scenario;
 use super::serve::TENANT;
 use super::sink::{Mode, Sink};
-use super::source::{OTHER_VIEW, Shape, Source};
+use super::source::{OTHER_VIEW, Shape};
 use super::targets::Target;
 
 const ENVIRONMENT_CHANGED: &str = "environment-changed";
@@ -18,13 +18,7 @@ const ENVIRONMENT_CHANGED: &str = "environment-changed";
 impl<T: Target> Scenario<T> {
     pub async fn wrong_environment(&mut self, command: &str, random: &mut Random) -> Result<()> {
         let traits = self.target.traits();
-        let mut staging = Source::start(traits.is_keyed).await?;
-        staging.control.set_environment_id("staging");
-        staging.extra = self.source.extra;
-        staging.has_numerics = self.source.has_numerics;
-        staging.mutate(random);
-        staging.put(99, false);
-        staging.recreate().await?;
+        let staging = self.staging_source(random).await?;
         let mut sink = self.sink.clone();
         sink.materialize_url = staging.url();
         // It has its own copy of the dead letters, so that no file lock stops it first.

@@ -23,6 +23,8 @@ pub enum Edit {
     Objects,
     /// The operator revokes the tenant's access to the target.
     Grant,
+    /// The setting that routes rows to their tenants.
+    Template,
 }
 
 /// One source event, operator command or target event.
@@ -89,6 +91,29 @@ pub enum Action {
     /// Hands the place over to a new sink id, and retires the old one.
     Takeover,
 
+    /// Catches up with `run --once`.
+    Once,
+    /// Starts `run --once` twice at the same time.
+    OverlappingOnce,
+    /// Runs `run --once` while the view is gone, and another schema has one of its name.
+    OnceWithoutView,
+    /// Runs `run --once` with a flag that sends the events to another receiver.
+    TryReceiver,
+    /// Runs on a machine without the default state, and returns.
+    SecondMachine {
+        loses_history: bool,
+    },
+    /// Runs the same flags or file, and then a command, with another Materialize and another target.
+    Staging {
+        command: &'static str,
+        /// Whether only the credentials would tell the targets apart.
+        shares_address: bool,
+    },
+    /// Deploys an event sink without its second view, and rolls that back.
+    RemoveView,
+    /// Imports the checkpoint into a target that has lost everything.
+    ImportIntoEmpty,
+
     /// The target is unreachable while rows change.
     Outage,
     /// Restores the last backup of the target, or its state before the first start.
@@ -119,6 +144,8 @@ pub struct Plan {
     pub follows: bool,
     pub starts_empty: bool,
     pub mode: Mode,
+    /// Whether the sink is given by flags instead of a file, where its target allows that.
+    pub uses_flags: bool,
     pub has_second_view: bool,
     pub steps: Vec<Step>,
 }
@@ -149,15 +176,28 @@ impl Plan {
                 seed: random.below(1 << 40),
             });
         }
+        let last_seed = random.below(1 << 40);
+        // These are drawn last, so that the steps above stay those of recorded seeds.
+        let uses_flags = mode == Mode::Run && !has_second_view && random.below(3) > 0;
+        for number in length + 1..=length + random.below(3) as usize {
+            let step = Step {
+                number,
+                action: deployment(&mut random, mode, has_second_view),
+                is_offline: false,
+                seed: random.below(1 << 40),
+            };
+            steps.insert(random.below(steps.len() as u64 + 1) as usize, step);
+        }
         steps.push(Step {
             number: length,
             action: Action::Resync,
             is_offline: false,
-            seed: random.below(1 << 40),
+            seed: last_seed,
         });
         Self {
             seed,
             mode,
+            uses_flags,
             has_second_view,
             sink: SinkKind::of_seed(seed),
             follows,
@@ -237,6 +277,33 @@ fn choices(
     ]
 }
 
+/// Another way to deploy the sink, or a copy of it.
+fn deployment(random: &mut Random, mode: Mode, has_second_view: bool) -> Action {
+    use Action::*;
+    let staging = Staging {
+        command: pick(random, &IN_STAGING),
+        shares_address: random.below(3) > 0,
+    };
+    let mut actions = vec![staging, staging, staging, ImportIntoEmpty];
+    if has_second_view {
+        actions.extend([RemoveView; 3]);
+    }
+    if mode != Mode::Serve {
+        actions.extend([Once, OverlappingOnce, OnceWithoutView, TryReceiver]);
+        actions.extend([false, true].map(|loses_history| SecondMachine { loses_history }));
+    }
+    pick(random, &actions)
+}
+
+const IN_STAGING: [&str; 6] = [
+    "retire --yes",
+    "retire --yes",
+    "dlq discard --all --yes",
+    REPLAY,
+    "resnapshot --yes",
+    "checkpoint reset --yes",
+];
+
 const WRITING_COMMANDS: [&str; 7] = [
     "run",
     "resnapshot --yes",
@@ -284,10 +351,10 @@ impl fmt::Display for Plan {
         } else {
             ""
         };
-        let mode = self.mode;
+        let (mode, flags) = (self.mode, if self.uses_flags { ", flags" } else { "" });
         write!(
             f,
-            "seed {seed} ({name}, {mode:?}{views}{follows}{empty}): {steps}"
+            "seed {seed} ({name}, {mode:?}{flags}{views}{follows}{empty}): {steps}"
         )
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use e2e::{Host, Random};
+use futures::future::LocalBoxFuture;
 
 use super::plan::{Action, Plan};
 use super::row::Row;
@@ -36,10 +37,14 @@ impl Failure {
     }
 }
 
+/// Starts an empty target.
+pub type StartTarget<T> = fn() -> LocalBoxFuture<'static, Result<T>>;
+
 pub struct Scenario<T> {
     // Fields drop in this order, so the worker ends before its servers and its folder.
     pub worker: Option<Host>,
     pub target: T,
+    pub start_target: StartTarget<T>,
     pub source: Source,
     pub sink: Sink,
     pub options: RunOptions,
@@ -59,13 +64,13 @@ pub struct Scenario<T> {
 
 /// Plays a plan against a new target.
 pub async fn play<T: Target>(
-    target: impl Future<Output = Result<T>>,
+    start_target: StartTarget<T>,
     plan: &Plan,
     options: RunOptions,
 ) -> Result<(), Failure> {
     let mut steps_begun = 0;
     let played = async {
-        let mut scenario = Scenario::new(target.await?, plan, options).await?;
+        let mut scenario = Scenario::new(start_target, plan, options).await?;
         let result = scenario.run(plan, &mut steps_begun).await;
         if let Some(worker) = scenario.worker.take()
             && result.is_err()
@@ -79,7 +84,8 @@ pub async fn play<T: Target>(
 }
 
 impl<T: Target> Scenario<T> {
-    async fn new(target: T, plan: &Plan, options: RunOptions) -> Result<Self> {
+    async fn new(start_target: StartTarget<T>, plan: &Plan, options: RunOptions) -> Result<Self> {
+        let target = start_target().await?;
         let mut source = Source::start(target.traits().is_keyed).await?;
         source.has_numerics = target.traits().rounds_numerics;
         if target.traits().shares_rows {
@@ -100,10 +106,14 @@ impl<T: Target> Scenario<T> {
             rejects_bad_rows: true,
             ..Sink::default()
         };
-        let sink = sink.named(TENANT, "first");
+        let mut sink = sink.named(TENANT, "first");
+        if plan.uses_flags {
+            sink.derive(&target, options.timeout).await?;
+        }
         Ok(Self {
             worker: None,
             target,
+            start_target,
             source,
             sink,
             options,

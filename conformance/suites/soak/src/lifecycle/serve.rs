@@ -83,7 +83,7 @@ impl Sink {
     }
 
     /// Replaces a file atomically, and only if it differs, because touching it restarts a failed sink.
-    fn update(&self, path: &Path, text: &str) -> Result<()> {
+    pub fn update(&self, path: &Path, text: &str) -> Result<()> {
         if !fs::read_to_string(path).is_ok_and(|old| old == text) {
             fs::write(self.file("new"), text)?;
             fs::rename(self.file("new"), path)?;

@@ -16,6 +16,9 @@ use super::row::{KEY, Row, VALUE};
 use super::source::SECOND_VIEW;
 use super::targets::Target;
 
+/// The folder with the default state of the second machine.
+const SECOND_MACHINE: &str = "second-machine";
+
 /// How a sink is deployed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
@@ -34,6 +37,11 @@ pub struct Sink {
     /// Distinguishes the files of configurations that share an id.
     pub label: String,
     pub mode: Mode,
+    /// Whether flags have derived its id.
+    pub is_derived: bool,
+    pub is_on_second_machine: bool,
+    /// The default files of dead letters that a staging copy has created.
+    pub staging_files: Vec<PathBuf>,
     pub folder: PathBuf,
     pub materialize_url: String,
     /// The first view, and the one whose rows [`Target::rows`] returns.
@@ -64,6 +72,7 @@ impl Sink {
             label: name.to_owned(),
             ledger: format!("{name}.ledger"),
             replaces: false,
+            is_derived: false,
             ..self.clone()
         }
     }
@@ -91,6 +100,11 @@ impl Sink {
             .map_or(self.view, |(_, name)| name)
     }
 
+    /// Its name at a receiver of events. A derived id depends on that name.
+    pub fn receiver(&self) -> &str {
+        if self.is_derived { "hook" } else { &self.id }
+    }
+
     pub fn file(&self, extension: &str) -> PathBuf {
         self.folder.join(format!("{}.{extension}", self.label))
     }
@@ -109,7 +123,10 @@ impl Sink {
         let (config, directory) = (self.file("toml"), self.directory());
         let (exported, name) = (self.folder.join("exported"), self.served_name());
         let mut arguments: Vec<&OsStr> = command.split(' ').map(AsRef::as_ref).collect();
-        if self.is_served() {
+        let flags = self.flags(target, command);
+        if let Some(flags) = &flags {
+            arguments.extend(flags.iter().map(OsStr::new));
+        } else if self.is_served() {
             self.write_directory(target)?;
             if command == "run" {
                 arguments = vec!["serve".as_ref()];
@@ -119,13 +136,25 @@ impl Sink {
             arguments.extend(["--config-dir".as_ref(), directory.as_os_str()]);
         } else {
             self.install_component(target, &self.folder)?;
-            fs::write(&config, self.config(target))?;
+            self.update(&config, &self.config(target))?;
             arguments.extend(["--config".as_ref(), config.as_os_str()]);
         }
         if command.starts_with("checkpoint import") {
             arguments.extend(["--from".as_ref(), exported.as_os_str()]);
         }
-        Host::start_with(&arguments, &self.folder)
+        let state = self.folder.join(SECOND_MACHINE);
+        let state = state.to_string_lossy();
+        let mut variables = Vec::new();
+        variables.extend(
+            flags
+                .is_some()
+                .then_some(("MATERIALIZE_URL", &*self.materialize_url)),
+        );
+        variables.extend(
+            self.is_on_second_machine
+                .then_some(("XDG_STATE_HOME", &*state)),
+        );
+        Host::start_from(&self.folder, &arguments, &self.folder, &variables)
     }
 
     pub fn install_component(&self, target: &impl Target, folder: &Path) -> Result<()> {
@@ -189,14 +218,21 @@ impl Sink {
         }
     }
 
-    /// The default file that was written last. After a move, the old address keeps a copy.
-    fn latest_dead_letter_file(&self) -> Result<Option<PathBuf>> {
+    /// The default files of dead letters that the first machine has for this id.
+    pub fn default_dead_letter_files(&self) -> Result<Vec<PathBuf>> {
         let mut files = e2e::release::files(&self.folder)?;
+        files.retain(|file| !file.starts_with(SECOND_MACHINE));
         files.retain(|file| {
             let name = file.to_string_lossy();
             name.contains(&self.id) && name.ends_with("dead-letters.jsonl")
         });
-        let paths = files.iter().map(|file| self.folder.join(file));
+        Ok(files.iter().map(|file| self.folder.join(file)).collect())
+    }
+
+    /// The default file that was written last. After a move, the old address keeps a copy.
+    fn latest_dead_letter_file(&self) -> Result<Option<PathBuf>> {
+        let paths = self.default_dead_letter_files()?.into_iter();
+        let paths = paths.filter(|path| !self.staging_files.contains(path));
         Ok(paths.max_by_key(|path| path.metadata().and_then(|it| it.modified()).ok()))
     }
 

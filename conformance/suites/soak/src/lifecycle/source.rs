@@ -307,6 +307,14 @@ impl Source {
         format!("VALUES {}", tuples.join(", "))
     }
 
+    /// Makes [`OTHER_VIEW`] the only object that has the name of [`VIEW`] in another schema.
+    pub async fn leave_one_namesake(&mut self) -> Result<()> {
+        if self.control.frontier(STAGED_VIEW).is_ok() {
+            self.control.drop_object(STAGED_VIEW)?;
+        }
+        self.create_other_view().await
+    }
+
     /// Creates [`OTHER_VIEW`], with the same columns and with rows that [`VIEW`] never has.
     pub async fn create_other_view(&mut self) -> Result<()> {
         let kept = (self.rows.clone(), self.input.clone(), self.id.clone());

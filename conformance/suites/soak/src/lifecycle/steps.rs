@@ -88,6 +88,20 @@ impl<T: Target> Scenario<T> {
             Action::SecondSink => self.second_sink(step).await?,
             Action::Takeover => self.takeover(step).await?,
 
+            Action::Once => self.once(random).await?,
+            Action::OverlappingOnce => self.overlapping_once(random).await?,
+            Action::OnceWithoutView => self.once_without_view(random).await?,
+            Action::TryReceiver => self.try_receiver(random).await?,
+            Action::SecondMachine { loses_history } => {
+                self.second_machine(loses_history, step, random).await?
+            }
+            Action::Staging {
+                command,
+                shares_address,
+            } => self.staging(command, shares_address, random).await?,
+            Action::RemoveView => self.remove_view(random).await?,
+            Action::ImportIntoEmpty => self.import_into_empty(random).await?,
+
             Action::Outage => self.outage(random).await?,
             Action::Restore => {
                 self.may_stop = true;

@@ -78,9 +78,19 @@ impl<S: Deref<Target = emulator::Server>> Emulated<S> {
             // A request that failed then fails again.
             request.body(recorded.body.clone()).send().await?;
         }
-        empty.start_recording();
-        self.gate.set_server(address(&empty)?);
-        self.server = empty;
+        self.switch_to(empty)
+    }
+
+    /// Replaces the server with an empty one, which is also the backup from now on.
+    pub fn replace(&mut self, empty: S) -> Result<()> {
+        self.backup.clear();
+        self.switch_to(empty)
+    }
+
+    fn switch_to(&mut self, server: S) -> Result<()> {
+        server.start_recording();
+        self.gate.set_server(address(&server)?);
+        self.server = server;
         self.gate.open();
         Ok(())
     }

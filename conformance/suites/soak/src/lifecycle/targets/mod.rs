@@ -37,7 +37,7 @@ macro_rules! kind {
     ($name:literal, $start:expr) => {
         SinkKind {
             name: $name,
-            play: |plan, options| Box::pin(play($start, plan, options)),
+            play: |plan, options| Box::pin(play(|| Box::pin($start), plan, options)),
         }
     };
 }
@@ -110,6 +110,8 @@ pub struct Traits {
     pub setting_error: &'static str,
     /// Whether [`Edit::Table`] applies.
     pub has_tables: bool,
+    /// Whether [`Edit::Template`] applies.
+    pub has_template: bool,
     pub other_component: Option<OtherComponent>,
     /// The user has created the place, and has values of their own in the sink's rows.
     pub shares_rows: bool,
@@ -133,6 +135,7 @@ impl Traits {
         rounds_numerics: false,
         setting_error: "settings-changed",
         has_tables: false,
+        has_template: false,
         other_component: None,
         shares_rows: false,
         keeps_removed_columns: false,
@@ -148,6 +151,16 @@ pub trait Target {
 
     /// The component, its connection and its settings, as dotted keys.
     fn config(&self, sink: &Sink) -> String;
+
+    /// The component and the value of `--to`, if flags can stand for [`Self::config`].
+    fn endpoint(&self, _sink: &Sink) -> Option<(&str, String)> {
+        None
+    }
+
+    /// A value of `--set` that sends the events to a receiver that nobody reads.
+    fn other_receiver(&self, _sink: &Sink) -> Option<String> {
+        None
+    }
 
     /// The name and contents of the component, unless it is built in.
     fn component_file(&self, _sink: &Sink) -> Result<Option<(&str, Vec<u8>)>> {
@@ -197,6 +210,11 @@ pub trait Target {
     /// Makes the consumer of events forget those so far.
     async fn reset_consumer(&mut self) -> Result<()> {
         Ok(())
+    }
+
+    /// Deletes everything, and returns whether this target supports that.
+    async fn flush(&mut self) -> Result<bool> {
+        Ok(false)
     }
 
     async fn back_up(&mut self) -> Result<()>;

@@ -74,6 +74,10 @@ impl Target for Redis {
         self.connection("redis", sink) + &format!("sink.format = '{format}'")
     }
 
+    fn endpoint(&self, sink: &Sink) -> Option<(&str, String)> {
+        Some(("redis", format!("redis://{}", self.gate.address(sink))))
+    }
+
     fn gate(&self) -> &Gate {
         &self.gate
     }
@@ -122,6 +126,11 @@ impl Target for Redis {
             let json = serde_json::json!({ KEY: key, VALUE: "tampered" }).to_string();
             self.server.query(&["SET", &name, &json]).await
         }
+    }
+
+    async fn flush(&mut self) -> Result<bool> {
+        self.server.query::<()>(&["FLUSHALL"]).await?;
+        Ok(true)
     }
 
     async fn back_up(&mut self) -> Result<()> {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use turbopuffer_sim::{Options, Server};
 
 use super::emulated::{Emulated, qualified, value_field};
-use super::{Gate, Row, Sink, Target, Traits};
+use super::{Edit, Gate, Row, Sink, Target, Traits};
 use crate::lifecycle::row::{EXTRA, ROUNDED_DIGITS};
 
 /// The sink derives its names from the first, and must write to neither.
@@ -72,6 +72,7 @@ impl Target for Turbopuffer {
     fn traits(&self) -> Traits {
         Traits {
             separates_sink_ids: true,
+            has_template: true,
             rounds_numerics: matches!(self.1, Layout::Tenants),
             ..Traits::KEYED_STORE
         }
@@ -79,15 +80,22 @@ impl Target for Turbopuffer {
 
     fn config(&self, sink: &Sink) -> String {
         let url = format!("http://{}", self.0.gate.address(sink));
-        let (namespace, is_typed) = match self.1 {
-            Layout::Single => ("items", false),
-            Layout::Tenants => ("items-{column1}", true),
+        let is_typed = matches!(self.1, Layout::Tenants);
+        let namespace = if is_typed == sink.has(Edit::Template) {
+            "items"
+        } else {
+            "items-{column1}"
         };
         self.0.config("turbopuffer", sink)
             + &format!(
                 "secrets.turbopuffer_api_key = {{ env = 'TURBOPUFFER_API_KEY', hosts = ['{url}'] }}\n\
                  sink.base_url = '{url}'\nsink.namespace = '{namespace}'\nsource.typed_values = {is_typed}"
             )
+    }
+
+    fn endpoint(&self, sink: &Sink) -> Option<(&str, String)> {
+        let url = format!("http://{}", self.0.gate.address(sink));
+        Some(("turbopuffer", url))
     }
 
     fn gate(&self) -> &Gate {
@@ -154,6 +162,11 @@ impl Target for Turbopuffer {
             &json!({ "patch_rows": [patch] }),
         )
         .await
+    }
+
+    async fn flush(&mut self) -> Result<bool> {
+        self.0.replace(Server::start(Options::default()).await?)?;
+        Ok(true)
     }
 
     async fn back_up(&mut self) -> Result<()> {

@@ -59,11 +59,11 @@ impl Target for Webhook {
     }
 
     fn config(&self, sink: &Sink) -> String {
-        let (id, address) = (&sink.id, self.gate.address(sink));
+        let (id, address, receiver) = (&sink.id, self.gate.address(sink), sink.receiver());
         let common = format!(
             "checkpoint.store = 'file:{id}.checkpoint'
 grants.http = ['http://{address}']
-sink.url = 'http://{address}/{id}'"
+sink.url = 'http://{address}/{receiver}'"
         );
         if sink.has(Edit::Component) {
             return format!("{common}\ncomponent.file = '{LEASED}'");
@@ -85,6 +85,15 @@ sink.event_format = '{event_format}'
 sink.request_per = '{request_per}'
 sink.max_bytes = {max_bytes}"
         )
+    }
+
+    fn endpoint(&self, sink: &Sink) -> Option<(&str, String)> {
+        let url = format!("http://{}/{}", self.gate.address(sink), sink.receiver());
+        Some(("webhook", url))
+    }
+
+    fn other_receiver(&self, sink: &Sink) -> Option<String> {
+        Some(format!("sink.url=http://{}/trial", self.gate.address(sink)))
     }
 
     fn component_file(&self, sink: &Sink) -> Result<Option<(&str, Vec<u8>)>> {
@@ -111,7 +120,7 @@ sink.max_bytes = {max_bytes}"
     async fn events(&self, sink: &Sink) -> Result<Vec<Value>> {
         let mut events = Vec::new();
         let requests = self.receiver.received().into_iter().skip(self.forgotten);
-        for request in requests.filter(|request| request.path[1..] == sink.id) {
+        for request in requests.filter(|request| request.path[1..] == *sink.receiver()) {
             events.extend(parse(&request.body)?);
         }
         Ok(events::of_view(sink, events))
