@@ -43,6 +43,26 @@ const LOCK: &str = "SELECT CASE WHEN current_setting('idle_session_timeout', tru
         THEN set_config('idle_session_timeout', '0', false) END \
     WHERE pg_try_advisory_lock(hashtextextended('mz_wasm_sink_dead_letters ' || $1, 0))";
 
+/// Sinks with one id can share a database. The first to start gets the rows with that id alone.
+const CREATE_OWNERS: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink_dead_letter_owners \
+    (sink_id text PRIMARY KEY, stamp text NOT NULL)";
+
+const READ_STAMP: &str = "SELECT stamp FROM mz_wasm_sink_dead_letter_owners WHERE sink_id = $1";
+
+const WRITE_STAMP: &str = "INSERT INTO mz_wasm_sink_dead_letter_owners VALUES ($1, $2) \
+    ON CONFLICT (sink_id) DO UPDATE SET stamp = $2 WHERE mz_wasm_sink_dead_letter_owners.stamp = $3";
+
+const DELETE_STAMP: &str = "DELETE FROM mz_wasm_sink_dead_letter_owners WHERE sink_id = $1";
+
+/// Keeps the rows that the source lacks under another key, and adds those that only the source has.
+const COPY: &str = "WITH source AS (SELECT * FROM mz_wasm_sink_dead_letters WHERE sink_id = $2), \
+    replaced AS (DELETE FROM mz_wasm_sink_dead_letters \
+        WHERE sink_id = $1 AND id NOT IN (SELECT id FROM source) RETURNING *) \
+    INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter) \
+    SELECT key, id, letter FROM (SELECT $1 AS key, * FROM source \
+        UNION ALL SELECT $1 || '@replaced', * FROM replaced) letters \
+    ORDER BY position ON CONFLICT DO NOTHING";
+
 const UNDEFINED_TABLE: &str = "42P01";
 
 /// The time limit for connecting, and for each statement.
@@ -155,18 +175,54 @@ impl DeadLetterTable {
         self.query_if_exists(DELETE, &[&removed]).map(drop)
     }
 
+    /// Reads whose the rows with this key are. Internal.
+    #[doc(hidden)]
+    pub fn stamp(&mut self) -> Result<Option<String>, Error> {
+        let rows = self.query_if_exists(READ_STAMP, &[])?;
+        Ok(rows.first().and_then(|row| row.try_get(0).ok()))
+    }
+
+    /// Stores a stamp, unless another one than `expected` is there. Internal.
+    #[doc(hidden)]
+    pub fn set_stamp(&mut self, expected: Option<&str>, stamp: &str) -> Result<(), Error> {
+        let values = [stamp, expected.unwrap_or_default()];
+        self.query_or_create(CREATE_OWNERS, WRITE_STAMP, &values)
+            .map(drop)
+    }
+
+    /// Deletes the stamp. Internal.
+    #[doc(hidden)]
+    pub fn remove_stamp(&mut self) -> Result<(), Error> {
+        self.query_if_exists(DELETE_STAMP, &[]).map(drop)
+    }
+
+    /// Atomically makes the dead letters a copy of those with another key. Internal.
+    #[doc(hidden)]
+    pub fn copy_from(&mut self, key: &str) -> Result<(), Error> {
+        self.query_if_exists(COPY, &[key]).map(drop)
+    }
+
     /// Returns whether the id is new.
     fn insert(&mut self, id: &str, letter: &str) -> Result<bool, Error> {
-        let rows = match self.query(INSERT, &[id, letter]) {
-            Err(error) if error.is_missing_table() => {
-                let created = self.execute(CREATE, Vec::new());
-                // If several sinks create it at the same time, PostgreSQL refuses all but one.
-                self.query(INSERT, &[id, letter])
-                    .map_err(|error| created.err().unwrap_or(error))?
-            }
-            rows => rows?,
-        };
+        let rows = self.query_or_create(CREATE, INSERT, &[id, letter])?;
         Ok(!rows.is_empty())
+    }
+
+    fn query_or_create(
+        &mut self,
+        create: &'static str,
+        sql: &'static str,
+        values: &[&str],
+    ) -> Result<Vec<Row>, Error> {
+        match self.query(sql, values) {
+            Err(error) if error.is_missing_table() => {
+                let created = self.execute(create, Vec::new());
+                // If several sinks create it at the same time, PostgreSQL refuses all but one.
+                self.query(sql, values)
+                    .map_err(|error| created.err().unwrap_or(error))
+            }
+            rows => rows,
+        }
     }
 
     /// Deletes superseded rows, and returns the index of the others.

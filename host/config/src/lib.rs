@@ -27,6 +27,8 @@ mod limits;
 mod materialize;
 mod parse;
 mod postgres;
+#[doc(hidden)]
+pub mod provenance;
 mod rate;
 mod registry;
 mod schema;
@@ -144,6 +146,9 @@ pub struct Config {
     pub sink: Value,
     /// What `mz-wasm-sink test` does in another way.
     pub test: Test,
+    /// What the text does not say. Internal.
+    #[doc(hidden)]
+    pub provenance: provenance::Provenance,
     /// Selects the defaults of `source`.
     version: i64,
     identity_rules: BTreeMap<String, IdentityRule>,
@@ -296,6 +301,7 @@ impl Config {
             component: file.component.into(),
             sink: Value::Object(sink),
             test: file.test,
+            provenance: provenance::Provenance::default(),
             file: path.to_owned(),
             operator_file: None,
             url_from_environment,

@@ -6,6 +6,7 @@
 //! `conformance/fixtures/vectors/checkpoint.json`.
 
 pub(crate) mod annotations;
+pub(crate) mod binding;
 mod component;
 pub(crate) mod settings;
 
@@ -287,11 +288,6 @@ impl Owner {
     /// The owner that a stored checkpoint names. Releases without owners drop it.
     pub fn of(checkpoint: &str) -> Option<Self> {
         Checkpoint::annotations_in(checkpoint).owner
-    }
-
-    /// Records this owner in a checkpoint.
-    pub fn annotate(self, checkpoint: &mut Checkpoint) {
-        checkpoint.annotate(|it| it.owner = Some(self));
     }
 }
 

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::checkpoint::binding::{Binding, Claim, Claimed, Origin, QueryNames, Receiver};
+
 /// `N` bytes, stored as hexadecimal digits. A component controls its checkpoint, so nothing else from
 /// there may become part of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +51,12 @@ pub struct Stamp {
     pub owner: Owner,
     /// A digest of its target, by which it is recognised when its checkpoint is gone.
     pub target: Hex<8>,
+    /// The id of its Materialize environment. Older releases record none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
+    /// The name of its component. Older releases record none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub component: Option<String>,
 }
 
 impl Stamp {

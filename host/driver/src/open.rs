@@ -4,6 +4,7 @@ use mz_sink_core::admission::{Admission, Lookup, admit_command};
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::{CatalogError, ResolvedObject, column_type, split_name};
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::owner::Origin;
 use mz_sink_core::session::{SessionConfig, SessionError, ViewConfig};
 use mz_sink_core::statements;
 use mz_sink_core::types::{Column, ColumnType, View};
@@ -88,8 +89,12 @@ pub(crate) async fn see(
         )) => {
             let views = written_views(writer, config).await.ok_or(error.clone())?;
             let environment = run(source, statements::ENVIRONMENT).await?.rows.concat();
-            Seen {
+            writer.origin = Origin {
                 environment: environment.into_iter().flatten().next(),
+                inputs: Vec::new(),
+            };
+            Seen {
+                environment: writer.origin.environment.clone(),
                 objects: Vec::new(),
                 missing: Some(error),
                 stored: open_with_state(writer, &views).await?,
@@ -116,8 +121,9 @@ pub(crate) async fn see_any_environment(
             found.object.check_index()?;
         }
     }
+    writer.origin = Origin::of(&objects);
     Ok(Seen {
-        environment: objects.first().and_then(|it| it.environment.clone()),
+        environment: writer.origin.environment.clone(),
         objects,
         missing: None,
         stored: open_with_state(writer, &views).await?,

@@ -10,6 +10,7 @@ use crate::command::{TRIES, store};
 use crate::open::{Seen, see};
 use crate::sink::Retire;
 use crate::source::Source;
+use crate::state::Intent;
 use crate::steer::{SteerFailure, identities};
 use crate::writer::Writer;
 
@@ -72,7 +73,7 @@ async fn attempt(
     operator: Operator,
     keep_data: bool,
 ) -> Result<bool, SteerFailure> {
-    let writer = &mut Writer::new(sink, None);
+    let writer = &mut Writer::new(sink, None).with_intent(Intent::Remove);
     let mut attempt = 1;
     let held = loop {
         let mut seen = see(source, writer, config).await?;

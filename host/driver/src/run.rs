@@ -22,7 +22,7 @@ use crate::disk::Disk;
 use crate::ledger::Ledger;
 use crate::progress::Progress;
 use crate::sink::Sink;
-use crate::sink_task::{self, Poll, SinkTask};
+use crate::sink_task::{self, SinkTask};
 use crate::source::{self, RowBlock, Source, SourceTask, What};
 use crate::spill::{Spill, SpillStore};
 use reporter::Reporter;
@@ -217,7 +217,7 @@ impl<B: RowBlock> Run<B> {
             }
             command => {
                 self.reporter.writing_since = Instant::now();
-                self.sink.send(command, Poll::of(session));
+                self.sink.send(command, session);
             }
         }
         Ok(())

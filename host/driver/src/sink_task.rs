@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mz_sink_core::batch::{BatchInfo, SinkError};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::ledger::Report;
+use mz_sink_core::owner::Origin;
 use mz_sink_core::session::{Command, Event, Session, Write};
 use mz_sink_core::types::View;
 use tokio::runtime::Handle;
@@ -16,19 +17,20 @@ use crate::batch::Prepare;
 use crate::ledger::Ledger;
 use crate::progress::Progress;
 use crate::sink::Sink;
+use crate::state::Intent;
 use crate::writer::{Payload, WriteError, Writer};
 
 /// A waiting worker asks its open sink for the checkpoint before it opens the sink again. If a command
 /// has retired the sink, `open` would create its tables again, or refuse those that were kept.
 #[derive(Clone, Copy)]
-pub(crate) struct Poll {
+struct Poll {
     /// Whether nothing is written if a command holds the sink. It may be just about to retire it.
     waits_for_command: bool,
 }
 
 impl Poll {
     /// `None` unless the session opens the sink to see whether it can continue.
-    pub(crate) fn of(session: &Session) -> Option<Self> {
+    fn of(session: &Session) -> Option<Self> {
         session.polls_checkpoint().then(|| Self {
             waits_for_command: session.waits_for_command(),
         })
@@ -42,9 +44,12 @@ impl Poll {
     }
 }
 
+/// A command with what the session knew when it was sent. Only one that opens the sink has an origin.
+type Call = (Command, Option<Poll>, Option<Origin>);
+
 /// The two ends of a running sink task.
 pub(crate) struct SinkTask {
-    commands: mpsc::UnboundedSender<(Command, Option<Poll>)>,
+    commands: mpsc::UnboundedSender<Call>,
     events: mpsc::UnboundedReceiver<Event>,
     /// The calls that have no response yet.
     pending: usize,
@@ -53,9 +58,11 @@ pub(crate) struct SinkTask {
 
 impl SinkTask {
     /// Sends one call to the sink. Only a sum of the ledger is queued with another.
-    pub(crate) fn send(&mut self, command: Command, poll: Option<Poll>) {
+    pub(crate) fn send(&mut self, command: Command, session: &Session) {
+        let origin = matches!(command, Command::OpenSink { .. }).then(|| session.origin());
+        let call = (command, Poll::of(session), origin);
         // If the task has ended, `answer` notices it.
-        self.pending += usize::from(self.commands.send((command, poll)).is_ok());
+        self.pending += usize::from(self.commands.send(call).is_ok());
     }
 
     /// The result of the call; `None` when the task has ended.
@@ -119,8 +126,8 @@ async fn open(
     if stored.is_some() {
         stored = writer.checkpoint().await?;
     }
-    if let Some(owner) = writer.find_state(&mut stored).await? {
-        report(Event::State(Ok(owner)));
+    if let Some(claim) = writer.find_state(&mut stored).await? {
+        report(Event::State(Ok(claim)));
     }
     if let Some(status) = writer.inspect_ledger(&mut stored).await? {
         report(Event::Ledger(Report::Opened(status)));
@@ -146,14 +153,14 @@ pub(crate) fn spawn<S: Sink>(
     progress: Arc<Progress>,
     sink_id: String,
 ) -> SinkTask {
-    let (commands, mut inbox) = mpsc::unbounded_channel::<(Command, Option<Poll>)>();
+    let (commands, mut inbox) = mpsc::unbounded_channel::<Call>();
     let (outbox, events) = mpsc::unbounded_channel();
     let threads = threads.unwrap_or_else(Handle::current);
     let task = threads.spawn(async move {
-        let mut writer = Writer::new(&mut sink, ledger);
+        let mut writer = Writer::new(&mut sink, ledger).with_intent(Intent::Run);
         // After an error, the instance may be gone until the sink is opened again.
         let mut has_instance = false;
-        while let Some((command, poll)) = inbox.recv().await {
+        while let Some((command, poll, origin)) = inbox.recv().await {
             // If the run loop has ended, the result of the call notices it.
             let report = |event| drop(outbox.send(event));
             let (command, plan) = match command {
@@ -162,6 +169,7 @@ pub(crate) fn spawn<S: Sink>(
             };
             let event = match command {
                 Command::OpenSink { views } => {
+                    writer.origin = origin.unwrap_or_default();
                     let polled = match poll.filter(|_| has_instance) {
                         Some(poll) => (writer.checkpoint().await.ok())
                             .filter(|stored| poll.is_settled_by(stored.as_deref(), &sink_id)),

@@ -1,19 +1,21 @@
 //! Shows where a sink is, and lets an operator write its checkpoint.
 
 use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
 
 use mz_sink_core::catalog::{self, Frontiers};
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_core::owner::Owner;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
-use mz_sink_core::steer::SteerError;
+use mz_sink_core::steer::{Operator, SteerError, reset};
 
 use crate::command::{CommandFailure, TRIES, store};
 use crate::look_up::run;
 use crate::open::{Seen, see, see_any_environment};
 use crate::sink::Sink;
 use crate::source::Source;
+use crate::state::Intent;
 use crate::writer::Writer;
 
 /// Where a sink is, as its target and Materialize say.
@@ -135,13 +137,28 @@ async fn attempt(
     accepts_environment: bool,
     decide: &mut impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, SteerFailure> {
-    let writer = &mut Writer::new(sink, None);
+    let writer = &mut Writer::new(sink, None).with_intent(Intent::Steer);
     let mut seen = see_any_environment(source, writer, config).await?;
     seen.refresh(writer).await?;
     if !accepts_environment {
         seen.check_environment(config).map_err(SessionError::from)?;
     }
-    let mut next = decide(seen.stored.as_deref(), identities(&seen, config))?;
+    let views = identities(&seen, config);
+    let mut found = seen.stored.clone();
+    // The former component keeps its checkpoint elsewhere, but a request for snapshots needs one.
+    if found.is_none() && writer.replaces_component() {
+        let beyond = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let operator = Operator { command: 0, beyond };
+        let (id, digest) = (&config.sink_id, &config.component_digest);
+        found = match decide(None, views.clone()) {
+            Err(SteerError::NothingCommitted) => {
+                let first = reset(None, id, digest, views.clone(), operator);
+                Some(first.encode().map_err(SteerError::from)?)
+            }
+            _ => None,
+        };
+    }
+    let mut next = decide(found.as_deref(), views)?;
     if let Some(environment) = seen.environment.as_deref() {
         next.record_environment(environment, accepts_environment);
     }

@@ -15,7 +15,7 @@ use mz_sink_core::catalog::{CatalogError, ObjectName};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::ledger::{self, BucketSums, Plan, Report, Status, SumRequest};
-use mz_sink_core::owner::Owner;
+use mz_sink_core::owner::{Claim, Claimed, Origin, Owner};
 use mz_sink_core::session::{SessionConfig, SessionError, Write};
 use mz_sink_core::types::{Envelope, Frontier, Guarantee, View};
 use tracing::Instrument as _;
@@ -25,7 +25,7 @@ use crate::command_rows::Rows;
 use crate::disk::blocking;
 use crate::ledger::Ledger;
 use crate::sink::{Page, ReadBack, Retire, Sink};
-use crate::state::SinkState;
+use crate::state::{Identity, Intent, Opening, SinkState};
 
 /// How often the state is compared with a checkpoint that a running worker keeps replacing.
 const FIND_ATTEMPTS: usize = 20;
@@ -79,7 +79,10 @@ pub(crate) struct Writer<'a, S> {
     ledger: Option<Ledger>,
     /// As of the last successful [`Self::open`].
     views: Vec<View>,
-    owner: Option<Owner>,
+    intent: Intent,
+    /// As of the last lookup.
+    pub(crate) origin: Origin,
+    identity: Option<Identity>,
     has_adopted_state: bool,
 }
 
@@ -90,9 +93,22 @@ impl<'a, S: Sink> Writer<'a, S> {
             sink,
             ledger,
             views: Vec::new(),
-            owner: None,
+            intent: Intent::Read,
+            origin: Origin::default(),
+            identity: None,
             has_adopted_state: false,
         }
+    }
+
+    pub(crate) fn with_intent(self, intent: Intent) -> Self {
+        Self { intent, ..self }
+    }
+
+    /// See [`Identity::replaces_component`].
+    pub(crate) fn replaces_component(&self) -> bool {
+        self.identity
+            .as_ref()
+            .is_some_and(|it| it.replaces_component)
     }
 
     /// A writer for a command with rows. Under the diff envelope a dead letter already counts as
@@ -101,6 +117,7 @@ impl<'a, S: Sink> Writer<'a, S> {
         let state = sink.state().filter(|_| config.envelope == Envelope::Upsert);
         let ledger = state.and_then(|state| state.ledger());
         Self::new(sink, ledger.map(|it| Ledger::new(it, config, false, seed)))
+            .with_intent(Intent::Repair)
     }
 
     pub(crate) fn policy(&self) -> SchemaPolicy {
@@ -155,17 +172,28 @@ impl<'a, S: Sink> Writer<'a, S> {
         self.sink.maintain(committed).await
     }
 
-    /// Selects the state of a checkpoint, which it may read again. Returns the owner of the next one.
+    /// Selects the state of a checkpoint, which it may read again. Returns what the next one records.
     pub(crate) async fn find_state(
         &mut self,
         stored: &mut Option<String>,
-    ) -> Result<Option<Owner>, WriteError> {
+    ) -> Result<Option<Claim>, WriteError> {
         let Some(state) = &self.state else {
             return Ok(None);
         };
-        let mut found = state.find(stored.as_deref()).await;
+        let opening = Opening {
+            stored: None,
+            origin: &self.origin,
+            views: &self.views,
+            intent: self.intent,
+        };
+        let mut found = state
+            .identify(Opening {
+                stored: stored.as_deref(),
+                ..opening
+            })
+            .await;
         for _ in 1..FIND_ATTEMPTS {
-            if found.is_ok() {
+            if !matches!(found, Err(SessionError::ForeignState(_))) {
                 break;
             }
             // A ledger that is ahead looks like that of a clone's original.
@@ -173,14 +201,19 @@ impl<'a, S: Sink> Writer<'a, S> {
             if std::mem::replace(stored, latest) == *stored {
                 break;
             }
-            found = state.find(stored.as_deref()).await;
+            found = state
+                .identify(Opening {
+                    stored: stored.as_deref(),
+                    ..opening
+                })
+                .await;
         }
-        let stamp = found?;
-        (self.owner, self.has_adopted_state) = (Some(stamp.owner), false);
+        let identity = self.identity.insert(found?);
+        self.has_adopted_state = false;
         if let Some(ledger) = &mut self.ledger {
-            ledger.set_stamp(stamp);
+            ledger.set_stamp(identity.stamp.clone());
         }
-        Ok(self.owner)
+        Ok(Some(identity.claim))
     }
 
     /// Compares the ledger with a checkpoint, which it may read again.
@@ -204,8 +237,8 @@ impl<'a, S: Sink> Writer<'a, S> {
 
     /// Names the owner in a command's checkpoint.
     pub(crate) fn annotate(&self, next: &mut Checkpoint) {
-        if let Some(owner) = self.owner {
-            owner.annotate(next);
+        if let Some(identity) = &self.identity {
+            identity.claim.annotate(next);
         }
     }
 
@@ -293,12 +326,20 @@ impl<'a, S: Sink> Writer<'a, S> {
     /// Updates the state for a checkpoint that is known to be stored. After an unknown outcome, that
     /// happens before the next write.
     async fn observe(&mut self, stored: Option<&str>) -> Result<(), SessionError> {
-        if let Some(state) = self.state.as_ref().filter(|_| !self.has_adopted_state) {
-            if stored.and_then(Owner::of) == self.owner {
-                blocking(|| state.adopt(&self.views))?;
-                self.has_adopted_state = true;
-            } else {
-                blocking(|| state.reserve())?;
+        if let (Some(state), Some(Identity { claim, .. })) = (&self.state, &mut self.identity) {
+            if !self.has_adopted_state {
+                if stored.and_then(Owner::of) == Some(claim.owner) {
+                    blocking(|| state.adopt(&self.views, self.intent))?;
+                    self.has_adopted_state = true;
+                } else {
+                    blocking(|| state.reserve())?;
+                }
+            }
+            let is_due =
+                claim.needs_snapshot && self.has_adopted_state && self.intent == Intent::Run;
+            if is_due && stored.is_some_and(|it| Claimed::of(it).awaits_snapshot) {
+                blocking(|| state.snapshot_requested());
+                claim.needs_snapshot = false;
             }
         }
         if let Some(ledger) = &mut self.ledger {

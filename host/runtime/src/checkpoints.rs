@@ -62,7 +62,7 @@ pub fn attach<S>(
     Ok(Checkpointed::new(sink, keeper))
 }
 
-fn open(config: &Config, place: &CheckpointStore) -> Result<Checkpoints, Failure> {
+pub(crate) fn open(config: &Config, place: &CheckpointStore) -> Result<Checkpoints, Failure> {
     let wrong = |text: String| Failure::usage("config", config.wrong("checkpoint.store", text));
     if let Some(table) = place.materialize_table() {
         let (sink_id, cluster) = (config.sink_id.clone(), config.materialize.cluster.clone());

@@ -10,15 +10,17 @@ use std::time::Duration;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::{Entry, Selection};
+use mz_sink_core::recovery::Runner;
 use mz_sink_core::replay::Replayed;
 use mz_sink_core::session::SessionError;
+use mz_sink_driver::state::Intent;
 use mz_sink_driver::{LetterFile, ReplayFailure, ReplayOptions};
 
 use crate::checkpoint_ops::{self, write_failure};
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::random_seed;
-use crate::state;
+use crate::state::{self, State};
 
 pub use crate::state::keep_by_default;
 pub use store::{LetterStore, file_failure};
@@ -28,55 +30,93 @@ pub(crate) use writer::WorkerDeadLetters;
 /// How long a command waits for the checkpoint that says where the dead letters are.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Replaces a default `dead_letter.path` by the file of the sink's checkpoint, if there are several
-/// candidates. With `for_update`, a borrowed file is copied first. Internal.
+/// The errors that say that the dead letters at hand are another sink's.
+const CONFLICTS: [&str; 5] = [
+    "component-changed",
+    "configuration-changed",
+    "environment-changed",
+    "foreign-state",
+    "receiver-changed",
+];
+
+const DOUBT: &str = "these dead letters may be those of another address or environment, and only the \
+    checkpoint can tell whether they are this sink's";
+
+/// Returns the configuration with the file or the key of this sink's dead letters. The checkpoint is read
+/// if there are several candidates, or to make sure `for_update`, which also copies borrowed ones. Internal.
 #[doc(hidden)]
 pub async fn locate(
     component: Result<ComponentPlace, Failure>,
     config: Config,
     for_update: bool,
 ) -> Result<Config, Failure> {
-    if !state::is_ambiguous(&config) {
+    if config.dead_letter.path.is_none() && config.dead_letter_store.is_none() {
         return Ok(config);
     }
-    let located = async {
-        let deployment = Deployment::load(&component?, config.clone(), None).await?;
-        let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-        let session = deployment.session();
-        let standing = mz_sink_driver::standing(&mut source, &mut sink, &session);
-        let standing = tokio::time::timeout(LOCATE_TIMEOUT, standing).await;
-        let standing = standing.map_err(|_| {
-            Failure::failed("connection", "the checkpoint could not be read in time")
-        })?;
-        let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
-        if for_update && standing.stored.is_some() && deployment.state()?.is_borrowed() {
-            checkpoint_ops::reclaim(&deployment).await?;
-        }
-        Ok::<_, Failure>(deployment.state()?.config())
-    };
-    let error = match located.await {
+    let presumed = state::presume(&config);
+    // Flags and variables can lead anywhere, whereas `serve` has only its files.
+    let is_served = config.source_settings().runner == Runner::Supervisor;
+    if presumed.is_certain && (is_served || !for_update) {
+        return Ok(presumed.config);
+    }
+    let error = match locate_by_checkpoint(component, &config, for_update).await {
         Ok(config) => return Ok(config),
         Err(error) => error,
     };
-    if state::is_guess_borrowed(&config) {
-        let file = configured_path(&config)?;
-        let doubt = format!(
-            "{} is from another address, and only the checkpoint can tell whether it is this sink's",
-            file.display()
-        );
-        if for_update {
-            return Err(Failure::failed(error.code(), format!("{doubt}: {error}")));
-        }
-        tracing::warn!("{doubt}");
+    let is_conflict = CONFLICTS.contains(&error.code());
+    if for_update && is_conflict {
+        return Err(error);
     }
-    Ok(config)
+    if for_update && (presumed.is_doubtful || state::is_stamped_by_unknown(&config).await) {
+        return Err(Failure::failed(error.code(), format!("{DOUBT}: {error}")));
+    }
+    if presumed.is_doubtful || is_conflict {
+        tracing::warn!("{DOUBT}: {error}");
+    }
+    Ok(presumed.config)
+}
+
+async fn locate_by_checkpoint(
+    component: Result<ComponentPlace, Failure>,
+    config: &Config,
+    for_update: bool,
+) -> Result<Config, Failure> {
+    let deployment = Deployment::load(&component?, config.clone(), None).await?;
+    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let (session, state) = (deployment.session(), deployment.state()?);
+    let standing = mz_sink_driver::standing(&mut source, &mut sink, &session);
+    let standing = tokio::time::timeout(LOCATE_TIMEOUT, standing).await;
+    let standing = standing
+        .map_err(|_| Failure::failed("connection", "the checkpoint could not be read in time"))?;
+    let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
+    if for_update {
+        admit_removal(state, standing.stored.is_some())?;
+        if standing.stored.is_some() && state.is_borrowed() {
+            checkpoint_ops::reclaim(&deployment).await?;
+        }
+    }
+    Ok(state.config())
+}
+
+/// Refuses to delete state that is not known to be this sink's. Its checkpoint has been read. Internal.
+#[doc(hidden)]
+pub fn admit_removal(state: &State, has_checkpoint: bool) -> Result<(), Failure> {
+    let allowed = state.allows(Intent::Remove);
+    allowed.map_err(|error| checkpoint_ops::session_failure(&error))?;
+    let Some(place) = state.original_checkpoint().filter(|_| !has_checkpoint) else {
+        return Ok(());
+    };
+    let text = format!(
+        "this sink's checkpoint is in {place}, so nothing was removed; point checkpoint.store at it, \
+         or run this command in its directory. If it is gone, run `mz-wasm-sink checkpoint reset` first"
+    );
+    Err(Failure::needs_operator("foreign-state", text))
 }
 
 /// The file that a configuration names.
 pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
-    if config.has_default_dead_letters() {
-        return Ok(state::guess_dead_letters(config));
-    }
+    let relocated = state::relocated(config);
+    let config = relocated.as_ref().unwrap_or(config);
     config.dead_letter.path.clone().ok_or_else(|| {
         let missing =
             "is not set, so rejected rows were only reported in the log; set it to store them";
@@ -89,7 +129,9 @@ pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
 /// # Errors
 /// Returns an error if their store cannot be read.
 pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
-    store::list(config, configured_path(config).ok().as_deref())
+    let relocated = state::relocated(config);
+    let config = relocated.as_ref().unwrap_or(config);
+    store::list(config, config.dead_letter.path.as_deref())
 }
 
 /// Reads the configured store, whoever else uses it.
@@ -97,6 +139,8 @@ pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
 /// # Errors
 /// Returns an error if there is none, or it cannot be read.
 pub fn read(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
+    let relocated = state::relocated(config);
+    let config = relocated.as_ref().unwrap_or(config);
     if let Some(table) = table(config)? {
         return OpenTable::read(table);
     }
@@ -107,8 +151,16 @@ pub fn read(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
 /// Reads the configured store, and locks out other commands until the result is dropped.
 ///
 /// # Errors
-/// As [`read`], or if another command uses it. A file is also in use while its sink runs.
+/// As [`read`], if another command uses it, or if it may be that of another copy of the sink. A file is
+/// also in use while its sink runs.
 pub fn lock(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
+    let is_located = config.provenance.dead_letters.is_some();
+    let presumed = (!is_located).then(|| state::presume(config));
+    if presumed.as_ref().is_some_and(|it| it.is_doubtful) {
+        let text = format!("{DOUBT}; use `mz-wasm-sink dlq`, or start the sink first");
+        return Err(Failure::needs_operator("foreign-state", text));
+    }
+    let config = presumed.as_ref().map_or(config, |it| &it.config);
     if let Some(mut table) = table(config)? {
         table.lock().map_err(table_failure)?;
         return OpenTable::read(table);

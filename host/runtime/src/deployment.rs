@@ -111,7 +111,7 @@ impl Deployment {
         if let Some(state) = self.state.get() {
             return Ok(state);
         }
-        let state = State::new(&self.config, &self.inspection.name, self.spec())?;
+        let state = State::new(&self.config, &self.inspection, self.spec())?;
         Ok(self.state.get_or_init(|| state))
     }
 

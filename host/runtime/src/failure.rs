@@ -13,7 +13,7 @@ const TRANSIENT: [&str; 5] = [
 ];
 
 /// Codes that persist until the configuration or the target changes.
-const PERSISTENT: [&str; 7] = [
+const PERSISTENT: [&str; 8] = [
     "bad-query",
     "checkpoint-lost",
     "checkpoint-unusable",
@@ -21,6 +21,7 @@ const PERSISTENT: [&str; 7] = [
     "configuration-changed",
     "no-key",
     "not-durable",
+    "receiver-changed",
 ];
 
 /// An error with a stable code, a message and an exit code.

@@ -36,9 +36,7 @@ impl SinkLedger {
     /// Returns an error if the store cannot be used.
     pub async fn exists(&mut self) -> Result<bool, Failure> {
         match self.store.load(None).await {
-            Ok(manifest) => Ok(manifest.is_some_and(|it| {
-                Manifest::parse(&it.json).map_or(true, |it| self.state.owns(&it))
-            })),
+            Ok(manifest) => Ok(manifest.is_some() && self.state.owns_ledger()),
             Err(StoreError::Corrupt) => Ok(true),
             Err(error) => Err(Failure::failed("ledger", error)),
         }

@@ -23,6 +23,7 @@ pub mod dead_letters;
 pub mod deployment;
 pub mod escape;
 mod failure;
+mod fall_through;
 pub mod fetch;
 #[doc(hidden)]
 pub mod grants;
@@ -36,6 +37,8 @@ pub mod materialize {
     pub use mz_sink_source::materialize::{Block, Materialize};
 }
 mod notices;
+#[doc(hidden)]
+pub mod once;
 #[doc(hidden)]
 pub mod previous_rows;
 mod sandbox;

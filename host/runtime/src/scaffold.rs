@@ -8,10 +8,12 @@
 //! `run --from` and `init` derive the same sink id, so either continues from the other's checkpoint.
 
 mod assignment;
+mod catalog;
 mod declaration;
 mod draft;
 mod grants;
 mod missing;
+mod names;
 mod overrides;
 mod request;
 mod source;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::session::context::PriorRun;
 use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
@@ -21,7 +22,9 @@ use tokio::task::JoinHandle;
 use crate::checkpoints;
 use crate::dead_letters::WorkerDeadLetters;
 use crate::deployment::{DeployedSink, Deployment, LoadedComponent};
+use crate::escape::one_line;
 use crate::failure::Failure;
+use crate::fall_through;
 use crate::machine;
 use crate::notices;
 use crate::random_seed;
@@ -161,12 +164,11 @@ impl Worker {
         Box::pin(self.run_session(shutdown))
     }
 
-    async fn run_session(self, shutdown: watch::Receiver<bool>) -> Result<(), Failure> {
+    async fn run_session(self, mut shutdown: watch::Receiver<bool>) -> Result<(), Failure> {
         let Deployment {
             config, inspection, ..
         } = &self.deployment;
         let state = self.deployment.state()?;
-        let ledger = state.ledger();
         let warnings = config.limits.warnings(machine::memory());
         let of_config = config.warnings().chain(config.unset_variables());
         for warning in warnings.iter().cloned().chain(of_config) {
@@ -183,43 +185,67 @@ impl Worker {
             checkpoint_optional = (config.checkpoint.is_offered
                 && inspection.guarantee == Guarantee::AtLeastOnce)
                 .then_some(true),
-            ledger = ledger.as_ref().map(|_| tracing::field::display(state.ledger_location())),
+            ledger = state.ledger().map(|_| tracing::field::display(state.ledger_location())),
             "starting: {}",
             promise(inspection)
         );
         let usage = self.usage();
         let first = self.progress.snapshot();
-        let spec = self.deployment.spec();
-        let mut upstream = self.context.upstream.services(&self.deployment);
-        upstream.ledger = ledger;
-        upstream.is_once = self.once.is_some();
-        let connected = first.epoch.map(|_| PriorRun::Connected);
-        upstream.prior = connected.or(state.has_read_objects().then_some(PriorRun::ReadObjects));
-        let mut log = notices::logger(config.sink_id.clone(), &spec, state.clone());
-        let dead_letters = self.dead_letters.clone();
-        let tell = move |notice: &Notice| {
-            if let Notice::Claimed { .. } = notice {
-                // The first dead letter tries again, and reports the error.
-                drop(dead_letters.open());
+        let (spec, spill) = (self.deployment.spec(), Arc::new(self.spill));
+        let waits =
+            self.once.is_none() && (spec.settings().schema.follows() || config.source.refollow);
+        let mut sink = self.sink;
+        let outcome = loop {
+            let mut upstream = self.context.upstream.services(&self.deployment);
+            upstream.ledger = state.ledger();
+            upstream.is_once = self.once.is_some();
+            let connected = first.epoch.map(|_| PriorRun::Connected);
+            upstream.prior =
+                connected.or(state.has_read_objects().then_some(PriorRun::ReadObjects));
+            let mut log = notices::logger(config.sink_id.clone(), &spec, state.clone());
+            let dead_letters = self.dead_letters.clone();
+            let tell = move |notice: &Notice| {
+                if let Notice::Claimed { .. } = notice {
+                    // The first dead letter tries again, and reports the error.
+                    drop(dead_letters.open());
+                }
+                log(notice);
+            };
+            let options = Options {
+                session: SessionConfig {
+                    take_over_after: self.context.take_over_after,
+                    ..self.deployment.session()
+                },
+                seed: random_seed(),
+                spill: spill.clone(),
+                dead_letters: self.dead_letters.clone(),
+                progress: self.progress.clone(),
+                tell: Box::new(tell),
+                shutdown: shutdown.clone(),
+                sink_threads: self.context.sink_threads.clone(),
+            };
+            let connections = spec.peak_connections(&options.session);
+            let sources = (0..connections).map(|_| self.deployment.source());
+            let outcome =
+                mz_sink_driver::run_spec(sources, sink, options, spec.clone(), upstream).await;
+            let Some(name) = fall_through::dropped_object(&self.deployment, &outcome).await else {
+                break outcome;
+            };
+            if !waits {
+                break Outcome::Failed(CatalogError::Dropped(name).into());
             }
-            log(notice);
+            let error = SessionError::from(CatalogError::Awaited(one_line(&name)));
+            tracing::warn!(sink_id = %config.sink_id, "{error}");
+            self.progress.begin();
+            self.progress.mention(error.code(), &error.to_string());
+            tokio::select! {
+                () = fall_through::wait(&self.deployment, &name) => {}
+                true = async { shutdown.wait_for(|is_asked| *is_asked).await.is_ok() } => {
+                    break Outcome::ShutDown;
+                }
+            }
+            sink = self.deployment.sink()?;
         };
-        let options = Options {
-            session: SessionConfig {
-                take_over_after: self.context.take_over_after,
-                ..self.deployment.session()
-            },
-            seed: random_seed(),
-            spill: Arc::new(self.spill),
-            dead_letters: self.dead_letters,
-            progress: self.progress.clone(),
-            tell: Box::new(tell),
-            shutdown,
-            sink_threads: self.context.sink_threads,
-        };
-        let connections = spec.peak_connections(&options.session);
-        let sources = (0..connections).map(|_| self.deployment.source());
-        let outcome = mz_sink_driver::run_spec(sources, self.sink, options, spec, upstream).await;
         if let Some(observer) = self.observer {
             observer.abort();
             // After this, the line that changes in place is gone.

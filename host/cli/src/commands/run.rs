@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
+use mz_sink_runtime::once::OnceGuard;
 use mz_sink_runtime::{Failure, Worker};
 use mz_sink_supervisor::{locate, run_single};
 
@@ -83,14 +84,21 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
         (_, style) => style,
     };
     let has_finished = arguments.once.then(Arc::<AtomicBool>::default);
-    let on_start = |worker: &mut Worker| {
-        worker.spawn_observer(progress::show(worker.progress(), style));
-        if let Some(has_finished) = &has_finished {
-            worker.set_once(has_finished.clone());
-        }
-    };
     block_on(async {
-        let shutdown = signals::watch(config.limits.stop_within)?;
+        let mut shutdown = signals::watch(config.limits.stop_within)?;
+        let guard = tokio::select! {
+            guard = OnceGuard::acquire(&config, arguments.once) => guard,
+            _ = shutdown.wait_for(|is_asked| *is_asked) => return Ok(()),
+        };
+        let on_start = |worker: &mut Worker| {
+            worker.spawn_observer(progress::show(worker.progress(), style));
+            if let Some(has_finished) = &has_finished {
+                worker.set_once(has_finished.clone());
+            }
+            if let Some(guard) = &guard {
+                guard.watch(worker);
+            }
+        };
         run_single(&component, config, log, shutdown, on_start).await
     })?;
     if has_finished.is_some_and(|it| !it.load(Ordering::Relaxed)) {

@@ -335,6 +335,15 @@ pub enum CatalogError {
          resnapshot`"
     )]
     GoesOn(String),
+    /// The names in an unchanged query resolve to other objects, whose full names these are.
+    #[doc(hidden)]
+    #[error(
+        "source.query is unchanged, but it now reads {0}, and the target was written from objects \
+         with other names; nothing was changed. Correct the search_path or the database in \
+         materialize.url, or qualify the names in the query. To replace the target's rows with \
+         those of these objects, run `mz-wasm-sink resnapshot`"
+    )]
+    OtherInputs(String),
     /// The checkpoint was written from another Materialize environment.
     #[doc(hidden)]
     #[error(

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::binding::Binding;
 use super::component::Component;
 use super::settings::{Digests, FULL_NAME, StoredSettings, changed, digest};
 use crate::catalog::CatalogError;
@@ -23,7 +24,9 @@ pub(crate) struct Annotations {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) owner: Option<Owner>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    component: Option<Component>,
+    pub(crate) binding: Option<Binding>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) component: Option<Component>,
     /// The name under which an operator has allowed the component to continue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) renamed_to: Option<String>,

@@ -160,6 +160,8 @@ mod tests {
                 address: Hex([address; 8]),
             },
             target: Hex([0; 8]),
+            environment: None,
+            component: None,
         };
         let mut ledger = Manifest::new(0);
         ledger.tags.push("current".into());

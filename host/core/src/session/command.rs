@@ -64,10 +64,10 @@ pub enum Event {
     /// The response to [`Command::SumLedger`] with this id, or why the ledger has no sums. Internal.
     #[doc(hidden)]
     LedgerSummed(u64, Result<ledger::BucketSums, String>),
-    /// Precedes a successful [`Self::SinkOpened`]: the owner that the next checkpoints name. An error
+    /// Precedes a successful [`Self::SinkOpened`]: what the next claim records. An error
     /// replaces the result of any call to the sink, and ends the session. Internal.
     #[doc(hidden)]
-    State(Result<crate::owner::Owner, SessionError>),
+    State(Result<crate::owner::Claim, SessionError>),
     /// The response to [`Command::WatchNames`], repeated after each change: the objects that have the
     /// names now, except for tables that have gained a column. Internal.
     #[doc(hidden)]

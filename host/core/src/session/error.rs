@@ -222,6 +222,14 @@ pub enum SessionError {
          needed, run `mz-wasm-sink retire` with its configuration, or delete its ledger"
     )]
     ForeignState(String),
+    /// A flag would send the changes that the configured receiver has yet to get to another one.
+    #[doc(hidden)]
+    #[error(
+        "a flag overrides the receiver that this sink's checkpoint was written for, which would \
+         then miss changes; nothing was changed. To try another receiver, add --sink-id with a new \
+         id. To move the sink there, change its configuration, or add --sink-id {0}"
+    )]
+    ReceiverOverridden(String),
     /// The driver broke the rules of this crate.
     #[error("internal error: {event} is unexpected while {state}")]
     Unexpected {
@@ -267,6 +275,7 @@ impl SessionError {
                 CatalogError::Replaced { .. } | CatalogError::GoesOn(_) => "object-replaced",
                 CatalogError::ConfigurationChanged { .. }
                 | CatalogError::OtherViews { .. }
+                | CatalogError::OtherInputs(_)
                 | CatalogError::SameName(_) => "configuration-changed",
                 CatalogError::OtherEnvironment { .. } => "environment-changed",
                 CatalogError::OwnTimeline(_) => "own-timeline",
@@ -288,6 +297,7 @@ impl SessionError {
             Self::NoLedger { .. } => "history-lost",
             Self::Ledger(_) => "ledger",
             Self::ForeignState(_) => "foreign-state",
+            Self::ReceiverOverridden(_) => "receiver-changed",
             Self::CheckpointWentBack { .. } => "checkpoint-went-back",
             Self::Fenced { .. } => "fenced",
             Self::SinkRetryable(_) => "sink-retryable",

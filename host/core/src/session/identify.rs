@@ -9,6 +9,7 @@ use crate::admission::{Lookup, admit};
 use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::ledger::GapCause;
+use crate::owner::Origin;
 use crate::types::Frontier;
 
 impl Session {
@@ -21,8 +22,8 @@ impl Session {
             self.writer.identify(seen);
             return Ok(());
         };
-        let claimed = self.writer.environment.as_deref();
-        if claimed.is_some() && claimed != self.reader.environment() {
+        let claimed = &self.writer.origin;
+        if claimed.environment.is_some() && *claimed != Origin::of(self.reader.objects()) {
             self.must_reopen = true;
             return Ok(());
         }
@@ -85,8 +86,15 @@ impl Session {
         };
         let admission = admit(stored, lookup, &self.spec.settings.schema, &self.config)?;
         let mut now = admission.views;
+        let is_superseded = self.writer.claim.is_some_and(|it| it.needs_snapshot);
         for view in &mut now {
             self.reader.forecast().classify(stored, view);
+            if is_superseded && stored.frontier.is_some() && !view.needs_snapshot() {
+                // A resync would trust the ledger.
+                view.changes
+                    .retain(|it| !matches!(it, Change::Swapped { .. }));
+                view.changes.push(Change::SnapshotAsked);
+            }
         }
         for view in &admission.removed {
             self.report(view, Change::Removed);
@@ -209,7 +217,7 @@ impl Session {
             self.rewind_if_ahead(found);
         }
         self.reopens_to_rewind = false;
-        self.writer.environment = self.reader.environment().map(Into::into);
+        self.writer.origin = Origin::of(self.reader.objects());
         let snapshots = self.reader.expired.snapshots();
         self.writer.claim(found, snapshots, &mut self.commands)
     }

@@ -283,7 +283,7 @@ impl Session {
                 self.after_writing(outcome);
             }
             Event::LedgerSummed(id, sums) => self.reader.handle_sums(id, sums, out),
-            Event::State(Ok(owner)) => self.writer.owner = Some(owner),
+            Event::State(Ok(claim)) => self.writer.claim = Some(claim),
             Event::State(Err(error)) => self.after_writing(writer::Outcome::Failed(error)),
             Event::Names(names) => self.reader.set_names(names),
             Event::Written(result) => {

@@ -1,6 +1,7 @@
 //! How far a session is, for status, metrics and the driver.
 
 use super::{Now, Session};
+use crate::owner::Origin;
 use crate::types::Frontier;
 
 impl Session {
@@ -71,5 +72,15 @@ impl Session {
     /// The id of the Materialize environment, once it is known.
     pub fn environment(&self) -> Option<&str> {
         self.reader.environment()
+    }
+
+    /// What the sink is being opened for. A write in flight keeps the origin of its claim. Internal.
+    #[doc(hidden)]
+    pub fn origin(&self) -> Origin {
+        if self.writer.is_opening_to_claim() {
+            Origin::of(self.reader.objects())
+        } else {
+            self.writer.origin.clone()
+        }
     }
 }

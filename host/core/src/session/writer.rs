@@ -21,7 +21,7 @@ use crate::batch::{BatchInfo, Failure};
 use crate::catalog::Reconciled;
 use crate::checkpoint::{Annotations, Checkpoint, ViewIdentity};
 use crate::ledger::{Gap, Plan};
-use crate::owner::Owner;
+use crate::owner::{Claim, Origin};
 use crate::recovery::SinkSpec;
 use crate::release::Segment;
 use crate::retry::{Entropy, Retries};
@@ -130,9 +130,9 @@ pub(super) struct Writer {
     /// Views whose snapshot may have begun. A sink that replaces rows in place needs it completed.
     announced: BTreeSet<usize>,
     annotations: Annotations,
-    /// The environment that this worker has claimed the sink for.
-    pub(super) environment: Option<String>,
-    pub(super) owner: Option<Owner>,
+    /// What this worker has claimed the sink for.
+    pub(super) origin: Origin,
+    pub(super) claim: Option<Claim>,
     ledger: LedgerState,
     epoch: u64,
     generation: u64,
@@ -173,8 +173,8 @@ impl Writer {
             former: BTreeMap::new(),
             announced: BTreeSet::new(),
             annotations: Annotations::default(),
-            environment: None,
-            owner: None,
+            origin: Origin::default(),
+            claim: None,
             ledger: LedgerState::default(),
             epoch: 0,
             generation: 0,

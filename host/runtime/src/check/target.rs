@@ -2,10 +2,11 @@
 
 use mz_sink_core::check::{self, Finding, Level};
 use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::owner::Origin;
 use mz_sink_core::recovery::{Forecast, LedgerState};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Frontier, Guarantee, View};
-use mz_sink_driver::state::SinkState as _;
+use mz_sink_driver::state::{Intent, Opening, SinkState as _};
 use mz_sink_driver::{Sink, open_to_write};
 
 use super::report::Report;
@@ -64,9 +65,20 @@ pub(super) async fn check(
             report.add(check::failed("target", "", &error))?;
         }
     }
-    if let Err(error) = deployment.state()?.find(stored.as_deref()).await {
-        report.add(check::failed("ledger", "", &error))?;
+    let opening = Opening {
+        stored: stored.as_deref(),
+        origin: &Origin::of(forecast.objects),
+        views,
+        intent: Intent::Run,
+    };
+    if let Err(error) = deployment.state()?.identify(opening).await {
+        let is_ledger = matches!(error, SessionError::ForeignState(_));
+        let subject = if is_ledger { "ledger" } else { "checkpoint" };
+        report.add(check::failed(subject, "", &error))?;
         return Ok(None);
+    }
+    for warning in deployment.state()?.warnings() {
+        report.add(Finding::bad("target", "", Level::Warning, warning))?;
     }
     let sends_events = deployment.inspection.guarantee == Guarantee::AtLeastOnce;
     if sends_events && stored.is_none() && deployment.config.checkpoint.store.is_none() {

@@ -75,8 +75,14 @@ pub(crate) fn list(config: &Config, file: Option<&Path>) -> Result<Option<Vec<En
     Ok(Some(own.collect()))
 }
 
-/// The table of `dead_letter.store`, if that is set. Does not connect.
+/// The sink's part of the table of `dead_letter.store`, if that is set. Does not connect.
 pub(crate) fn table(config: &Config) -> Result<Option<DeadLetterTable>, Failure> {
+    let located = config.provenance.dead_letters.as_ref();
+    table_at(config, located.map_or(&config.sink_id, |it| &it.key))
+}
+
+/// [`table`] for this value of the column `sink_id`.
+pub(crate) fn table_at(config: &Config, key: &str) -> Result<Option<DeadLetterTable>, Failure> {
     let Some(store) = &config.dead_letter_store else {
         return Ok(None);
     };
@@ -86,10 +92,10 @@ pub(crate) fn table(config: &Config) -> Result<Option<DeadLetterTable>, Failure>
         config.wrong("dead_letter.store", text)
     })?;
     let connect = load::connect_source(&Arc::new(config.clone()), name, connection)?;
-    Ok(Some(DeadLetterTable::new(config.sink_id.clone(), connect)))
+    Ok(Some(DeadLetterTable::new(key.into(), connect)))
 }
 
-pub(super) fn table_failure(error: DeadLetterTableError) -> Failure {
+pub(crate) fn table_failure(error: DeadLetterTableError) -> Failure {
     Failure::failed("dead-letter", error)
 }
 

@@ -19,9 +19,11 @@ pub(crate) struct WorkerDeadLetters {
     state: State,
     limit: u64,
     log: LogDeadLetters,
-    /// With its path, if it is a file.
-    store: Mutex<(Option<PathBuf>, Arc<dyn DeadLetters>)>,
+    store: Mutex<(Option<Location>, Arc<dyn DeadLetters>)>,
 }
+
+/// The file, if there is one, and the key in a table.
+type Location = (Option<PathBuf>, String);
 
 impl WorkerDeadLetters {
     pub(crate) fn new(config: &Config, state: State) -> Result<Self, Failure> {
@@ -31,18 +33,16 @@ impl WorkerDeadLetters {
             log_key: config.dead_letter.log_key,
         };
         // A worker that cannot use its file must not fence another one.
-        let file = state.config().dead_letter.path;
-        let is_known = |it: &PathBuf| !config.has_default_dead_letters() || it.exists();
-        if let Some(path) = file.filter(|it| is_known(it) && !state.is_borrowed()) {
+        let own = state.config().dead_letter.path.filter(|it| it.exists());
+        let named = config.dead_letter.path.clone();
+        let file = own.or(named.filter(|_| !config.has_default_dead_letters()));
+        if let Some(path) = file.filter(|_| !state.is_borrowed()) {
             FileDeadLetters::open(&path, limit, log.clone())
                 .map_err(|error| config.wrong("dead_letter.path", error))?;
         }
-        let store: Arc<dyn DeadLetters> = match table(config)? {
-            Some(table) => Arc::new(TableDeadLetters::new(table, limit, log.clone())),
-            None => Arc::new(log.clone()),
-        };
+        table(config)?;
         Ok(Self {
-            store: Mutex::new((None, store)),
+            store: Mutex::new((None, Arc::new(log.clone()))),
             state,
             limit,
             log,
@@ -53,14 +53,16 @@ impl WorkerDeadLetters {
     pub(crate) fn open(&self) -> io::Result<Arc<dyn DeadLetters>> {
         self.state.take_files().map_err(io::Error::other)?;
         let (open, store) = &mut *self.store.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(path) = self
-            .state
-            .dead_letter_file()
-            .filter(|it| open.as_ref() != Some(it))
-        {
-            let file = FileDeadLetters::open(&path, self.limit, self.log.clone());
-            *store = Arc::new(file.map_err(io::Error::other)?);
-            *open = Some(path);
+        let location = (self.state.dead_letter_file(), self.state.dead_letter_key());
+        if open.as_ref() != Some(&location) {
+            let log = self.log.clone();
+            if let Some(table) = table(&self.state.config()).map_err(io::Error::other)? {
+                *store = Arc::new(TableDeadLetters::new(table, self.limit, log));
+            } else if let Some(path) = &location.0 {
+                let file = FileDeadLetters::open(path, self.limit, log);
+                *store = Arc::new(file.map_err(io::Error::other)?);
+            }
+            *open = Some(location);
         }
         Ok(store.clone())
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mz_sink_config::provenance::Overridden;
 use mz_sink_config::{ComponentPlace, Config, ConfigError, Document};
 use mz_sink_http::{Binding, Secret};
 use mz_sink_sandbox::Inspection;
@@ -9,6 +10,7 @@ use mz_sink_sandbox::Inspection;
 use super::grants::{self, Resolve};
 use super::{Overrides, bad_flag};
 use crate::deployment::check_operator_settings;
+use crate::state::address;
 use crate::{Failure, fetch, load};
 
 /// A configuration before its flags are applied.
@@ -54,13 +56,41 @@ impl<'a> Draft<'a> {
         Ok(document)
     }
 
-    /// Validates everything but `[sink]`.
-    pub(super) fn parse(&self, document: &Document) -> Result<Config, Failure> {
-        let env = |name: &str| match &self.credential {
+    fn config(&self, document: &Document) -> Result<Config, ConfigError> {
+        document.config(self.path, |name: &str| match &self.credential {
             Some((variable, value)) if *variable == name => Some(value.clone()),
             _ => std::env::var(name).ok(),
+        })
+    }
+
+    /// Where the sink would write without its flags, if they can change that.
+    fn overridden(&self, document: &Document) -> Option<Overridden> {
+        const SECTIONS: [&str; 3] = ["sink", "postgres", "capabilities"];
+        if !SECTIONS.iter().any(|it| self.overrides.sets(it)) {
+            return None;
+        }
+        let without_flags = |sections: &[&str]| {
+            let mut document = document.clone();
+            for section in sections.iter().filter(|it| self.overrides.sets(it)) {
+                let table = self.base.get(&[section]).cloned();
+                let table = table.unwrap_or(toml::Table::new().into());
+                document.set("", &[section], table).ok()?;
+            }
+            self.config(&document).ok()
         };
-        let checked = document.config(self.path, env).and_then(|config| {
+        // Other settings may need a connection that a flag adds.
+        let config = without_flags(&SECTIONS).or_else(|| without_flags(&SECTIONS[..1]))?;
+        Some(Overridden {
+            receiver: address::of_receiver(&config),
+            target: address::of_target(&config),
+            has_sink_id: self.overrides.sink_id().is_some(),
+        })
+    }
+
+    /// Validates everything but `[sink]`.
+    pub(super) fn parse(&self, document: &Document) -> Result<Config, Failure> {
+        let checked = self.config(document).and_then(|mut config| {
+            config.provenance.overrides = self.overridden(document);
             check_operator_settings(&config)?;
             mz_sink_http::parse_policy(&config)?;
             for secret in &self.overrides.secrets {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use mz_sink_builtins::{Builtin, Preset};
+use mz_sink_config::provenance::Resolution;
 use mz_sink_config::{ComponentPlace, Config, Document};
 use mz_sink_core::catalog::ObjectRef;
 use mz_sink_core::statements::identifier;
@@ -10,8 +11,9 @@ use mz_sink_core::types::Envelope;
 use mz_sink_sandbox::Inspection;
 use toml::Value;
 
+use super::catalog::missing_url;
 use super::draft::{Configured, Draft, inspect};
-use super::source::{SourceObject, View, keys_by_source, missing_url};
+use super::source::{SourceObject, View, keys_by_source};
 use super::{Overrides, Scaffold, URL, bad_flag, grants, portable_name, variable};
 use crate::{Failure, state};
 
@@ -59,10 +61,8 @@ impl Request<'_> {
         // Flags can say how Materialize and the component are reached, so they are parsed first.
         let draft = self.draft(&self.scaffold(vec![View::example(); objects.len()], None)?)?;
         let config = draft.parse(&draft.edited(None)?)?;
-        let mut sources = SourceObject::look_up_with(&config, &objects).await?;
-        if let Some((sql, name)) = self.query {
-            sources[0].query = Some((sql.into(), name.into()));
-        }
+        let resolved = self.resolve(&config, &objects).await?;
+        let (sources, scopes): (Vec<_>, Vec<_>) = resolved.into_iter().unzip();
         let keys = keys_by_source(&sources, self.keys)?;
         let inspection = if self.builtin().is_none() || self.overrides.sets("sink") {
             Some(inspect(self.component, &config).await?)
@@ -80,21 +80,10 @@ impl Request<'_> {
             }));
         }
         let scaffold = self.scaffold(views, inspection)?;
-        let draft = self.draft(&scaffold)?;
-        let mut configured = draft.finish(inspection, grants::system_resolver)?;
-        self.check_names(&configured.config, &scaffold.views)?;
         // Built-in sinks start in the working directory, which may be all that a container persists.
         let may_create = !self.is_saved && self.builtin().is_none();
-        if configured.document.flag_for("checkpoint.store").is_none()
-            && let Some(file) = state::checkpoint_elsewhere(&configured.config, may_create)
-        {
-            let store = format!("file:{}", file.display());
-            configured
-                .document
-                .set("--to", &["checkpoint", "store"], store.into())
-                .map_err(bad_flag)?;
-            configured.config = draft.parse(&configured.document)?;
-        }
+        let (draft, mut configured) = self.configure(&scaffold, inspection, may_create)?;
+        self.check_names(&configured.config, &scaffold.views)?;
         // These take a snapshot after lost history, which a large view makes slow.
         let setting = ["source", "on_history_loss"];
         if self.is_saved
@@ -112,6 +101,23 @@ impl Request<'_> {
             configured.config = draft.parse(&configured.document)?;
             let note = "note     the source is large, so source.on_history_loss is \"resync\"";
             configured.summary.push(note.into());
+        }
+        let provenance = &mut configured.config.provenance;
+        for ((source, view), scope) in sources.iter().zip(&scaffold.views).zip(scopes) {
+            provenance.names.push(Resolution {
+                scope,
+                full_name: view.full_name.clone(),
+                columns: source.columns().into_iter().map(String::from).collect(),
+                key: view.key.clone(),
+            });
+            provenance.has_read_objects |= source.is_missing();
+            if source.is_missing() && self.query.is_none() {
+                configured.summary.push(format!(
+                    "note     {} is missing, but the sink has read it before; to read another \
+                     object instead, give --from its full name",
+                    view.label()
+                ));
+            }
         }
         configured.summary = self.summary(&scaffold, &configured);
         let privileges = SourceObject::privileges_of(&sources)
@@ -131,7 +137,29 @@ impl Request<'_> {
         Ok((configured, preset))
     }
 
-    fn builtin(&self) -> Option<&'static Builtin> {
+    /// Applies the flags. With `may_create`, a new checkpoint file is put into the state directory.
+    pub(super) fn configure(
+        &self,
+        scaffold: &Scaffold,
+        inspection: Option<&Inspection>,
+        may_create: bool,
+    ) -> Result<(Draft<'_>, Configured), Failure> {
+        let draft = self.draft(scaffold)?;
+        let mut configured = draft.finish(inspection, grants::system_resolver)?;
+        if configured.document.flag_for("checkpoint.store").is_none()
+            && let Some(file) = state::derived_checkpoint(&configured.config, may_create)
+        {
+            let store = format!("file:{}", file.display());
+            configured
+                .document
+                .set("--to", &["checkpoint", "store"], store.into())
+                .map_err(bad_flag)?;
+            configured.config = draft.parse(&configured.document)?;
+        }
+        Ok((draft, configured))
+    }
+
+    pub(super) fn builtin(&self) -> Option<&'static Builtin> {
         Builtin::named(&self.component.to_string())
     }
 

@@ -1,21 +1,20 @@
 //! The objects of `--from` and `--query`, and their keys.
 
-use mz_sink_config::{Config, closest};
-use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::catalog::{CatalogError, ObjectRef, ResolvedObject, split_name};
-use mz_sink_core::session::SessionError;
+use std::time::Duration;
+
+use mz_sink_config::Config;
+use mz_sink_config::provenance::Resolution;
+use mz_sink_core::catalog::{Object, ObjectRef, ResolvedObject, split_name};
 use mz_sink_core::statements::identifier;
+use mz_sink_core::types::{Column, ColumnType};
 use mz_sink_driver::{Source as _, look_up};
 
-use super::{PASSWORD, URL, bad_flag, variable};
+use super::bad_flag;
+use super::catalog::{Catalog, options_from_environment};
 use crate::check::plan;
 use crate::deployment::connect_options;
 use crate::failure::Failure;
 use crate::materialize::Materialize;
-
-const RELATIONS: &str = "SELECT d.name, s.name, r.name FROM mz_catalog.mz_relations r \
-    JOIN mz_catalog.mz_schemas s ON s.id = r.schema_id \
-    JOIN mz_catalog.mz_databases d ON d.id = s.database_id";
 
 /// A source as it is written to a configuration.
 #[derive(Clone)]
@@ -48,25 +47,10 @@ pub(super) fn quoted(parts: &[String]) -> String {
 }
 
 /// Quotes the name only if it needs that.
-fn sql_name(parts: &[String]) -> String {
+pub(super) fn sql_name(parts: &[String]) -> String {
     let plain = parts.join(".");
     let is_plain = split_name(&plain).is_some_and(|it| it == parts);
     if is_plain { plain } else { quoted(parts) }
-}
-
-pub(super) fn missing_url(flag: &str) -> Failure {
-    bad_flag(format!(
-        "{flag} requires {URL}; set it to postgres://USER@HOST:6875/materialize"
-    ))
-}
-
-fn options_from_environment(flag: &str) -> Result<ConnectOptions, Failure> {
-    let url = variable(URL).ok_or_else(|| missing_url(flag))?;
-    let names = Names {
-        url: URL.into(),
-        password: PASSWORD.into(),
-    };
-    ConnectOptions::parse(names, &url, variable(PASSWORD)).map_err(bad_flag)
 }
 
 /// An object as the Materialize at `MATERIALIZE_URL` describes it.
@@ -76,9 +60,53 @@ pub struct SourceObject {
     role: String,
     /// The SQL and the name of a query.
     pub(super) query: Option<(String, String)>,
+    /// Set if the object is missing now.
+    earlier_key: Option<Vec<String>>,
 }
 
 impl SourceObject {
+    pub(super) fn new(resolved: ResolvedObject, cluster: &str, role: &str) -> Self {
+        Self {
+            resolved,
+            cluster: cluster.into(),
+            role: role.into(),
+            query: None,
+            earlier_key: None,
+        }
+    }
+
+    /// Only the names of such an object are known.
+    pub(super) fn missing(earlier: Resolution, cluster: &str, role: &str) -> Self {
+        let column = |name| Column {
+            name,
+            ty: ColumnType::Text,
+            nullable: true,
+        };
+        let columns = earlier.columns.into_iter();
+        let object = Object {
+            id: String::new(),
+            full_name: earlier.full_name,
+            shard: None,
+            retention: Duration::ZERO,
+            index: None,
+            frontiers: None,
+            has_own_timeline: false,
+            columns: columns.map(|it| (column(it), String::new())).collect(),
+        };
+        Self {
+            earlier_key: Some(earlier.key),
+            ..Self::new(ResolvedObject::new(object, String::new()), cluster, role)
+        }
+    }
+
+    pub(super) fn is_missing(&self) -> bool {
+        self.earlier_key.is_some()
+    }
+
+    pub(super) fn full_name(&self) -> &[String; 3] {
+        &self.resolved.object.full_name
+    }
+
     /// Looks up an object and its proved keys.
     ///
     /// # Errors
@@ -88,29 +116,14 @@ impl SourceObject {
     }
 
     async fn find(object: ObjectRef, flag: &str) -> Result<Self, Failure> {
-        let found = Self::find_all(options_from_environment(flag)?, None, &[object]).await;
-        Ok(found?.remove(0))
-    }
-
-    /// Looks up objects in the Materialize of `config`.
-    pub(super) async fn look_up_with(
-        config: &Config,
-        objects: &[ObjectRef],
-    ) -> Result<Vec<Self>, Failure> {
-        let settings = &config.materialize;
-        // Errors should name the variables, unless flags have replaced them.
-        let is_from_environment = variable(URL).as_ref() == Some(&settings.url)
-            && settings.password_file.is_none()
-            && settings
-                .password_env
-                .as_ref()
-                .is_none_or(|it| it == PASSWORD);
-        let options = if is_from_environment {
-            options_from_environment("--from")?
-        } else {
-            connect_options(config)?
+        let mut catalog = Catalog::connect(options_from_environment(flag)?, None).await?;
+        let found = match catalog.find(&[object]).await.map(|mut it| it.remove(0)) {
+            Ok(Ok(found)) => Ok(found),
+            Ok(Err(error)) => Err(catalog.explain(error).await),
+            Err(failure) => Err(failure),
         };
-        Self::find_all(options, settings.cluster.as_deref(), objects).await
+        catalog.close().await;
+        found
     }
 
     /// Whether one of them needs slices. The check that follows reports errors.
@@ -123,39 +136,13 @@ impl SourceObject {
             .await
             .is_ok()
         {
-            for found in sources {
+            for found in sources.iter().filter(|it| !it.is_missing()) {
                 is_large =
                     is_large || plan::is_large(&mut source, &found.resolved.object, config).await;
             }
         }
         source.disconnect().await;
         is_large
-    }
-
-    async fn find_all(
-        options: ConnectOptions,
-        cluster: Option<&str>,
-        objects: &[ObjectRef],
-    ) -> Result<Vec<Self>, Failure> {
-        let mut source = Materialize::new(options, None);
-        let found = Self::query(&mut source, cluster, objects).await;
-        let similar = match &found {
-            Err(SessionError::Catalog(CatalogError::Unknown(name))) => {
-                suggestion(&mut source, name).await
-            }
-            _ => None,
-        };
-        source.disconnect().await;
-        found.map_err(|error| {
-            let mut text = error
-                .to_string()
-                .replacen("source.object", "--from", 1)
-                .replacen("source.query", "--query", 1);
-            if let Some((name, (problem, _))) = similar.zip(text.rsplit_once("; ")) {
-                text = format!("{problem}; try --from {name}");
-            }
-            Failure::failed(error.code(), text)
-        })
     }
 
     /// [`Self::look_up`] for a query, which the sink sees under `name`. Internal.
@@ -168,35 +155,6 @@ impl SourceObject {
             query: Some((sql.into(), name.into())),
             ..Self::find(ObjectRef::query(sql), "--query").await?
         })
-    }
-
-    async fn query(
-        source: &mut Materialize,
-        cluster: Option<&str>,
-        objects: &[ObjectRef],
-    ) -> Result<Vec<Self>, SessionError> {
-        let names = objects
-            .iter()
-            .map(ObjectRef::parse)
-            .collect::<Result<Vec<_>, _>>()?;
-        let cluster = look_up::connect(source, cluster).await?;
-        let user = look_up::run(source, "SELECT current_user").await?;
-        let role: String = user.rows.into_iter().flatten().flatten().collect();
-        let mut found = Vec::new();
-        for resolved in look_up::look_up_all(source, &names, &cluster).await? {
-            let mut resolved = resolved?;
-            // The role may not have its privileges yet, and an explicit key needs no proof.
-            if let Err(error) = look_up::prove_keys(source, &mut resolved).await {
-                tracing::warn!("cannot infer a key: {error}");
-            }
-            found.push(Self {
-                resolved,
-                cluster: cluster.clone(),
-                role: role.clone(),
-                query: None,
-            });
-        }
-        Ok(found)
     }
 
     pub(super) fn view(&self, key: Vec<String>) -> View {
@@ -238,9 +196,8 @@ impl SourceObject {
             Failure::usage("arguments", text)
         };
         if given.is_empty() {
-            return self
-                .resolved
-                .proved_key()
+            return (self.earlier_key.clone())
+                .or_else(|| self.resolved.proved_key())
                 .ok_or_else(|| refuse("no key that Materialize has proved"));
         }
         let find = |name: &String| {
@@ -326,22 +283,4 @@ pub(super) fn keys_by_source(
         key.clone_from(&default);
     }
     Ok(keys)
-}
-
-/// The object that `typed` probably misspells, qualified if `typed` is.
-async fn suggestion(source: &mut Materialize, typed: &str) -> Option<String> {
-    let typed = split_name(typed)?;
-    let rows = look_up::run(source, RELATIONS).await.ok()?.rows;
-    let names: Vec<Vec<String>> = rows
-        .into_iter()
-        .filter_map(|row| row.into_iter().collect())
-        .collect();
-    let folded = |name: &[String]| name.last().map(|it| it.to_lowercase());
-    let short: Vec<_> = names.iter().filter_map(|it| folded(it)).collect();
-    let best = closest(&folded(&typed)?, short.iter().map(String::as_str))?;
-    let similar = names
-        .iter()
-        .filter(|it| folded(it).as_deref() == Some(best));
-    let name = similar.max_by_key(|it| it.iter().filter(|part| typed.contains(part)).count())?;
-    Some(sql_name(name.get(if typed.len() == 1 { 2 } else { 0 }..)?))
 }

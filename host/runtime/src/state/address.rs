@@ -21,7 +21,13 @@ const LOCATING: [&str; 9] = [
     "store",
 ];
 
-pub(super) fn digest(text: &str) -> Hex<8> {
+/// Those that conventionally name where events go, including the tables of such names.
+const RECEIVING: [&str; 13] = [
+    "address", "channel", "endpoint", "exchange", "path", "port", "queue", "room", "stream",
+    "streams", "subject", "table", "topic",
+];
+
+pub(crate) fn digest(text: &str) -> Hex<8> {
     let digest = Sha256::digest(text);
     Hex(std::array::from_fn(|at| digest[at]))
 }
@@ -75,13 +81,16 @@ fn strings(name: &str, value: &Value, selects: fn(&str) -> bool) -> Vec<String> 
     found
 }
 
+/// The settings that conventionally locate a target.
+pub(crate) fn destination(config: &Config) -> Value {
+    let settings = strings("", &config.sink, |name| LOCATING.contains(&name));
+    json!([config.target_addresses(), secret_servers(config), settings])
+}
+
 /// Where the checkpoint is.
 pub(super) fn of_checkpoint(config: &Config) -> Hex<8> {
     let place = match &config.checkpoint.store {
-        None => {
-            let settings = strings("", &config.sink, |name| LOCATING.contains(&name));
-            json!([config.target_addresses(), secret_servers(config), settings])
-        }
+        None => destination(config),
         Some(CheckpointStore::File(_)) => json!(checkpoint_store(config)),
         Some(CheckpointStore::Postgres(name)) => match config.postgres.get(name) {
             Some(connection) => match &connection.url {
@@ -95,7 +104,7 @@ pub(super) fn of_checkpoint(config: &Config) -> Hex<8> {
 }
 
 /// Where the rows go. Any string may name a table or a queue.
-pub(super) fn of_target(config: &Config) -> Hex<8> {
+pub(crate) fn of_target(config: &Config) -> Hex<8> {
     // Sinks of several environments can send their events to one receiver.
     let source = (config.checkpoint.store.as_ref()).map(|_| server(&config.materialize.url));
     let settings = strings("", &config.sink, |_| true);
@@ -108,6 +117,76 @@ pub(super) fn of_target(config: &Config) -> Hex<8> {
         ])
         .to_string(),
     )
+}
+
+/// Where the rows go, whichever Materialize they come from.
+pub(super) fn of_location(config: &Config) -> Hex<8> {
+    let (settings, port) = (strings("", &config.sink, |_| true), &config.sink["port"]);
+    let location = json!([
+        config.target_addresses(),
+        secret_servers(config),
+        settings,
+        port
+    ]);
+    digest(&location.to_string())
+}
+
+/// Where events go. `None` if no setting says so.
+pub(crate) fn of_receiver(config: &Config) -> Option<Hex<8>> {
+    fn collect(path: &str, value: &Value, is_locating: bool, found: &mut Vec<String>) {
+        match value {
+            Value::String(url) if url.contains("://") => {
+                found.push(format!("{path}={}", address(url)));
+            }
+            Value::String(_) | Value::Number(_) if is_locating => {
+                found.push(format!("{path}={value}"));
+            }
+            Value::Array(values) => {
+                for value in values {
+                    collect(path, value, is_locating, found);
+                }
+            }
+            Value::Object(values) => {
+                // A URL in a template is content.
+                let is_content = |name: &str| ["body", "headers"].contains(&name);
+                for (name, value) in values.iter().filter(|it| !is_content(it.0)) {
+                    let is_named = LOCATING.contains(&&**name) || RECEIVING.contains(&&**name);
+                    let path = format!("{path}.{name}");
+                    collect(&path, value, is_locating || is_named, found);
+                }
+            }
+            _ => {}
+        }
+    }
+    let mut found = Vec::new();
+    collect("", &config.sink, false, &mut found);
+    // A checkpoint in the target already ties the sink to its server.
+    if config.checkpoint.store.is_some() {
+        found.extend(config.target_addresses().into_values());
+    }
+    found.sort();
+    // A sink that only has a connection writes to its default streams or tables.
+    let is_known = !found.is_empty() || !config.target_addresses().is_empty();
+    is_known.then(|| digest(&json!(found).to_string()))
+}
+
+/// Which Materialize the URL leads to, as far as that is known without a connection.
+pub(super) fn of_server(config: &Config) -> Hex<8> {
+    let url = &config.materialize.url;
+    let query = url.split_once('?').unwrap_or_default().1;
+    let options = query.split('&').find(|it| it.starts_with("options="));
+    digest(&json!([server(url), options]).to_string())
+}
+
+/// The secrets that HTTP requests carry, which can select an account. It is too short to confirm a guess.
+pub(super) fn of_credentials(config: &Config) -> Option<Hex<2>> {
+    let sources = config.secret_sources.iter();
+    let readable = sources.filter(|(_, it)| it.hosts.is_some() && it.command.is_none());
+    let values: Vec<_> = readable
+        .filter_map(|(name, _)| config.secret(name).ok())
+        .collect();
+    let Hex([first, second, ..]) = digest(&json!(values).to_string());
+    (!values.is_empty()).then_some(Hex([first, second]))
 }
 
 /// The digest in the name that releases without identities gave to the file of dead letters.

@@ -1,20 +1,22 @@
-//! The folder of one tenant and sink id, and the rules that select a record in it.
+//! The folder of one tenant and sink id, and the default locations of its files.
 //!
 //! ```text
 //!  run:    STATE/SINK_ID.sink/IDENTITY-ADDRESS.{json,ledger,dead-letters.jsonl}
 //!          STATE/SINK_ID-DIGEST.{json,ledger,dead-letters.jsonl}     of releases; adopted in place
-//!  serve:  state_dir/TENANT/NAME/state.json                          one sink, whatever its address
+//!  serve:  state_dir/TENANT/NAME/state.json                          the first sink with that name
+//!          state_dir/TENANT/NAME/IDENTITY-ADDRESS.json               another environment or component
 //! ```
 
 use std::cmp::Reverse;
 use std::env;
 use std::path::PathBuf;
 
-use mz_sink_config::{CheckpointStore, Config, LedgerStore};
+use mz_sink_config::{CheckpointStore, Config};
 use mz_sink_core::owner::{Hex, Owner};
 use mz_sink_core::recovery::Runner;
 
 use super::address::{self, absolute};
+use super::decision::Decision;
 use super::record::{self, Record};
 use crate::escape::one_line;
 
@@ -56,8 +58,6 @@ pub(super) struct Home<'a> {
     root: PathBuf,
     pub(super) folder: PathBuf,
     pub(super) is_served: bool,
-    pub(super) address: Hex<8>,
-    pub(super) target: Hex<8>,
     pub(super) records: Vec<Record>,
 }
 
@@ -76,8 +76,6 @@ impl<'a> Home<'a> {
         let mut records = Record::all_in(&folder);
         records.retain(|it| it.owner.is_some() && it.sink_id == config.sink_id);
         Self {
-            address: address::of_checkpoint(config),
-            target: address::of_target(config),
             config,
             root,
             folder,
@@ -86,62 +84,26 @@ impl<'a> Home<'a> {
         }
     }
 
-    pub(super) fn file(&self, Owner { identity, address }: Owner, extension: &str) -> PathBuf {
-        if self.is_served {
-            return self.folder.join("state").with_extension(extension);
-        }
+    fn file(&self, Owner { identity, address }: Owner, extension: &str) -> PathBuf {
         self.folder
             .join(format!("{identity}-{address}.{extension}"))
     }
 
-    pub(super) fn is_here(&self, record: &Record) -> bool {
-        self.is_served || record.owner.is_some_and(|it| it.address == self.address)
-    }
-
-    /// The record of a checkpoint's owner.
-    pub(super) fn of_owner(&self, owner: Owner) -> Option<&Record> {
-        let records = self.records.iter();
-        records
-            .filter(|it| it.owner.is_some_and(|it| it.identity == owner.identity))
-            .min_by_key(|it| (it.owner != Some(owner), !self.is_here(it)))
-    }
-
-    /// The record of the sink that last ran with this target or checkpoint store.
-    pub(super) fn of_address(&self, has_checkpoint: bool) -> Option<&Record> {
-        // Without a checkpoint, this may be a new sink on the same server.
-        let is_exact = has_checkpoint || self.config.checkpoint.store.is_some();
-        let has_target = |it: &Record| it.target == Some(self.target);
-        let records = self.records.iter();
-        records
-            .filter(|it| has_target(it) || (is_exact && self.is_here(it)))
-            .min_by_key(|it| (!self.is_here(it), !has_target(it)))
-    }
-
-    /// The most likely record while the checkpoint is unknown.
-    pub(super) fn guess(&self) -> Record {
-        let found = self.of_address(true).cloned();
-        let released = || Some(self.released(true)).filter(|it| it.files().next().is_some());
-        let only = || {
-            let identity = |it: &Record| it.owner.map(|it| it.identity);
-            let (last, others) = self.records.split_first()?;
-            others
-                .iter()
-                .all(|it| identity(it) == identity(last))
-                .then(|| last.clone())
-        };
-        found
-            .or_else(released)
-            .or_else(only)
-            .unwrap_or_else(|| self.released(true))
-    }
-
-    /// Whether the guess is the only state with this id, and of this address.
-    pub(super) fn is_unambiguous(&self) -> bool {
-        match &self.records[..] {
-            [] => !self.released(true).is_borrowed,
-            [only] => self.is_here(only) && only.target == Some(self.target) && !only.is_borrowed,
-            _ => false,
+    pub(super) fn record_file(&self, owner: Owner) -> PathBuf {
+        match self.records.iter().find(|it| it.owner == Some(owner)) {
+            Some(record) => record.path.clone(),
+            None if self.is_served && self.records.is_empty() => self.folder.join("state.json"),
+            None => self.file(owner, "json"),
         }
+    }
+
+    /// The records of the other ids of this user, or of the other sinks of this tenant.
+    pub(super) fn neighbors(&self) -> Vec<Record> {
+        let parent = self.folder.parent().unwrap_or(&self.root);
+        let folders = record::files(parent).filter(|it| *it != self.folder && it.is_dir());
+        let mut records: Vec<_> = folders.flat_map(|it| Record::all_in(&it)).collect();
+        records.retain(|it| it.owner.is_some() && it.sink_id != self.config.sink_id);
+        records
     }
 
     /// The files of releases with this id and extension that no record has adopted.
@@ -249,92 +211,49 @@ impl<'a> Home<'a> {
         }
     }
 
-    pub(super) fn ledger(&self, found: &Record, owner: Owner) -> Option<Location> {
-        match &self.config.ledger.store {
-            Some(LedgerStore::File(path)) => Some(self.named_ledger(found, absolute(path))),
-            Some(_) => None,
-            None => {
-                let beside = self
-                    .checkpoint_file()
-                    .map(|it| it.with_added_extension("ledger"));
-                Some(self.locate(found, &found.ledger, beside, self.file(owner, "ledger")))
-            }
-        }
+    pub(super) fn ledger_beside_checkpoint(&self) -> Option<PathBuf> {
+        Some(self.checkpoint_file()?.with_added_extension("ledger"))
     }
 
-    /// The file of `ledger.store` stays with the address that had it first. Others get a copy beside it.
-    fn named_ledger(&self, found: &Record, named: PathBuf) -> Location {
-        let copy = named.with_added_extension(self.address.to_string());
-        let is_related =
-            |it: &PathBuf| it.exists() && (*it == named || it.with_extension("") == named);
-        let known = found.ledger.clone().filter(is_related);
-        if known.is_none() || found.owner.is_none() || !self.lends(found) {
-            return Location::at(if copy.exists() { copy } else { named });
-        }
-        let own = if self.has_used(&named) && !copy.exists() {
-            named
-        } else {
-            copy
-        };
-        Location {
-            borrowed: known.filter(|it| *it != own),
-            own,
-        }
+    pub(super) fn default_ledger(&self, decision: &Decision) -> Location {
+        let (known, beside) = (&decision.record.ledger, self.ledger_beside_checkpoint());
+        self.locate(decision, known.as_ref(), beside, "ledger")
     }
 
-    /// Whether the files of a record are those of another address.
-    fn lends(&self, record: &Record) -> bool {
-        record.is_borrowed || (record.owner.is_some() && !self.is_here(record))
-    }
-
-    /// Whether a file is from an earlier run at this address.
-    fn has_used(&self, file: &PathBuf) -> bool {
-        let own = self.records.iter().filter(|it| !self.lends(it));
-        own.flat_map(Record::files).any(|it| it == file)
-    }
-
-    pub(super) fn dead_letters(&self, found: &Record, owner: Owner) -> Option<Location> {
-        let path = self.config.dead_letter.path.as_ref()?;
-        if !self.config.has_default_dead_letters() {
-            return Some(Location::at(absolute(path)));
-        }
-        Some(self.default_dead_letters(found, owner))
-    }
-
-    pub(super) fn default_dead_letters(&self, found: &Record, owner: Owner) -> Location {
+    pub(super) fn default_dead_letters(&self, decision: &Decision) -> Location {
+        let known = decision.record.dead_letters.as_ref();
         let beside = self
             .checkpoint_file()
             .map(|it| it.with_extension(DEAD_LETTERS));
-        self.locate(
-            found,
-            &found.dead_letters,
-            beside,
-            self.file(owner, DEAD_LETTERS),
-        )
+        self.locate(decision, known, beside, DEAD_LETTERS)
     }
 
     fn locate(
         &self,
-        found: &Record,
-        known: &Option<PathBuf>,
+        decision: &Decision,
+        known: Option<&PathBuf>,
         beside_checkpoint: Option<PathBuf>,
-        in_folder: PathBuf,
+        extension: &str,
     ) -> Location {
+        let has_used = |file: &PathBuf| {
+            let is_here = |it: Owner| it.address == decision.owner.address;
+            let records = self.records.iter();
+            let own = records.filter(|it| !it.is_borrowed && it.owner.is_some_and(is_here));
+            own.flat_map(Record::files).any(|it| it == file)
+        };
         // An unknown file beside the checkpoint has moved with it.
         let has_moved = beside_checkpoint
             .as_ref()
-            .is_some_and(|it| it.exists() && !found.is_borrowed && !self.has_used(it));
-        let own = beside_checkpoint.unwrap_or(in_folder);
-        let known = known
-            .clone()
-            .filter(|it| !has_moved && it.exists() && *it != own);
-        if self.lends(found) {
+            .is_some_and(|it| it.exists() && !decision.record.is_borrowed && !has_used(it));
+        let own = beside_checkpoint.unwrap_or_else(|| self.file(decision.owner, extension));
+        let known = known.filter(|it| !has_moved && it.exists() && **it != own);
+        if decision.borrows_record() {
             Location {
                 own,
-                borrowed: known,
+                borrowed: known.cloned(),
             }
         } else {
-            Location::at(known.unwrap_or(own))
+            Location::at(known.cloned().unwrap_or(own))
         }
     }
 

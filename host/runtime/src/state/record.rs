@@ -6,9 +6,15 @@ use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use mz_sink_config::provenance::Resolution;
 use mz_sink_core::owner::{Hex, Owner};
 use mz_sink_core::types::View;
 use serde::{Deserialize, Serialize};
+
+use super::named::Partition;
+
+/// Of the file beside a record that names its successor. Another process writes it.
+const SUPERSEDED: &str = "superseded";
 
 /// One sink at one address. Entries of releases without identities parse as records without an owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,27 +25,40 @@ pub(super) struct Record {
     pub(super) path: PathBuf,
     pub(super) sink_id: String,
     pub(super) owner: Option<Owner>,
+    /// That of the configuration, which the owner's can be derived from.
+    pub(super) address: Option<Hex<8>>,
     pub(super) target: Option<Hex<8>>,
+    /// Set once a worker is known to be the last that has written there.
+    pub(super) location: Option<Hex<8>>,
+    pub(super) environment: Option<String>,
+    pub(super) server: Option<Hex<8>>,
+    pub(super) credentials: Option<Hex<2>>,
     pub(super) component: String,
     pub(super) objects: Vec<String>,
+    pub(super) names: Vec<Resolution>,
     pub(super) views: Vec<View>,
     /// `checkpoint.store` with an absolute path; `None` if the target has the checkpoint.
     pub(super) checkpoint: Option<String>,
     pub(super) ledger: Option<PathBuf>,
     pub(super) dead_letters: Option<PathBuf>,
+    /// In a named store of dead letters.
+    pub(super) partition: Partition,
     /// Whether the files are still those of another address, which must be copied before any write.
     pub(super) is_borrowed: bool,
+    /// The id of a sink that has written to the same place since.
+    #[serde(skip)]
+    pub(super) superseded_by: Option<String>,
 }
 
 impl Record {
     pub(super) fn read(path: PathBuf) -> Option<Self> {
         let record: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
         let has_key = |view: &View| view.key.iter().all(|at| *at < view.columns.len());
-        record
-            .views
-            .iter()
-            .all(has_key)
-            .then_some(Self { path, ..record })
+        record.views.iter().all(has_key).then(|| Self {
+            superseded_by: fs::read_to_string(path.with_extension(SUPERSEDED)).ok(),
+            path,
+            ..record
+        })
     }
 
     /// The records in a folder, the one that was claimed last first.
@@ -52,6 +71,28 @@ impl Record {
 
     pub(super) fn write(&self) -> io::Result<()> {
         replace(&self.path, &serde_json::to_vec_pretty(self)?[..])
+    }
+
+    pub(super) fn set_superseded_by(&self, sink_id: Option<&String>) -> io::Result<()> {
+        let path = self.path.with_extension(SUPERSEDED);
+        match sink_id {
+            Some(_) if sink_id == self.superseded_by.as_ref() => Ok(()),
+            Some(id) => replace(&path, id.as_bytes()),
+            None if path.is_file() => fs::remove_file(path),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn identity(&self) -> Option<Hex<16>> {
+        Some(self.owner?.identity)
+    }
+
+    pub(super) fn address(&self) -> Option<Hex<8>> {
+        self.address.or(self.owner.map(|it| it.address))
+    }
+
+    pub(super) fn checkpoint_file(&self) -> Option<&Path> {
+        Some(Path::new(self.checkpoint.as_ref()?.strip_prefix("file:")?))
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {

@@ -1,52 +1,71 @@
-//! Selects the state of a checkpoint.
-//!
-//! | the checkpoint | the state |
-//! | --- | --- |
-//! | names an owner | that owner's |
-//! | names none, because an older worker wrote it | the one whose ledger lists its tag, or that of its address |
-//! | is missing | that of the same target or checkpoint store, or else a new one |
+//! The files and keys that follow from a decision, and the copying of borrowed ones.
 
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
 
-use mz_sink_checkpoints::ledger::{FileLedger, LedgerKeys};
-use mz_sink_core::ledger::{self, Manifest};
-use mz_sink_core::owner::{Hex, Owner, Stamp};
-use mz_sink_driver::ledger::LedgerStore as _;
+use mz_sink_config::provenance::LocatedDeadLetters;
+use mz_sink_config::{Config, LedgerStore};
 
+use super::address::absolute;
+use super::decision::{Decision, Partitions, Verdict, decide};
+use super::facts::{Configured, Facts, Stored};
 use super::home::{Home, Location};
-use super::record::Record;
-use crate::random_seed;
+use super::named::Partition;
+use super::record;
 
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
-    pub(super) found: Record,
-    pub(super) owner: Owner,
+    pub(super) facts: Facts,
+    pub(super) decision: Decision,
     pub(super) ledger: Option<Location>,
     pub(super) dead_letters: Option<Location>,
     /// What an older worker has rejected since the last claim.
     pub(super) stray_dead_letters: Option<PathBuf>,
-    /// Whether `ledger.store`, which this sink does not use, holds another sink's ledger.
-    pub(super) has_foreign_ledger: bool,
-    /// Whether no checkpoint at another address can rely on the ledger that this sink writes.
-    pub(super) is_ledger_private: bool,
 }
 
 impl Selection {
-    pub(super) fn new(home: &Home<'_>, found: Record, known: Option<Owner>) -> Self {
-        let random =
-            || Hex((u128::from(random_seed()) << 64 | u128::from(random_seed())).to_be_bytes());
-        let owner = Owner {
-            identity: known.or(found.owner).map_or_else(random, |it| it.identity),
-            address: home.address,
+    /// The likeliest state while the checkpoint is unknown.
+    pub(super) fn presumed(config: &Config) -> Self {
+        let home = Home::read(config);
+        let facts = Facts::local(config, &home, Configured::of(config, &home));
+        Self::new(config, &home, facts)
+    }
+
+    pub(super) fn new(config: &Config, home: &Home<'_>, facts: Facts) -> Self {
+        let decision = decide(&facts);
+        let ledger = match &config.ledger.store {
+            Some(LedgerStore::File(path)) => {
+                let (path, mut partitions) = (absolute(path), decision.ledger);
+                // Their stamps have not been read.
+                if let Some(file) = &decision.record.ledger
+                    && facts.checkpoint == Stored::Unread
+                {
+                    partitions.own = Partition::of_file(file, &path).unwrap_or_default();
+                }
+                Some(Location::in_store(&path, partitions))
+            }
+            Some(_) => None,
+            None => Some(home.default_ledger(&decision)),
         };
+        let dead_letters = match &facts.named_letters {
+            Some(store) => {
+                (store.file.as_ref()).map(|it| Location::in_store(it, decision.dead_letters))
+            }
+            None => {
+                (config.dead_letter.path.as_ref()).map(|_| home.default_dead_letters(&decision))
+            }
+        };
+        let has_older_worker = matches!(&facts.checkpoint, Stored::Found(it) if it.owner.is_none())
+            && decision.record.owner.is_some();
+        let stray = (has_older_worker && config.has_default_dead_letters())
+            .then(|| home.released(false).dead_letters);
         Self {
-            ledger: home.ledger(&found, owner),
-            dead_letters: home.dead_letters(&found, owner),
-            stray_dead_letters: None,
-            has_foreign_ledger: false,
-            is_ledger_private: true,
-            found,
-            owner,
+            stray_dead_letters: stray.flatten(),
+            facts,
+            decision,
+            ledger,
+            dead_letters,
         }
     }
 
@@ -54,84 +73,108 @@ impl Selection {
         self.ledger.iter().chain(&self.dead_letters)
     }
 
+    pub(super) fn borrows_dead_letters(&self) -> bool {
+        self.decision.dead_letters.borrowed.is_some()
+            || self.dead_letters.iter().any(|it| it.borrowed.is_some())
+    }
+
     pub(super) fn is_borrowed(&self) -> bool {
-        self.locations().any(|it| it.borrowed.is_some())
+        self.borrows_dead_letters() || self.locations().any(|it| it.borrowed.is_some())
+    }
+
+    /// Whether presumed dead letters may well be those of another copy or environment.
+    pub(super) fn is_doubtful(&self) -> bool {
+        let (facts, record) = (&self.facts, &self.decision.record);
+        self.borrows_dead_letters()
+            || record.server.is_some_and(|it| it != facts.sink.server)
+            || (self.decision.verdict == Verdict::New && self.decision.dead_letters.own.is_own())
+    }
+
+    /// Whether presumed dead letters are the only candidates, and match the whole configuration.
+    pub(super) fn is_certain(&self) -> bool {
+        let (facts, sink) = (&self.facts, &self.facts.sink);
+        let is_only = match &facts.records[..] {
+            // Another machine may use the same store.
+            [] => {
+                (facts.named_letters.as_ref()).is_none_or(|it| sink.is_served && it.file.is_some())
+            }
+            [only] => {
+                sink.is_served
+                    || (only.target == Some(sink.target) && only.credentials == sink.credentials)
+            }
+            _ => false,
+        };
+        is_only && self.decision.verdict != Verdict::Copy && !self.is_doubtful()
+    }
+
+    /// `config` with the file or the key of these dead letters.
+    pub(super) fn locate(&self, config: &Config) -> Config {
+        let (mut config, partition) = (config.clone(), self.decision.dead_letters.readable());
+        let is_default = config.has_default_dead_letters();
+        config.provenance.dead_letters = Some(LocatedDeadLetters {
+            configured: config.dead_letter.path.clone(),
+            is_default,
+            key: partition.key(&config.sink_id),
+        });
+        if is_default || partition.is_own() {
+            config.set_default_dead_letters(None);
+            config.dead_letter.path = self.dead_letters.as_ref().map(|it| it.readable().clone());
+        }
+        config
     }
 }
 
-pub(super) async fn manifest_in(path: Option<&PathBuf>) -> Option<Manifest> {
-    let path = path.filter(|it| it.exists())?;
-    let mut ledger = FileLedger::new(path.clone(), Vec::new());
-    Manifest::parse(&ledger.load(None).await.ok()??.json).ok()
+/// The inverse of [`Selection::locate`].
+pub(super) fn as_configured(config: &Config) -> Config {
+    let mut config = config.clone();
+    match config.provenance.dead_letters.take() {
+        Some(located) if located.is_default => config.set_default_dead_letters(located.configured),
+        Some(located) => config.dead_letter.path = located.configured,
+        None => {}
+    }
+    config
 }
 
-/// The record of a checkpoint, by the table of this module.
-pub(super) async fn search(home: &Home<'_>, stored: Option<&str>) -> Record {
-    let owner = stored.and_then(Owner::of);
-    let known = match owner {
-        Some(owner) => home.of_owner(owner),
-        None => home.of_address(stored.is_some()),
-    };
-    let is_released = stored.is_some() && owner.is_none();
-    let mut found = known.cloned().unwrap_or_else(|| home.released(is_released));
-    let Some(tag) = stored
-        .and_then(ledger::tag)
-        .filter(|_| is_released || known.is_none())
-    else {
-        return found;
-    };
-    for other in [found.clone(), home.released(false)]
-        .into_iter()
-        .chain(home.candidates())
-    {
-        if manifest_in(other.ledger.as_ref())
-            .await
-            .is_some_and(|it| it.belongs_to(Some(&tag)))
-        {
-            if other.owner.is_some() {
-                return other;
-            }
-            found.ledger = other.ledger;
-            break;
+impl Location {
+    fn in_store(named: &Path, partitions: Partitions) -> Self {
+        Self {
+            own: partitions.own.file(named),
+            borrowed: partitions.borrowed.map(|it| it.file(named)),
         }
     }
-    found
 }
 
-/// Chooses among the `ledgers` of a sink id in PostgreSQL. The plain id stays with the address that had it
-/// first. No record is needed, because such a sink can move between machines.
-pub(super) fn ledger_keys(
-    ledgers: &[(String, Manifest)],
-    stamp: &Stamp,
-    stored: Option<&str>,
-) -> LedgerKeys {
-    let related: Vec<_> = ledgers
-        .iter()
-        .filter_map(|(key, ledger)| {
-            let other = ledger.stamp.as_ref().filter(|it| it.is_same_sink(stamp))?;
-            Some((key, other.owner, ledger))
-        })
-        .collect();
-    let copy = format!("{}@{}", stamp.sink_id, stamp.owner.address);
-    let is_elsewhere = |owner: Owner| owner != stamp.owner && stored.is_some();
-    let needs_copy = related
-        .iter()
-        .any(|it| *it.0 == copy || (*it.0 == stamp.sink_id && is_elsewhere(it.1)));
-    let own = if needs_copy {
-        copy
-    } else {
-        stamp.sink_id.clone()
-    };
-    let (claimed, tag) = (stored.and_then(Owner::of), stored.and_then(ledger::tag));
-    let best = related.iter().min_by_key(|(key, owner, ledger)| {
-        (
-            !ledger.belongs_to(tag.as_deref()),
-            Some(*owner) != claimed,
-            **key != own,
-        )
-    });
-    LedgerKeys {
-        borrowed: best.map(|it| it.0.clone()).filter(|key| *key != own),
-        own,
+pub(super) fn take_dead_letters(
+    own: &Path,
+    borrowed: Option<PathBuf>,
+    stray: Option<PathBuf>,
+) -> io::Result<()> {
+    if let Some(borrowed) = borrowed.filter(|it| it.exists()) {
+        // They are from an earlier time at this address, or from a clone that was here.
+        if own.metadata().is_ok_and(|it| it.len() > 0) {
+            let replaced = own.with_added_extension("replaced");
+            fs::rename(own, &replaced)?;
+            tracing::warn!(
+                "the dead letters of an earlier run at this address are now in {}",
+                replaced.display()
+            );
+        }
+        record::replace(own, File::open(borrowed)?)?;
     }
+    if let Some(stray) = stray {
+        let mut lines = if own.exists() {
+            fs::read(own)?
+        } else {
+            Vec::new()
+        };
+        lines.truncate(
+            lines
+                .iter()
+                .rposition(|it| *it == b'\n')
+                .map_or(0, |at| at + 1),
+        );
+        record::replace(own, lines.as_slice().chain(File::open(&stray)?))?;
+        fs::remove_file(stray)?;
+    }
+    Ok(())
 }

@@ -44,21 +44,22 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         else {
             return Err(unable());
         };
-        if arguments.keep_data {
+        let state = deployment.state()?;
+        dead_letters::admit_removal(state, has_checkpoint)?;
+        let successor = state.successor().filter(|_| !arguments.keep_data);
+        if let Some(id) = &successor {
+            let id = one_line(id);
+            output::print(&format!(
+                "the rows stay in the target, because the sink {id} has written them since\n"
+            ))?;
+        }
+        let keep_data = arguments.keep_data || successor.is_some();
+        if keep_data {
             found.clear();
         }
         let is_in_target = has_checkpoint || !found.is_empty();
         if has_checkpoint {
             found.push("the checkpoint".into());
-        }
-        let state = deployment.state()?;
-        if let Some(file) = state.lender().filter(|_| !has_checkpoint) {
-            let text = format!(
-                "this sink's checkpoint is in {}, so nothing was removed; point checkpoint.store \
-                 at that file, or run this command in its directory",
-                file.display()
-            );
-            return Err(Failure::needs_operator("foreign-state", text));
         }
         let config = &state.config();
         // The files of another address stay, because this target may be a clone of the one there.
@@ -99,13 +100,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             return output::print("nothing was removed\n");
         }
         if is_in_target {
-            remove(&deployment, arguments.keep_data).await?;
+            remove(&deployment, keep_data).await?;
         }
         if has_ledger {
             ledger.remove().await?;
         }
         if in_table {
-            dead_letters::discard_ids(config, &[])?;
+            dead_letters::discard_ids(&state.config(), &[])?;
         }
         if letters.is_some() {
             remove_dead_letters(&state.config())?;

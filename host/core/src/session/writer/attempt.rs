@@ -57,7 +57,10 @@ impl Writer {
             .as_ref()
             .map(Checkpoint::annotations)
             .unwrap_or_default();
-        self.annotations.owner = self.owner.or(self.annotations.owner);
+        if let Some(claim) = self.claim {
+            self.annotations.owner = Some(claim.owner);
+            self.annotations.binding = Some(claim.binding);
+        }
         // The claim records the current settings, which only a snapshot makes true of these views.
         for view in snapshots {
             if let Some(Some(former)) = self.former.get_mut(&(*view as u32)) {
@@ -195,8 +198,8 @@ impl Writer {
         let settings = &self.spec.settings.schema.settings;
         self.annotations = self.annotations.next(settings, &in_flight.next.views);
         self.annotations.ledger.clone_from(&in_flight.tag);
-        if self.environment.is_some() {
-            self.annotations.environment.clone_from(&self.environment);
+        if let Some(environment) = &self.origin.environment {
+            self.annotations.environment = Some(environment.clone());
         }
         self.annotations.resync = self.pending_resyncs(&in_flight.info);
         let mut annotations = self.annotations.clone();

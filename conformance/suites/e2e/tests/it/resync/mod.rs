@@ -1,6 +1,7 @@
 //! Restarts and deployments on a Materialize with default flags: only the difference is sent.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod binding;
 mod buckets;
 mod dead_letters;
 mod diff_events;
@@ -14,6 +15,7 @@ mod ledger;
 mod once;
 mod previous_rows;
 mod queries;
+mod staging;
 mod state;
 
 use std::ffi::OsStr;
@@ -93,8 +95,12 @@ impl Site {
     }
 
     fn start(&self, line: &str) -> Host {
+        self.start_with(line, &[])
+    }
+
+    fn start_with(&self, line: &str, variables: &[(&str, &str)]) -> Host {
         let words: Vec<_> = line.split(' ').map(OsStr::new).collect();
-        let variables = [("MATERIALIZE_URL", self.world.url())];
+        let variables = [&[("MATERIALIZE_URL", self.world.url())], variables].concat();
         Host::start_from(&self.directory, &words, &self.world.file(""), &variables).unwrap()
     }
 

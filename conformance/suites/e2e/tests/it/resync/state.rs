@@ -22,7 +22,7 @@ impl Site {
             .into()
     }
 
-    async fn dead_letters(&self) -> usize {
+    pub(super) async fn dead_letters(&self) -> usize {
         self.command("dlq list", 0)
             .await
             .matches("several rows have this key")
@@ -104,11 +104,12 @@ async fn a_worker_that_fails_between_its_claim_and_the_copy_loses_no_state() {
 #[ignore = "needs PostgreSQL and Redis"]
 async fn a_cloned_target_leaves_the_state_of_its_original_alone() {
     use_and_retire_a_clone("").await;
-    use_and_retire_a_clone("ledger.store = 'file:named'").await;
+    use_and_retire_a_clone("ledger.store = 'file:named'\ndead_letter.path = 'letters'").await;
     let database = postgres_server::database().await.unwrap();
     let url = database.url();
     use_and_retire_a_clone(&format!(
-        "ledger.store = 'postgres:state'\npostgres.state.url = '{url}'"
+        "ledger.store = 'postgres:state'\ndead_letter.store = 'postgres:state'\n\
+         postgres.state.url = '{url}'"
     ))
     .await;
 }

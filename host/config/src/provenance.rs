@@ -1,0 +1,54 @@
+//! What the host has found out about a configuration that its text does not say. Internal.
+
+use std::path::PathBuf;
+
+use mz_sink_core::owner::Hex;
+use serde::{Deserialize, Serialize};
+
+/// How a configuration came about.
+#[derive(Clone, Debug, Default)]
+pub struct Provenance {
+    /// Set if flags have edited the settings that say where the sink writes.
+    pub overrides: Option<Overridden>,
+    /// What `--from` or `--query` has resolved to.
+    pub names: Vec<Resolution>,
+    /// Whether the sink has read its objects before, so that a missing one is not a typo.
+    pub has_read_objects: bool,
+    /// Set once the sink's part of the store of dead letters is known.
+    pub dead_letters: Option<LocatedDeadLetters>,
+}
+
+/// Digests of a configuration without its flags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Overridden {
+    /// Of the receiver; `None` if only flags name one.
+    pub receiver: Option<Hex<8>>,
+    /// Of the target.
+    pub target: Hex<8>,
+    /// Whether a flag names the sink id.
+    pub has_sink_id: bool,
+}
+
+/// The object that a name on the command line has resolved to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resolution {
+    /// A digest of the name, the environment, the database, the search path and the target.
+    pub scope: Hex<8>,
+    /// Database, schema and name. A query has only the last.
+    pub full_name: [String; 3],
+    /// The names of its columns.
+    pub columns: Vec<String>,
+    /// The configured key.
+    pub key: Vec<String>,
+}
+
+/// Accompanies a `dead_letter.path` that the host has replaced by the sink's own file.
+#[derive(Clone, Debug)]
+pub struct LocatedDeadLetters {
+    /// The value that was replaced.
+    pub configured: Option<PathBuf>,
+    /// Whether that was the host's default.
+    pub is_default: bool,
+    /// The sink's value of the column `sink_id` in a table.
+    pub key: String,
+}

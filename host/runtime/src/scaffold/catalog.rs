@@ -1,0 +1,170 @@
+//! The connection to Materialize over which flags are resolved.
+
+use mz_sink_config::provenance::Resolution;
+use mz_sink_config::{Config, closest};
+use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::catalog::{CatalogError, ObjectRef, split_name};
+use mz_sink_core::session::SessionError;
+use mz_sink_core::statements;
+use mz_sink_driver::{Source as _, look_up};
+
+use super::source::{SourceObject, sql_name};
+use super::{PASSWORD, URL, bad_flag, variable};
+use crate::deployment::connect_options;
+use crate::failure::Failure;
+use crate::materialize::Materialize;
+
+const RELATIONS: &str = "SELECT d.name, s.name, r.name FROM mz_catalog.mz_relations r \
+    JOIN mz_catalog.mz_schemas s ON s.id = r.schema_id \
+    JOIN mz_catalog.mz_databases d ON d.id = s.database_id";
+
+pub(super) type Found = Result<SourceObject, CatalogError>;
+
+/// What decides the meaning of a name.
+pub(super) struct Namespace {
+    pub(super) environment: String,
+    pub(super) database: String,
+    /// Includes schemas that do not exist.
+    pub(super) search_path: Vec<String>,
+}
+
+pub(super) fn missing_url(flag: &str) -> Failure {
+    bad_flag(format!(
+        "{flag} requires {URL}; set it to postgres://USER@HOST:6875/materialize"
+    ))
+}
+
+pub(super) fn options_from_environment(flag: &str) -> Result<ConnectOptions, Failure> {
+    let url = variable(URL).ok_or_else(|| missing_url(flag))?;
+    let names = Names {
+        url: URL.into(),
+        password: PASSWORD.into(),
+    };
+    ConnectOptions::parse(names, &url, variable(PASSWORD)).map_err(bad_flag)
+}
+
+fn failure(error: impl Into<SessionError>) -> Failure {
+    let error = error.into();
+    let text = error
+        .to_string()
+        .replacen("source.object", "--from", 1)
+        .replacen("source.query", "--query", 1);
+    Failure::failed(error.code(), text)
+}
+
+pub(super) struct Catalog {
+    source: Materialize,
+    cluster: String,
+    role: String,
+}
+
+impl Catalog {
+    /// Connects to the Materialize of `config`.
+    pub(super) async fn of(config: &Config) -> Result<Self, Failure> {
+        let settings = &config.materialize;
+        // Errors should name the variables, unless flags have replaced them.
+        let is_from_environment = variable(URL).as_ref() == Some(&settings.url)
+            && settings.password_file.is_none()
+            && settings
+                .password_env
+                .as_ref()
+                .is_none_or(|it| it == PASSWORD);
+        let options = if is_from_environment {
+            options_from_environment("--from")?
+        } else {
+            connect_options(config)?
+        };
+        Self::connect(options, settings.cluster.as_deref()).await
+    }
+
+    pub(super) async fn connect(
+        options: ConnectOptions,
+        cluster: Option<&str>,
+    ) -> Result<Self, Failure> {
+        let mut source = Materialize::new(options, None);
+        let cluster = look_up::connect(&mut source, cluster).await;
+        let mut catalog = Self {
+            cluster: cluster.map_err(failure)?,
+            role: String::new(),
+            source,
+        };
+        catalog.role = catalog.value("SELECT current_user").await?;
+        Ok(catalog)
+    }
+
+    pub(super) async fn close(mut self) {
+        self.source.disconnect().await;
+    }
+
+    async fn value(&mut self, sql: &str) -> Result<String, Failure> {
+        let table = look_up::run(&mut self.source, sql).await.map_err(failure)?;
+        Ok(table.rows.into_iter().flatten().flatten().collect())
+    }
+
+    pub(super) async fn namespace(&mut self) -> Result<Namespace, Failure> {
+        let path = self.value("SHOW search_path").await?;
+        let schema = |name: &str| split_name(name.trim())?.pop();
+        Ok(Namespace {
+            environment: self.value(statements::ENVIRONMENT).await?,
+            database: self.value("SELECT current_database()").await?,
+            search_path: path.split(',').filter_map(schema).collect(),
+        })
+    }
+
+    /// Looks up objects and their proved keys.
+    pub(super) async fn find(&mut self, objects: &[ObjectRef]) -> Result<Vec<Found>, Failure> {
+        let names: Result<Vec<_>, _> = objects.iter().map(ObjectRef::parse).collect();
+        let names = names.map_err(failure)?;
+        let results = look_up::look_up_all(&mut self.source, &names, &self.cluster).await;
+        let mut found = Vec::new();
+        for mut result in results.map_err(failure)? {
+            // The role may not have its privileges yet, and an explicit key needs no proof.
+            if let Ok(resolved) = &mut result
+                && let Err(error) = look_up::prove_keys(&mut self.source, resolved).await
+            {
+                tracing::warn!("cannot infer a key: {error}");
+            }
+            found.push(result.map(|it| SourceObject::new(it, &self.cluster, &self.role)));
+        }
+        Ok(found)
+    }
+
+    /// An object that is gone, as it was.
+    pub(super) fn missing(&self, earlier: Resolution) -> SourceObject {
+        SourceObject::missing(earlier, &self.cluster, &self.role)
+    }
+
+    /// Words an error for the command line, with the object that an unknown name probably misspells.
+    pub(super) async fn explain(&mut self, error: CatalogError) -> Failure {
+        let similar = match &error {
+            CatalogError::Unknown(name) => self.suggestion(name).await,
+            _ => None,
+        };
+        let error = failure(error);
+        match similar.zip(error.text().rsplit_once("; ")) {
+            Some((name, (problem, _))) => {
+                Failure::failed(error.code(), format!("{problem}; try --from {name}"))
+            }
+            None => error,
+        }
+    }
+
+    /// The result is qualified if `typed` is.
+    async fn suggestion(&mut self, typed: &str) -> Option<String> {
+        let typed = split_name(typed)?;
+        let rows = look_up::run(&mut self.source, RELATIONS).await.ok()?.rows;
+        let names: Vec<Vec<String>> = rows
+            .into_iter()
+            .filter_map(|row| row.into_iter().collect())
+            .collect();
+        let folded = |name: &[String]| name.last().map(|it| it.to_lowercase());
+        let short: Vec<_> = names.iter().filter_map(|it| folded(it)).collect();
+        let best = closest(&folded(&typed)?, short.iter().map(String::as_str))?;
+        let similar = names
+            .iter()
+            .filter(|it| folded(it).as_deref() == Some(best));
+        let name =
+            similar.max_by_key(|it| it.iter().filter(|part| typed.contains(part)).count())?;
+        Some(sql_name(name.get(if typed.len() == 1 { 2 } else { 0 }..)?))
+    }
+}

@@ -1,0 +1,230 @@
+//! Keeps the names of `--from` and `--query` on the objects that they have resolved to before.
+//!
+//! The sink id is derived from a full name. If a short name fell through to another schema while its object
+//! is dropped, a new sink would write that schema's rows to the same target.
+
+use std::time::Duration;
+
+use mz_sink_config::Config;
+use mz_sink_config::provenance::Resolution;
+use mz_sink_core::catalog::{CatalogError, ObjectRef, split_name};
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::owner::{Claimed, Hex};
+use mz_sink_driver::Sink as _;
+use serde_json::json;
+
+use super::catalog::{Catalog, Found, Namespace};
+use super::draft::inspect;
+use super::source::{SourceObject, View, quoted};
+use super::{Request, database_location};
+use crate::state::{self, address};
+use crate::{Deployment, Failure};
+
+/// How long a target may take to say whether it has a checkpoint.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+
+type FullName = [String; 3];
+
+/// A name on the command line.
+struct Name<'a> {
+    object: &'a ObjectRef,
+    /// See [`Resolution::scope`].
+    scope: Hex<8>,
+    /// What it can stand for, in the order of the search path.
+    candidates: Vec<FullName>,
+    earlier: Option<Resolution>,
+}
+
+impl Name<'_> {
+    fn reference(&self) -> ObjectRef {
+        match (self.object, &self.earlier) {
+            (ObjectRef::Named(_), Some(earlier)) => ObjectRef::Named(quoted(&earlier.full_name)),
+            (object, _) => object.clone(),
+        }
+    }
+
+    /// What it resolves to, followed by the missing objects that would take precedence.
+    fn alternatives(&self, found: &Found) -> Vec<FullName> {
+        let resolved = match (found, self.object) {
+            (Ok(_), ObjectRef::Query(_)) => return self.candidates.clone(),
+            (Ok(found), ObjectRef::Named(_)) => Some(found.full_name()),
+            (Err(_), _) => None,
+        };
+        let candidates = self.candidates.iter();
+        let missing = candidates.take_while(|it| Some(*it) != resolved);
+        resolved.into_iter().chain(missing).cloned().collect()
+    }
+}
+
+fn is_missing(error: &CatalogError) -> bool {
+    use CatalogError::{Ambiguous, Unknown, UnknownInput};
+    matches!(error, Unknown(_) | UnknownInput(_) | Ambiguous { .. })
+}
+
+impl Request<'_> {
+    /// Looks up the sources, each with its scope. One that the sink has read before may be missing.
+    pub(super) async fn resolve(
+        &self,
+        config: &Config,
+        objects: &[ObjectRef],
+    ) -> Result<Vec<(SourceObject, Hex<8>)>, Failure> {
+        let mut catalog = Catalog::of(config).await?;
+        let resolved = self.resolve_in(&mut catalog, config, objects).await;
+        catalog.close().await;
+        resolved
+    }
+
+    async fn resolve_in(
+        &self,
+        catalog: &mut Catalog,
+        config: &Config,
+        objects: &[ObjectRef],
+    ) -> Result<Vec<(SourceObject, Hex<8>)>, Failure> {
+        let (namespace, recorded) = (catalog.namespace().await?, state::resolutions(config));
+        let name = |object| self.name(object, &namespace, config, &recorded);
+        let mut names: Vec<_> = objects.iter().map(name).collect();
+        let references = |names: &[Name<'_>]| Vec::from_iter(names.iter().map(Name::reference));
+        let mut found = catalog.find(&references(&names)).await?;
+
+        let may_have_moved = |(name, found): (&Name<'_>, &Found)| {
+            name.earlier.is_none()
+                && match found {
+                    Ok(_) => name.alternatives(found).len() > 1,
+                    // `init` needs the object anyway.
+                    Err(error) => is_missing(error) && !self.is_saved,
+                }
+        };
+        if names.iter().zip(&found).any(may_have_moved)
+            && let Some(stored) = self.probe(config, &namespace, &names, &found).await
+        {
+            for (name, found) in names.iter_mut().zip(&found) {
+                let earlier = self.resolution_in(&stored, name, found);
+                name.earlier = name.earlier.take().or(earlier);
+            }
+            found = catalog.find(&references(&names)).await?;
+        }
+
+        let mut sources = Vec::new();
+        for (name, found) in names.into_iter().zip(found) {
+            let mut source = match (found, name.earlier) {
+                (Ok(found), _) => found,
+                (Err(error), Some(earlier)) if is_missing(&error) => catalog.missing(earlier),
+                (Err(error), _) => return Err(catalog.explain(error).await),
+            };
+            source.query = self.query.map(|(sql, name)| (sql.into(), name.into()));
+            sources.push((source, name.scope));
+        }
+        Ok(sources)
+    }
+
+    fn name<'a>(
+        &self,
+        object: &'a ObjectRef,
+        namespace: &Namespace,
+        config: &Config,
+        recorded: &[Resolution],
+    ) -> Name<'a> {
+        let (parts, sql) = match (object, self.query) {
+            (ObjectRef::Query(sql), Some((_, name))) => {
+                (["", "", name].map(String::from).into(), Some(sql))
+            }
+            _ => (split_name(object.label()).unwrap_or_default(), None),
+        };
+        let Namespace {
+            environment,
+            database,
+            search_path,
+        } = namespace;
+        let target = json!([database_location(self.target), address::destination(config)]);
+        let scope = json!([environment, database, search_path, target, parts, sql]);
+        let scope = address::digest(&scope.to_string());
+        let full = |parts: [&String; 3]| parts.map(String::clone);
+        Name {
+            candidates: match &parts[..] {
+                [name] => Vec::from_iter(search_path.iter().map(|it| full([database, it, name]))),
+                [schema, name] => vec![full([database, schema, name])],
+                [database, schema, name] => vec![full([database, schema, name])],
+                _ => Vec::new(),
+            },
+            earlier: recorded.iter().find(|it| it.scope == scope).cloned(),
+            object,
+            scope,
+        }
+    }
+
+    /// The checkpoint of the sink that these flags stand for, where this machine has no record of it.
+    async fn probe(
+        &self,
+        config: &Config,
+        namespace: &Namespace,
+        names: &[Name<'_>],
+        found: &[Found],
+    ) -> Option<Checkpoint> {
+        let inspection = match self.builtin() {
+            Some(_) if !self.overrides.sets("sink") => None,
+            _ => Some(inspect(self.component, config).await.ok()?),
+        };
+        let (first, inspection) = (names.first()?, inspection.as_ref());
+        let alternatives = match &first.earlier {
+            Some(earlier) => vec![earlier.full_name.clone()],
+            None => first.alternatives(found.first()?),
+        };
+        for full_name in alternatives {
+            // The id depends only on the first view.
+            let mut views = vec![View::example(); names.len()];
+            views[0].full_name = full_name;
+            let scaffold = self.scaffold(views, inspection).ok()?;
+            let (_, configured) = self.configure(&scaffold, inspection, false).ok()?;
+            let id = configured.config.sink_id.clone();
+            let read = tokio::time::timeout(PROBE_TIMEOUT, self.read_checkpoint(configured.config));
+            let Some(text) = read.await.ok()? else {
+                continue;
+            };
+            let claimed = Claimed::of(&text);
+            let has_query = match first.object {
+                // A missing input of an edited query is more likely a typo.
+                ObjectRef::Query(sql) => (claimed.binding.and_then(|it| it.query))
+                    .is_some_and(|it| it.text == address::digest(sql)),
+                ObjectRef::Named(_) => true,
+            };
+            if has_query
+                && claimed
+                    .environment
+                    .is_none_or(|it| it == namespace.environment)
+            {
+                return Checkpoint::parse(&text, &id).ok();
+            }
+        }
+        None
+    }
+
+    async fn read_checkpoint(&self, config: Config) -> Option<String> {
+        let deployment = Deployment::load(self.component, config, None).await.ok()?;
+        let mut sink = deployment.sink().ok()?;
+        // A sink may create the tables of the views that it is opened with.
+        let mut stored = sink.open(&[]).await;
+        if stored.is_err() && sink.uses_store() {
+            stored = sink.checkpoint().await;
+        }
+        sink.close().await;
+        stored.ok()?
+    }
+
+    fn resolution_in(
+        &self,
+        stored: &Checkpoint,
+        name: &Name<'_>,
+        found: &Found,
+    ) -> Option<Resolution> {
+        name.alternatives(found).into_iter().find_map(|full_name| {
+            let mut views = stored.views.iter();
+            let view = views.find(|it| self.query.is_some() || it.object == full_name.join("."))?;
+            Some(Resolution {
+                scope: name.scope,
+                full_name,
+                columns: view.columns.iter().map(|it| it.0.clone()).collect(),
+                key: view.key.clone(),
+            })
+        })
+    }
+}

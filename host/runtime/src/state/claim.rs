@@ -1,0 +1,322 @@
+//! What a writer does with the state: it identifies the sink, and makes the state its own with its claim.
+
+use std::io;
+use std::path::Path;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use mz_sink_checkpoints::ledger::LedgerKeys;
+use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::owner::Claim;
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::View;
+use mz_sink_driver::ledger::LedgerOptions;
+use mz_sink_driver::state::{IdentifyFuture, Identity, Intent, Opening, SinkState};
+
+use super::decision::{Conflict, Verdict};
+use super::facts::Facts;
+use super::home::{Home, Location};
+use super::record::Record;
+use super::selection::{Selection, take_dead_letters};
+use super::{State, address, named};
+use crate::dead_letters::store;
+use crate::escape::one_line;
+
+fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> SessionError {
+    move |error| {
+        SessionError::Ledger(format!(
+            "the sink's state cannot be copied to {}: {error}",
+            path.display()
+        ))
+    }
+}
+
+impl State {
+    async fn decide(&self, opening: Opening<'_>) -> Result<Identity, SessionError> {
+        let (home, sink) = (Home::read(&self.config), self.selected().facts.sink.clone());
+        let mut facts = Facts::local(&self.config, &home, sink);
+        facts
+            .complete(&self.config, &home, self.database(), opening)
+            .await;
+        let selected = Selection::new(&self.config, &home, facts);
+        self.refuse(&selected, opening.intent)?;
+
+        let decision = &selected.decision;
+        let identity = Identity {
+            stamp: selected.facts.stamp(decision.owner),
+            claim: Claim {
+                owner: decision.owner,
+                binding: decision.binding,
+                needs_snapshot: decision.superseded_by().is_some(),
+            },
+            replaces_component: matches!(decision.conflicts[..], [Conflict::Component(_), ..]),
+        };
+        if let Some(ledger) = &selected.ledger {
+            self.ledger_file.set_path(ledger.readable());
+        }
+        let id = &self.config.sink_id;
+        *self
+            .ledger_keys
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = LedgerKeys {
+            own: decision.ledger.own.key(id),
+            borrowed: decision.ledger.borrowed.map(|it| it.key(id)),
+        };
+        *self.selected() = selected;
+        Ok(identity)
+    }
+
+    /// The error of the first conflict that stops `intent`.
+    pub(super) fn refuse(&self, selected: &Selection, intent: Intent) -> Result<(), SessionError> {
+        let (facts, mut conflicts) = (&selected.facts, selected.decision.conflicts.iter());
+        let quoted = |name: Option<&String>| {
+            name.map_or("of an earlier release".into(), |it| format!("{it:?}"))
+        };
+        Err(match conflicts.find(|it| it.stops(intent)) {
+            None => return Ok(()),
+            Some(Conflict::Component(then)) => CatalogError::OtherComponent {
+                then: quoted(then.as_ref()),
+                now: quoted(facts.sink.component.as_ref()),
+                may_be_rename: false,
+            }
+            .into(),
+            Some(Conflict::Ledger) => SessionError::ForeignState(self.location_of(selected)),
+            Some(Conflict::Receiver) => SessionError::ReceiverOverridden(facts.sink.id.clone()),
+            Some(Conflict::Inputs) => {
+                let names = facts.origin.inputs.iter().map(|it| it.join("."));
+                CatalogError::OtherInputs(Vec::from_iter(names).join(", ")).into()
+            }
+            Some(Conflict::Superseded(_)) => {
+                CatalogError::SnapshotPending(facts.views.join(", ")).into()
+            }
+        })
+    }
+
+    /// What an operator should know about a start that is not refused.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let selected = self.selected();
+        let decision = &selected.decision;
+        let mut ids: Vec<_> = decision.rivals.iter().map(|it| &it.sink_id).collect();
+        ids.dedup();
+        let rival = |id: &String| {
+            one_line(&format!(
+                "the sink {id} has also written this view to this target, and readers may still get \
+                 its rows. To continue that sink instead, use its id; if it is no longer needed, run \
+                 `mz-wasm-sink retire` with its flags or file"
+            ))
+        };
+        let mut warnings: Vec<_> = ids.into_iter().map(rival).collect();
+        if decision.has_new_receiver {
+            warnings.push(
+                "the receiver has changed since the last run: the new one gets only the changes from \
+                 the checkpoint on, and the former one gets none. To send all rows to the new one, \
+                 run `mz-wasm-sink resnapshot`"
+                    .into(),
+            );
+        }
+        if decision.verdict == Verdict::New && decision.dead_letters.own.is_own() {
+            let place = match &selected.dead_letters {
+                Some(file) => format!("in {}", file.own.display()),
+                None => format!(
+                    "under {}",
+                    decision.dead_letters.own.key(&self.config.sink_id)
+                ),
+            };
+            warnings.push(format!(
+                "another sink with this id uses the same store of dead letters, so this one keeps its \
+                 own {place}"
+            ));
+        }
+        warnings
+    }
+
+    pub(super) fn record(&self, home: &Home<'_>, selected: &Selection, views: &[View]) -> Record {
+        let readable = |location: &Option<Location>| Some(location.as_ref()?.readable().clone());
+        let (sink, decision) = (&selected.facts.sink, &selected.decision);
+        let (earlier, given) = (&decision.record, &self.config.provenance.names);
+        let mut names = earlier.names.clone();
+        names.retain(|it| given.iter().all(|given| given.scope != it.scope));
+        names.extend_from_slice(given);
+        Record {
+            path: home.record_file(decision.owner),
+            sink_id: sink.id.clone(),
+            owner: Some(decision.owner),
+            address: Some(sink.address),
+            target: Some(sink.target),
+            location: earlier.location,
+            environment: selected.facts.origin.environment.clone(),
+            server: Some(sink.server),
+            credentials: sink.credentials,
+            component: sink.component.clone().unwrap_or_default(),
+            objects: self.objects(),
+            names,
+            views: views.to_vec(),
+            checkpoint: address::checkpoint_store(&self.config),
+            ledger: readable(&selected.ledger).filter(|_| !decision.has_foreign_ledger),
+            dead_letters: readable(&selected.dead_letters),
+            partition: decision.dead_letters.readable(),
+            is_borrowed: selected.is_borrowed(),
+            superseded_by: earlier.superseded_by.clone(),
+        }
+    }
+
+    /// Copies borrowed state. Only the writer that has claimed the checkpoint may do that.
+    pub(crate) fn take_files(&self) -> Result<(), SessionError> {
+        let selected = &mut *self.selected();
+        let is_borrowed = selected.is_borrowed();
+        if !is_borrowed && selected.stray_dead_letters.is_none() {
+            return Ok(());
+        }
+        let mut taken = selected.clone();
+        if let Some(Location { own, borrowed }) = &mut taken.ledger
+            && borrowed.take().is_some()
+        {
+            let copied = self.ledger_file.copy_to(own);
+            copied.map_err(|error| SessionError::Ledger(error.to_string()))?;
+            self.ledger_file.set_path(own);
+        }
+        if let Some(Location { own, borrowed }) = &mut taken.dead_letters {
+            take_dead_letters(own, borrowed.take(), taken.stray_dead_letters.take())
+                .map_err(unwritable(own))?;
+        }
+        let (id, letters) = (&self.config.sink_id, &mut taken.decision.dead_letters);
+        if let Some(borrowed) = letters.borrowed.take()
+            && let Ok(Some(mut table)) = store::table_at(&self.config, &letters.own.key(id))
+        {
+            let copied = table.copy_from(&borrowed.key(id));
+            copied.map_err(|error| SessionError::DeadLetter(error.to_string()))?;
+        }
+        if is_borrowed {
+            let views = &selected.decision.record.views;
+            let record = self.record(&Home::read(&self.config), &taken, views);
+            record.write().map_err(unwritable(&record.path))?;
+            tracing::info!(
+                sink_id = %id,
+                "the checkpoint has a new address or environment, so the sink continues with a copy \
+                 of its state; `status` shows where that is"
+            );
+        }
+        *selected = taken;
+        Ok(())
+    }
+
+    /// Marks the first partition of a named store of dead letters as this sink's.
+    fn stamp_dead_letters(&self, selected: &mut Selection) {
+        let stamp = selected.facts.stamp(selected.decision.owner);
+        let Some(store) = &mut selected.facts.named_letters else {
+            return;
+        };
+        if selected.decision.dead_letters.own.is_own() || store.stamp.as_ref() == Some(&stamp) {
+            return;
+        }
+        match named::set_stamp(&self.config, store.stamp.as_ref(), &stamp) {
+            Ok(()) => store.stamp = Some(stamp),
+            // The records and the checkpoints still tell copies apart.
+            Err(error) => tracing::debug!(%error, "the store of dead letters was not stamped"),
+        }
+    }
+
+    /// Leaves a mark for each leased sink whose ledger the rows of this worker will make wrong.
+    fn supersede_rivals(&self, selected: &Selection) {
+        let (id, is_leased) = (&self.config.sink_id, selected.facts.sink.is_leased);
+        for rival in selected.decision.rivals.iter().filter(|_| is_leased) {
+            if let Err(error) = rival.set_superseded_by(Some(id)) {
+                tracing::warn!(
+                    sink_id = %id,
+                    "cannot record that {} needs `resnapshot` before it runs again: {error}",
+                    one_line(&rival.sink_id)
+                );
+            }
+        }
+    }
+}
+
+impl SinkState for State {
+    fn spec(&self) -> &SinkSpec {
+        &self.spec
+    }
+
+    fn identify<'a>(&'a self, opening: Opening<'a>) -> IdentifyFuture<'a> {
+        Box::pin(self.decide(opening))
+    }
+
+    fn reserve(&self) -> Result<(), SessionError> {
+        let selected = self.selected();
+        if !selected.is_borrowed() {
+            return Ok(());
+        }
+        let views = &selected.decision.record.views;
+        let record = self.record(&Home::read(&self.config), &selected, views);
+        record.write().map_err(unwritable(&record.path))
+    }
+
+    fn adopt(&self, views: &[View], intent: Intent) -> Result<(), SessionError> {
+        self.take_files()?;
+        if intent == Intent::Run && !self.has_warned.swap(true, Ordering::Relaxed) {
+            for warning in self.warnings() {
+                tracing::warn!(sink_id = %self.config.sink_id, "{warning}");
+            }
+        }
+        let (home, mut selected) = (Home::read(&self.config), self.selected());
+        self.stamp_dead_letters(&mut selected);
+        let mut record = self.record(&home, &selected, views);
+        if intent == Intent::Run {
+            self.supersede_rivals(&selected);
+            if selected.decision.superseded_by().is_none() {
+                record.location = Some(selected.facts.sink.location);
+            }
+        }
+        // Without it, the names of the default files still follow from the owner.
+        if home.records.first() != Some(&record)
+            && let Err(error) = record.write()
+        {
+            tracing::debug!(%error, "the sink was not recorded in its state directory");
+        }
+        selected.decision.record = record;
+        Ok(())
+    }
+
+    fn snapshot_requested(&self) {
+        let selected = &mut *self.selected();
+        if let Some(id) = selected.decision.superseded_by() {
+            tracing::info!(
+                sink_id = %self.config.sink_id,
+                "taking a snapshot, because the sink {} has written to the target",
+                one_line(id)
+            );
+        }
+        let record = &mut selected.decision.record;
+        (record.location, record.superseded_by) = (Some(selected.facts.sink.location), None);
+        // A failure only costs another snapshot.
+        if let Err(error) = record.write().and_then(|()| record.set_superseded_by(None)) {
+            tracing::debug!(%error, "the snapshot was not recorded in the state directory");
+        }
+    }
+
+    fn views(&self) -> Vec<View> {
+        let record = &self.selected().decision.record;
+        let views = (record.objects == self.objects()).then(|| record.views.clone());
+        views.unwrap_or_default()
+    }
+
+    fn ledger(&self) -> Option<LedgerOptions> {
+        let mut options = self
+            .spec
+            .keeps_ledger()
+            .then(|| LedgerOptions::boxed(self.ledger_store()))?;
+        options.max_bytes = self.config.ledger.max_size;
+        // A copied configuration could name the same ledger. `serve` gives each sink its own.
+        options.may_be_shared =
+            self.config.ledger.store.is_some() && !self.selected().facts.sink.is_served;
+        let state = self.clone();
+        options.dead_letters = Box::new(move || {
+            let config = state.config();
+            let letters = store::list(&config, config.dead_letter.path.as_deref());
+            Ok(letters
+                .map_err(|error| error.to_string())?
+                .unwrap_or_default())
+        });
+        Some(options)
+    }
+}

@@ -1,0 +1,336 @@
+#![allow(clippy::unwrap_used)]
+
+use mz_sink_config::provenance::Overridden;
+use mz_sink_core::ledger::Manifest;
+use mz_sink_core::owner::Origin;
+use mz_sink_core::types::View;
+
+use super::*;
+use crate::state::facts::{Configured, NamedLetters};
+use crate::state::named::Partition;
+
+const HERE: Hex<8> = Hex([1; 8]);
+const OTHER: Hex<8> = Hex([2; 8]);
+const OWNER: Owner = Owner {
+    identity: Hex([1; 16]),
+    address: HERE,
+};
+
+type Edit = fn(&mut Facts);
+
+/// A keyed sink of a query, which has run here and has both stores in PostgreSQL.
+fn production() -> Facts {
+    let mut facts = Facts {
+        sink: Configured {
+            id: "s".into(),
+            component: Some("search".into()),
+            sends_events: false,
+            is_leased: false,
+            keeps_ledger: true,
+            is_served: false,
+            has_store: false,
+            address: HERE,
+            target: HERE,
+            location: HERE,
+            server: HERE,
+            credentials: Some(Hex([1; 2])),
+            receiver: Some(HERE),
+            query: Some(HERE),
+            overrides: None,
+            drawn: Hex([2; 16]),
+        },
+        origin: Origin {
+            environment: Some("production".into()),
+            inputs: vec![["d", "public", "t"].map(String::from)],
+        },
+        views: vec!["t".into()],
+        checkpoint: Stored::Missing,
+        unused_checkpoint: None,
+        records: vec![Record {
+            sink_id: "s".into(),
+            owner: Some(OWNER),
+            address: Some(HERE),
+            target: Some(HERE),
+            location: Some(HERE),
+            environment: Some("production".into()),
+            server: Some(HERE),
+            credentials: Some(Hex([1; 2])),
+            component: "search".into(),
+            views: Vec::from_iter(View::with_key("t", Vec::new(), &[])),
+            ..Record::default()
+        }],
+        released: Record::default(),
+        tagged: Vec::new(),
+        ledgers: Vec::new(),
+        is_ledger_of_released_other: false,
+        default_stamp: None,
+        named_letters: None,
+        neighbors: Vec::new(),
+    };
+    let mut ledger = Manifest::new(0);
+    ledger.stamp = Some(facts.stamp(OWNER));
+    ledger.tags.push("tag".into());
+    ledger.tables.insert("t".into(), Default::default());
+    facts.named_letters = Some(NamedLetters {
+        file: None,
+        stamp: ledger.stamp.clone(),
+    });
+    facts.ledgers.push((Partition::FIRST, ledger));
+    claim(&mut facts);
+    facts
+}
+
+/// Stores the checkpoint that a worker would write.
+fn claim(facts: &mut Facts) {
+    let decision = decide(facts);
+    facts.checkpoint = Stored::Found(Claimed {
+        owner: Some(decision.owner),
+        environment: facts.origin.environment.clone(),
+        component: facts.sink.component.clone(),
+        binding: Some(decision.binding),
+        tag: Some("tag".into()),
+        awaits_snapshot: false,
+    });
+}
+
+fn flushed(facts: &mut Facts) {
+    facts.checkpoint = Stored::Missing;
+}
+
+fn second_machine(facts: &mut Facts) {
+    facts.records.clear();
+}
+
+fn staging(facts: &mut Facts) {
+    facts.origin.environment = Some("staging".into());
+}
+
+fn other_key(facts: &mut Facts) {
+    facts.sink.credentials = Some(Hex([2; 2]));
+}
+
+fn other_target(facts: &mut Facts) {
+    (facts.sink.address, facts.sink.target) = (OTHER, OTHER);
+}
+
+fn other_component(facts: &mut Facts) {
+    facts.sink.component = Some("other".into());
+}
+
+fn other_schema(facts: &mut Facts) {
+    facts.origin.inputs[0][1] = "staging".into();
+}
+
+fn edited_query(facts: &mut Facts) {
+    facts.sink.query = Some(OTHER);
+}
+
+fn served(facts: &mut Facts) {
+    (facts.sink.is_served, facts.sink.has_store) = (true, true);
+}
+
+fn without_stores(facts: &mut Facts) {
+    (facts.ledgers, facts.named_letters) = (Vec::new(), None);
+}
+
+fn checkpoint_of_webhook(facts: &mut Facts) {
+    facts.unused_checkpoint = Some(Claimed {
+        component: Some("webhook".into()),
+        ..Claimed::default()
+    });
+}
+
+fn events(facts: &mut Facts) {
+    facts.sink.sends_events = true;
+    claim(facts);
+}
+
+fn edited_receiver(facts: &mut Facts) {
+    (facts.sink.receiver, facts.sink.target) = (Some(OTHER), OTHER);
+}
+
+fn by_flag(facts: &mut Facts) {
+    facts.sink.overrides = Some(Overridden {
+        receiver: Some(HERE),
+        target: HERE,
+        has_sink_id: false,
+    });
+}
+
+fn with_sink_id(facts: &mut Facts) {
+    facts.sink.overrides.as_mut().unwrap().has_sink_id = true;
+}
+
+fn third_receiver(facts: &mut Facts) {
+    facts.sink.receiver = Some(Hex([3; 8]));
+}
+
+fn leased(facts: &mut Facts) {
+    facts.sink.is_leased = true;
+}
+
+fn rival(facts: &mut Facts) {
+    facts.neighbors.push(Record {
+        sink_id: "rival".into(),
+        ..production().records.remove(0)
+    });
+}
+
+fn marked(facts: &mut Facts) {
+    facts.records[0].superseded_by = Some("rival".into());
+}
+
+fn other_view(facts: &mut Facts) {
+    facts.views = vec!["u".into()];
+}
+
+/// Removes the facts that release 8e1675f does not record.
+fn released(facts: &mut Facts) {
+    for record in &mut facts.records {
+        (record.address, record.location, record.server) = (None, None, None);
+        (record.environment, record.credentials) = (None, None);
+    }
+    for stamp in facts.ledgers.iter_mut().flat_map(|it| &mut it.1.stamp) {
+        (stamp.environment, stamp.component) = (None, None);
+    }
+    facts.named_letters.as_mut().unwrap().stamp = None;
+    if let Stored::Found(claimed) = &mut facts.checkpoint {
+        claimed.binding = None;
+    }
+}
+
+fn older_worker(facts: &mut Facts) {
+    facts.checkpoint = Stored::Found(Claimed::default());
+}
+
+fn unread(facts: &mut Facts) {
+    (facts.checkpoint, facts.origin) = (Stored::Unread, Origin::default());
+}
+
+/// The verdict, the partitions of the ledger and the dead letters, and what else there is to report.
+fn outcome(decision: &Decision) -> String {
+    let store = |it: Partitions| match (it.own.is_own(), it.borrowed) {
+        (false, None) => "first",
+        (true, None) => "own",
+        (_, Some(_)) => "copied",
+    };
+    let (ledger, letters) = (store(decision.ledger), store(decision.dead_letters));
+    let mut words = vec![format!("{:?} {ledger} {letters}", decision.verdict)];
+    words.extend(decision.conflicts.iter().map(|it| format!("{it:?}")));
+    words.extend((!decision.rivals.is_empty()).then(|| "warns of a rival".into()));
+    words.extend(
+        decision
+            .has_new_receiver
+            .then(|| "warns of the receiver".into()),
+    );
+    words.join(", ")
+}
+
+#[test]
+fn every_start_has_one_outcome() {
+    const SAME: &str = "Continues first first";
+    const APART: &str = "New own own";
+    const COPY: &str = "Copy copied copied";
+    const REPLACED: &str = r#"New own own, Component(Some("search"))"#;
+    const OVERRIDDEN: &str = "Continues first first, Receiver, warns of the receiver";
+    const REDIRECTED: &str = "Continues first first, warns of the receiver";
+    const RIVAL: &str = "Continues first first, warns of a rival";
+    const SUPERSEDED: &str = r#"Continues first first, Superseded("rival"), warns of a rival"#;
+    #[rustfmt::skip]
+    let cases: &[(&str, &[Edit], &str)] = &[
+        ("a restart", &[], SAME),
+        ("before a connection", &[unread], SAME),
+        ("another machine", &[second_machine], SAME),
+        ("a rotated key", &[other_key], SAME),
+        ("an older worker", &[older_worker], SAME),
+        ("an older worker on another machine", &[older_worker, second_machine], SAME),
+        ("a flushed target", &[flushed], SAME),
+        ("a flushed target on another machine", &[flushed, second_machine], SAME),
+        ("a first start", &[flushed, second_machine, without_stores], "New first first"),
+        ("an upgrade", &[released], SAME),
+
+        ("staging", &[flushed, staging, other_key], APART),
+        ("staging with the same key", &[flushed, staging], APART),
+        ("staging on another machine", &[flushed, staging, second_machine], APART),
+        ("staging before production is upgraded", &[released, flushed, staging], APART),
+        ("staging under serve", &[served, flushed, staging], APART),
+        ("another account", &[flushed, other_key], APART),
+        ("a copied configuration", &[flushed, other_target], "New first own, Ledger"),
+        ("a move or a clone", &[other_target], COPY),
+        ("a clone on another machine", &[other_target, second_machine], COPY),
+        ("a clone before its original is upgraded", &[released, other_target], COPY),
+        ("an accepted environment", &[staging], COPY),
+        ("an accepted environment under serve", &[served, staging], COPY),
+        ("another target under serve", &[served, flushed, other_target], SAME),
+
+        ("a component with its own checkpoint", &[served, flushed, other_component], REPLACED),
+        ("the same on another machine", &[served, flushed, other_component, second_machine], REPLACED),
+        ("the same after an upgrade", &[served, released, flushed, other_component], REPLACED),
+        (
+            "the same with only the former checkpoint",
+            &[served, flushed, second_machine, without_stores, checkpoint_of_webhook],
+            r#"New first first, Component(Some("webhook"))"#,
+        ),
+        ("a component that admission compares", &[served, other_component], SAME),
+
+        ("a query in another schema", &[other_schema], "Continues first first, Inputs"),
+        ("the same on another machine", &[other_schema, second_machine], "Continues first first, Inputs"),
+        ("an edited query", &[other_schema, edited_query], SAME),
+        ("a query of a release", &[released, other_schema], SAME),
+
+        ("a receiver from a flag", &[events, edited_receiver, by_flag], OVERRIDDEN),
+        ("the same after an upgrade", &[events, released, edited_receiver, by_flag], "Continues first first, Receiver"),
+        ("the same with --sink-id", &[events, edited_receiver, by_flag, with_sink_id], REDIRECTED),
+        ("an edited receiver", &[events, edited_receiver], REDIRECTED),
+        ("a flag that was always given", &[edited_receiver, by_flag, events], SAME),
+        ("a change of that flag", &[edited_receiver, by_flag, events, third_receiver], REDIRECTED),
+        ("a flag for a keyed sink", &[edited_receiver, by_flag], SAME),
+
+        ("another id", &[rival, marked], RIVAL),
+        ("a leased sink that ran last", &[leased, rival], RIVAL),
+        ("a superseded leased sink", &[leased, rival, marked], SUPERSEDED),
+        ("leased sinks of a release", &[leased, rival, released], SUPERSEDED),
+        ("a successor that was retired", &[leased, marked], r#"Continues first first, Superseded("rival")"#),
+        ("another id with another view", &[leased, rival, other_view], SAME),
+    ];
+    for (case, edits, expected) in cases {
+        let mut facts = production();
+        edits.iter().for_each(|edit| edit(&mut facts));
+        let decision = decide(&facts);
+        assert_eq!(outcome(&decision), *expected, "{case}");
+        let is_new = decision.owner.identity != OWNER.identity;
+        assert_eq!(is_new, decision.verdict == Verdict::New, "{case}");
+
+        // The claim settles it.
+        if decision.conflicts.is_empty() && facts.checkpoint != Stored::Unread {
+            claim(&mut facts);
+            let next = decide(&facts);
+            let stores = |it: &Decision| (it.owner, it.ledger.own, it.dead_letters.own);
+            assert_eq!(stores(&next), stores(&decision), "{case}");
+            assert_eq!(
+                (next.verdict, next.conflicts),
+                (Verdict::Continues, vec![]),
+                "{case}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_conflict_leaves_the_commands_that_inspect_or_resolve_it() {
+    use Intent::{Read, Remove, Repair, Run, Steer};
+    for (conflict, allowed) in [
+        (Conflict::Component(None), &[Read, Steer][..]),
+        (Conflict::Ledger, &[]),
+        (Conflict::Receiver, &[Read]),
+        (Conflict::Inputs, &[Read, Steer]),
+        (
+            Conflict::Superseded("s".into()),
+            &[Read, Run, Steer, Remove],
+        ),
+    ] {
+        let mut intents = vec![Read, Run, Repair, Steer, Remove];
+        intents.retain(|it| !conflict.stops(*it));
+        assert_eq!(intents, allowed, "{conflict:?}");
+    }
+}
