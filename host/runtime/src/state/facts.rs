@@ -10,7 +10,7 @@ use mz_sink_core::ledger::Manifest;
 use mz_sink_core::owner::{Claimed, Hex, Origin, Stamp};
 use mz_sink_driver::CheckpointStore as _;
 use mz_sink_driver::ledger::LedgerStore as _;
-use mz_sink_driver::state::Opening;
+use mz_sink_driver::state::{Intent, Opening};
 
 use super::address::{self, absolute};
 use super::home::Home;
@@ -83,6 +83,8 @@ pub(super) struct NamedLetters {
     pub(super) file: Option<PathBuf>,
     /// Whose the dead letters under the id alone are.
     pub(super) stamp: Option<Stamp>,
+    /// Whether there are some that no stamp and no checkpoint accounts for, as a release leaves them.
+    pub(super) has_unclaimed: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -131,6 +133,7 @@ impl Facts {
             named_letters: is_named.then(|| NamedLetters {
                 file: file.map(absolute),
                 stamp: None,
+                has_unclaimed: false,
             }),
             neighbors: Vec::new(),
         }
@@ -190,6 +193,10 @@ impl Facts {
         }
         if let Some(letters) = &mut self.named_letters {
             letters.stamp = named::stamp(config).await;
+            // Only a claim would take them. An operator can still look at them.
+            letters.has_unclaimed = (letters.stamp.is_none() && claimed.is_none())
+                && matches!(opening.intent, Intent::Run | Intent::Steer)
+                && named::has_letters(config).await;
         }
         if claimed.is_none()
             && !(self.sink.sends_events || self.sink.is_leased)

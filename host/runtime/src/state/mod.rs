@@ -227,7 +227,7 @@ impl State {
         self.selected().is_borrowed()
     }
 
-    /// Whether an older release has run this id at another address with the same dead letters.
+    /// Whether an older release may have run this id at another address with the same dead letters.
     pub fn shares_dead_letters(&self) -> bool {
         let (home, file) = (Home::read(&self.config), self.dead_letter_file());
         let selected = self.selected();
@@ -240,8 +240,12 @@ impl State {
                 checkpoint.is_some() && it.checkpoint_file() == checkpoint.as_deref();
             is_elsewhere && !(it.is_borrowed || has_checkpoint || home.is_served)
         });
-        !selected.borrows_dead_letters()
-            && others.any(|it| it.dead_letters == file && it.partition == decision.dead_letters.own)
+        let is_unproved =
+            decision.verdict == Verdict::New && selected.facts.named_letters.is_some();
+        is_unproved
+            || !selected.borrows_dead_letters()
+                && others
+                    .any(|it| it.dead_letters == file && it.partition == decision.dead_letters.own)
     }
 
     /// Where the checkpoint is that the state belongs to, if that is elsewhere and may still exist.

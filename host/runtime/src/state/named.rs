@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::address::absolute;
 use super::record;
-use crate::dead_letters::store::{table_at, table_failure};
+use crate::dead_letters::store::{list, table_at, table_failure};
 use crate::failure::Failure;
 
 /// One sink's part of a store.
@@ -84,6 +84,14 @@ pub(super) async fn stamp(config: &Config) -> Option<Stamp> {
         None => fs::read_to_string(stamp_file(config)?).ok()?,
     };
     serde_json::from_str(&json).ok()
+}
+
+/// Whether the first partition is known to have dead letters.
+pub(super) async fn has_letters(config: &Config) -> bool {
+    let config = config.clone();
+    let file = config.dead_letter.path.clone().filter(|it| it.is_file());
+    let listed = tokio::task::spawn_blocking(move || list(&config, file.as_deref()));
+    matches!(listed.await, Ok(Ok(Some(letters))) if !letters.is_empty())
 }
 
 /// Replaces the stamp that was `found`. Blocks.

@@ -68,19 +68,18 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         } else {
             ""
         };
-        let is_shared = state.shares_dead_letters();
+        let file = config.dead_letter.path.as_ref().filter(|it| it.exists());
+        let has_rows = config.dead_letter_store.is_some()
+            && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
+        let is_shared = (file.is_some() || has_rows) && state.shares_dead_letters();
         if is_shared {
             tracing::warn!(
-                "the dead letters are kept, because this sink id has used their store at another address too; `dlq discard` removes them"
+                "the dead letters are kept, because this sink id may have used their store at another address too; `dlq discard` removes them"
             );
         }
-        let letters = config.dead_letter.path.as_ref();
-        let letters = letters.filter(|path| path.exists() && !is_shared);
+        let (letters, in_table) = (file.filter(|_| !is_shared), has_rows && !is_shared);
         found.extend(letters.map(|path| format!("{copy}the dead letters in {}", path.display())));
-        let in_table = config.dead_letter_store.is_some()
-            && !is_shared
-            && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
-        found.extend(in_table.then(|| "the dead letters in their table".to_owned()));
+        found.extend(in_table.then(|| format!("{copy}the dead letters in their table")));
         let mut ledger = SinkLedger::locate(&deployment)?;
         let has_ledger = !ledger.is_missing_file() && ledger.exists().await?;
         found.extend(has_ledger.then(|| format!("{copy}the ledger in {}", ledger.location())));

@@ -125,7 +125,11 @@ impl Facts {
             }
             (Some(_), _) => true,
             (None, Verdict::Continues) => false,
-            (None, Verdict::New) => first_users.next().is_some(),
+            (None, Verdict::New) => {
+                store.has_unclaimed
+                    || owner.address != self.sink.address
+                    || first_users.next().is_some()
+            }
             (None, Verdict::Copy) => !first_users.any(|it| it.owner == Some(owner)),
         };
         let own = Partition::of(owner);

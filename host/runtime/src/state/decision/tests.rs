@@ -74,6 +74,7 @@ fn production() -> Facts {
     facts.named_letters = Some(NamedLetters {
         file: None,
         stamp: ledger.stamp.clone(),
+        has_unclaimed: false,
     });
     facts.ledgers.push((Partition::FIRST, ledger));
     claim(&mut facts);
@@ -131,6 +132,11 @@ fn served(facts: &mut Facts) {
 
 fn without_stores(facts: &mut Facts) {
     (facts.ledgers, facts.named_letters) = (Vec::new(), None);
+}
+
+fn only_dead_letters(facts: &mut Facts) {
+    facts.ledgers.clear();
+    facts.named_letters.as_mut().unwrap().has_unclaimed = true;
 }
 
 fn checkpoint_of_webhook(facts: &mut Facts) {
@@ -253,6 +259,8 @@ fn every_start_has_one_outcome() {
         ("staging with the same key", &[flushed, staging], APART),
         ("staging on another machine", &[flushed, staging, second_machine], APART),
         ("staging before production is upgraded", &[released, flushed, staging], APART),
+        ("the same on another machine", &[released, flushed, staging, second_machine], APART),
+        ("the same without a ledger", &[released, flushed, staging, second_machine, only_dead_letters], "New first own"),
         ("staging under serve", &[served, flushed, staging], APART),
         ("another account", &[flushed, other_key], APART),
         ("a copied configuration", &[flushed, other_target], "New first own, Ledger"),
