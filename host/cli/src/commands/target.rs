@@ -138,6 +138,25 @@ impl LocalSink {
     }
 }
 
+/// Returns the sink of the same name on the server if the user means that one, and otherwise says that
+/// the command acts on this one. Must not be called inside a runtime.
+///
+/// # Errors
+/// Returns an error if the user chooses neither.
+pub fn choose_namesake(
+    component: Option<&ComponentPlace>,
+    config: &Config,
+    server: &ProcessArguments,
+    intent: Intent,
+) -> Result<Option<ServedSink>, Failure> {
+    let local = LocalSink::new(component, config);
+    let chosen = local.disambiguate(server, intent)?;
+    if chosen.is_none() {
+        intent.announce(&local.description);
+    }
+    Ok(chosen)
+}
+
 /// Says which sink a command that only runs locally acts on. Must not be called inside a runtime.
 pub fn announce_local(component: &ComponentPlace, config: &Config, intent: Intent) {
     let local = LocalSink::new(Some(component), config);
@@ -191,12 +210,12 @@ impl Target {
         server: &ProcessArguments,
         intent: Intent,
     ) -> Result<Self, Failure> {
-        let local = LocalSink::new(sink.component().ok().as_ref(), &sink.config);
-        if let Some(served) = local.disambiguate(server, intent)? {
-            return Ok(Self::remote(served, intent));
-        }
-        intent.announce(&local.description);
-        Ok(Self::Local(Executor::new(sink).into()))
+        let component = sink.component().ok();
+        let chosen = choose_namesake(component.as_ref(), &sink.config, server, intent)?;
+        Ok(match chosen {
+            Some(served) => Self::remote(served, intent),
+            None => Self::Local(Executor::new(sink).into()),
+        })
     }
 
     /// As [`Self::local`], but through the process that runs the sink.

@@ -39,6 +39,9 @@ pub(crate) struct Annotations {
     /// The settings of each view that has any.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     settings: BTreeMap<String, Digests>,
+    /// By setting, the digests of the templates that route rows. Older releases record none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) templates: Option<BTreeMap<String, String>>,
     /// By view, the digest of the identity that an operator has accepted for its next snapshot.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     accepted: BTreeMap<String, String>,

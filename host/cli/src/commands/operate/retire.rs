@@ -8,6 +8,7 @@ use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters}
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
 use crate::commands::runtime::block_on;
+use crate::commands::target::{Intent, announce_local};
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
 
@@ -31,6 +32,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     let (component, config) = arguments.sink.find()?;
+    announce_local(&component, &config, Intent::action("retire", arguments.yes));
     block_on(async {
         let deployment = Deployment::load(&component, config, None).await?;
         let session = deployment.session();

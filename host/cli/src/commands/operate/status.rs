@@ -21,6 +21,7 @@ use super::{table, time};
 use crate::commands::chosen::ChosenSink;
 use crate::commands::remote;
 use crate::commands::runtime::block_on;
+use crate::commands::target::{Intent, choose_namesake};
 use crate::format::{DurationStyle, duration};
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
@@ -52,11 +53,19 @@ pub struct Arguments {
 /// When the target or Materialize cannot be read.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    if let Some(sink) = arguments.sink.on_server(&arguments.server)? {
-        return on_server(&sink, arguments);
+    let (server, intent) = (&arguments.server, Intent::query("status"));
+    let on_server = |sink: remote::ServedSink| {
+        intent.announce(&sink.describe());
+        on_server(&sink, arguments)
+    };
+    if let Some(sink) = arguments.sink.on_server(server)? {
+        return on_server(sink);
+    }
+    let (component, config) = arguments.sink.find()?;
+    if let Some(sink) = choose_namesake(Some(&component), &config, server, intent)? {
+        return on_server(sink);
     }
     block_on(async {
-        let (component, config) = arguments.sink.find()?;
         let deployment = Deployment::load(&component, config, None).await?;
         loop {
             let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
