@@ -18,8 +18,9 @@ use mz_sink_admin::recovery::{
     Command, MAX_DIFFERENCES, RepairOptions, RepairReport, VerifyOptions, ViewReport,
 };
 use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_driver::{Verified, VerifyProgress};
 use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
-use mz_sink_runtime::verify::{self, Repaired, Verified, VerifyProgress, VerifyRequest};
+use mz_sink_runtime::verify::{self, Repaired, VerifyRequest};
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
 use mz_sink_sandbox::Engine;
 use serde_json::{Value, json};
