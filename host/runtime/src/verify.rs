@@ -11,9 +11,7 @@ use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::Guarantee;
 use mz_sink_core::verify::Fault;
-#[doc(hidden)]
-pub use mz_sink_driver::{Verified, VerifyProgress};
-use mz_sink_driver::{VerifyFailure, VerifyOptions};
+use mz_sink_driver::{Verified, VerifyFailure, VerifyOptions, VerifyProgress};
 
 use crate::{Deployment, Failure, dead_letters, random_seed};
 use spawned::SpawnedReadBack;

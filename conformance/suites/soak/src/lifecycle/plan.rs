@@ -176,13 +176,14 @@ impl Plan {
                 seed: random.below(1 << 40),
             });
         }
+        let sink = SinkKind::of_seed(seed);
         let last_seed = random.below(1 << 40);
         // These are drawn last, so that the steps above stay those of recorded seeds.
         let uses_flags = mode == Mode::Run && !has_second_view && random.below(3) > 0;
         for number in length + 1..=length + random.below(3) as usize {
             let step = Step {
                 number,
-                action: deployment(&mut random, mode, has_second_view),
+                action: deployment(&mut random, sink, mode, has_second_view),
                 is_offline: false,
                 seed: random.below(1 << 40),
             };
@@ -199,7 +200,7 @@ impl Plan {
             mode,
             uses_flags,
             has_second_view,
-            sink: SinkKind::of_seed(seed),
+            sink,
             follows,
             starts_empty,
             steps,
@@ -277,22 +278,31 @@ fn choices(
     ]
 }
 
-/// Another way to deploy the sink, or a copy of it.
-fn deployment(random: &mut Random, mode: Mode, has_second_view: bool) -> Action {
+/// Another way to deploy the sink, or a copy of it. An action that does not apply to a target only writes.
+fn deployment(random: &mut Random, sink: &SinkKind, mode: Mode, has_second_view: bool) -> Action {
     use Action::*;
     let staging = Staging {
         command: pick(random, &IN_STAGING),
         shares_address: random.below(3) > 0,
     };
-    let mut actions = vec![staging, staging, staging, ImportIntoEmpty];
-    if has_second_view {
-        actions.extend([RemoveView; 3]);
-    }
-    if mode != Mode::Serve {
-        actions.extend([Once, OverlappingOnce, OnceWithoutView, TryReceiver]);
-        actions.extend([false, true].map(|loses_history| SecondMachine { loses_history }));
-    }
-    pick(random, &actions)
+    let loses_history = random.below(3) > 0;
+    let is_any = |names: &[&str]| names.iter().any(|name| sink.name.starts_with(name));
+    let sends_events = is_any(&["webhook", "sqs", "pubsub", "redis-streams"]);
+    let can_flush = is_any(&["redis", "turbopuffer"]) && !sends_events;
+    let is_single = mode != Mode::Serve;
+    let choices = [
+        (3, staging, true),
+        (2, ImportIntoEmpty, can_flush),
+        (6, RemoveView, sends_events && has_second_view),
+        (1, Once, is_single),
+        (1, OverlappingOnce, is_single),
+        (1, OnceWithoutView, is_single),
+        (2, TryReceiver, is_single && is_any(&["webhook"])),
+        (3, SecondMachine { loses_history }, is_single),
+    ];
+    let possible = choices.into_iter().filter(|(.., applies)| *applies);
+    let actions = possible.flat_map(|(weight, action, _)| std::iter::repeat_n(action, weight));
+    pick(random, &actions.collect::<Vec<_>>())
 }
 
 const IN_STAGING: [&str; 6] = [

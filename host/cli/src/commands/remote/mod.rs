@@ -63,7 +63,7 @@ impl ProcessArguments {
     /// For a command that has none of these options.
     pub fn from_environment() -> Self {
         Self {
-            url: std::env::var(URL_VARIABLE).ok(),
+            url: std::env::var(URL_VARIABLE).ok().filter(|it| !it.is_empty()),
             token_env: TOKEN_VARIABLE.into(),
             ca_file: std::env::var_os(CA_FILE_VARIABLE).map(PathBuf::from),
             socket: None,
@@ -200,7 +200,7 @@ impl ProcessArguments {
 
 /// Whether the environment names a server.
 pub fn is_in_environment() -> bool {
-    std::env::var_os(URL_VARIABLE).is_some()
+    ProcessArguments::from_environment().is_given()
 }
 
 /// The processes of this user on this machine.

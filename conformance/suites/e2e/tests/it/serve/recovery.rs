@@ -89,11 +89,11 @@ async fn a_project_that_is_also_deployed_is_told_which_sink_a_command_acts_on() 
     );
     let file = "../home/mz-wasm-sink.toml";
     directory.write(file, &project).unwrap();
-    let run = async |token, words: &str| {
+    let run = async |token: &str, words: &str| {
         let home = directory.path("../home");
         let variables = [
             ("MZ_WASM_SINK_TOKEN", token),
-            ("MZ_WASM_SINK_URL", url),
+            ("MZ_WASM_SINK_URL", url.as_str()),
             ("MZ_WASM_SINK_CA_FILE", "../directory/tls.crt"),
         ];
         let words: Vec<_> = words.split(' ').map(AsRef::as_ref).collect();
