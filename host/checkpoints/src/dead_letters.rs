@@ -152,6 +152,39 @@ impl DeadLetterTable {
         Ok(())
     }
 
+    /// Reads whose the rows with this key are. Internal.
+    #[doc(hidden)]
+    pub fn stamp(&mut self) -> Result<Option<String>, Error> {
+        let rows = self.query_if_exists(READ_STAMP, &[])?;
+        Ok(rows.first().and_then(|row| row.try_get(0).ok()))
+    }
+
+    /// Stores a stamp, unless another one than `expected` is there. Internal.
+    #[doc(hidden)]
+    pub fn set_stamp(&mut self, expected: Option<&str>, stamp: &str) -> Result<(), Error> {
+        let values = [stamp, expected.unwrap_or_default()];
+        match self.query(WRITE_STAMP, &values) {
+            Err(error) if error.is_missing_table() => {
+                // Another sink may create it at the same time.
+                drop(self.execute(CREATE_OWNERS, Vec::new()));
+                self.query(WRITE_STAMP, &values).map(drop)
+            }
+            written => written.map(drop),
+        }
+    }
+
+    /// Deletes the stamp. Internal.
+    #[doc(hidden)]
+    pub fn remove_stamp(&mut self) -> Result<(), Error> {
+        self.query_if_exists(DELETE_STAMP, &[]).map(drop)
+    }
+
+    /// Atomically makes the dead letters a copy of those with another key. Internal.
+    #[doc(hidden)]
+    pub fn copy_from(&mut self, key: &str) -> Result<(), Error> {
+        self.query_if_exists(COPY, &[key]).map(drop)
+    }
+
     /// Reads all dead letters, oldest first.
     ///
     /// # Errors
@@ -175,54 +208,18 @@ impl DeadLetterTable {
         self.query_if_exists(DELETE, &[&removed]).map(drop)
     }
 
-    /// Reads whose the rows with this key are. Internal.
-    #[doc(hidden)]
-    pub fn stamp(&mut self) -> Result<Option<String>, Error> {
-        let rows = self.query_if_exists(READ_STAMP, &[])?;
-        Ok(rows.first().and_then(|row| row.try_get(0).ok()))
-    }
-
-    /// Stores a stamp, unless another one than `expected` is there. Internal.
-    #[doc(hidden)]
-    pub fn set_stamp(&mut self, expected: Option<&str>, stamp: &str) -> Result<(), Error> {
-        let values = [stamp, expected.unwrap_or_default()];
-        self.query_or_create(CREATE_OWNERS, WRITE_STAMP, &values)
-            .map(drop)
-    }
-
-    /// Deletes the stamp. Internal.
-    #[doc(hidden)]
-    pub fn remove_stamp(&mut self) -> Result<(), Error> {
-        self.query_if_exists(DELETE_STAMP, &[]).map(drop)
-    }
-
-    /// Atomically makes the dead letters a copy of those with another key. Internal.
-    #[doc(hidden)]
-    pub fn copy_from(&mut self, key: &str) -> Result<(), Error> {
-        self.query_if_exists(COPY, &[key]).map(drop)
-    }
-
     /// Returns whether the id is new.
     fn insert(&mut self, id: &str, letter: &str) -> Result<bool, Error> {
-        let rows = self.query_or_create(CREATE, INSERT, &[id, letter])?;
-        Ok(!rows.is_empty())
-    }
-
-    fn query_or_create(
-        &mut self,
-        create: &'static str,
-        sql: &'static str,
-        values: &[&str],
-    ) -> Result<Vec<Row>, Error> {
-        match self.query(sql, values) {
+        let rows = match self.query(INSERT, &[id, letter]) {
             Err(error) if error.is_missing_table() => {
-                let created = self.execute(create, Vec::new());
+                let created = self.execute(CREATE, Vec::new());
                 // If several sinks create it at the same time, PostgreSQL refuses all but one.
-                self.query(sql, values)
-                    .map_err(|error| created.err().unwrap_or(error))
+                self.query(INSERT, &[id, letter])
+                    .map_err(|error| created.err().unwrap_or(error))?
             }
-            rows => rows,
-        }
+            rows => rows?,
+        };
+        Ok(!rows.is_empty())
     }
 
     /// Deletes superseded rows, and returns the index of the others.

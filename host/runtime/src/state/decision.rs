@@ -193,10 +193,21 @@ impl Facts {
         self.records.iter().find(|it| it.owner == Some(stamp.owner))
     }
 
+    /// Whether another `serve`, with its own directory and another target, has left a stamp. An edit of
+    /// the target changes only the latter, and a standby only the former.
+    fn is_of_other_server(&self, stamp: &Stamp) -> bool {
+        self.sink.is_served
+            && stamp.sink_id == self.sink.id
+            && stamp.target != self.sink.target
+            && !self.is_derived_address(stamp.owner.address)
+            && self.record_of(stamp).is_none()
+    }
+
     /// [`Self::is_other_deployment`] for a stamp.
     fn is_stamped_elsewhere(&self, stamp: &Stamp) -> bool {
         self.is_other_environment(stamp.environment.as_ref())
             || (self.may_be_other_account() && stamp.environment.is_none())
+            || self.is_of_other_server(stamp)
             || (self.record_of(stamp)).is_some_and(|it| self.is_other_deployment(it))
     }
 
@@ -329,8 +340,14 @@ impl Facts {
         digest(&json!([sink.address, self.origin.environment, component]).to_string())
     }
 
+    fn is_derived_address(&self, address: Hex<8>) -> bool {
+        address == self.sink.address || address == self.distinct_address()
+    }
+
     fn is_own_address(&self, address: Hex<8>) -> bool {
-        self.sink.is_served || address == self.sink.address || address == self.distinct_address()
+        let is_cloned = |it: &Stamp| it.owner.address == address && self.is_of_other_server(it);
+        self.is_derived_address(address)
+            || (self.sink.is_served && !self.stamps().any(|(it, _)| is_cloned(it)))
     }
 
     /// The address in the next claim.

@@ -114,6 +114,10 @@ fn other_target(facts: &mut Facts) {
     (facts.sink.address, facts.sink.target) = (OTHER, OTHER);
 }
 
+fn other_directory(facts: &mut Facts) {
+    facts.sink.address = OTHER;
+}
+
 fn other_component(facts: &mut Facts) {
     facts.sink.component = Some("other".into());
 }
@@ -270,6 +274,9 @@ fn every_start_has_one_outcome() {
         ("an accepted environment", &[staging], COPY),
         ("an accepted environment under serve", &[served, staging], COPY),
         ("another target under serve", &[served, flushed, other_target], SAME),
+        ("a standby with another directory", &[served, second_machine, other_directory], SAME),
+        ("a clone under a second serve", &[served, second_machine, other_target], COPY),
+        ("an empty target under a second serve", &[served, flushed, second_machine, other_target], APART),
 
         ("a component with its own checkpoint", &[served, flushed, other_component], REPLACED),
         ("the same on another machine", &[served, flushed, other_component, second_machine], REPLACED),

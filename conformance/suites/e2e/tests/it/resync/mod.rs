@@ -6,6 +6,7 @@ mod buckets;
 mod dead_letters;
 mod diff_events;
 mod duplicates;
+mod environments;
 mod events;
 mod future;
 mod guards;
@@ -15,7 +16,6 @@ mod ledger;
 mod once;
 mod previous_rows;
 mod queries;
-mod staging;
 mod state;
 
 use std::ffi::OsStr;
