@@ -170,8 +170,13 @@ impl Request<'_> {
             None => first.alternatives(found.first()?),
         };
         for full_name in alternatives {
+            let view = |(name, found): (&Name<'_>, &Found)| View {
+                full_name: (name.alternatives(found).pop()).unwrap_or(View::example().full_name),
+                sql: self.query.map(|(sql, _)| sql.into()),
+                ..View::example()
+            };
+            let mut views: Vec<_> = names.iter().zip(found).map(view).collect();
             // The id depends only on the first view.
-            let mut views = vec![View::example(); names.len()];
             views[0].full_name = full_name;
             let scaffold = self.scaffold(views, inspection).ok()?;
             let (_, configured) = self.configure(&scaffold, inspection, false).ok()?;
@@ -201,7 +206,12 @@ impl Request<'_> {
     async fn read_checkpoint(&self, config: Config) -> Option<String> {
         let deployment = Deployment::load(self.component, config, None).await.ok()?;
         let mut sink = deployment.sink().ok()?;
-        // A sink may create the tables of the views that it is opened with.
+        // These need views to be opened with, and create nothing for them. Others may create tables.
+        if self.builtin().is_some_and(|it| it.name != "postgres") {
+            let (mut source, session) = (deployment.source(), deployment.session());
+            let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
+            return standing.ok()?.stored;
+        }
         let mut stored = sink.open(&[]).await;
         if stored.is_err() && sink.uses_store() {
             stored = sink.checkpoint().await;

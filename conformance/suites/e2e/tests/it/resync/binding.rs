@@ -5,7 +5,7 @@ use std::fs;
 use e2e::{PATIENCE, guest};
 use event_receiver::Server;
 
-use super::{CREATE, GAP, Site, logged};
+use super::{CREATE, GAP, Site, logged, until};
 
 const DROP: &str = "DROP MATERIALIZED VIEW public.orders";
 
@@ -146,17 +146,10 @@ async fn a_leased_sink_takes_a_snapshot_after_another_id_has_written_its_rows() 
     site.world.lose_history(super::ORDERS).await.unwrap();
     assert_eq!(rows(), 4);
 
-    // A failed attempt must not use up the snapshot.
-    let host = site.start(&format!(
-        "run --once {view} --set grants.http.0.methods=[\"GET\"]"
-    ));
-    let failed = host.end(PATIENCE).await.unwrap();
-    assert!(
-        failed.code != Some(0) && failed.output.contains("taking a snapshot"),
-        "{}",
-        failed.output
-    );
-    run(&view).await;
+    // This component cannot clear its target. The failure must not use up the snapshot.
+    let failed = site.command(&format!("run --once {view}"), 1).await;
+    assert!(failed.contains("overwrite_on_snapshot"), "{failed}");
+    run(&format!("{view} --set sink.overwrite_on_snapshot=true")).await;
     assert_eq!(rows(), 5);
     assert!(!run(&view).await.contains("taking a snapshot"));
 
@@ -221,10 +214,7 @@ async fn overlapping_runs_wait_for_an_earlier_once() {
     }
     site.receiver.refuse(|_| None);
     for run in runs {
-        run.end(PATIENCE)
-            .await
-            .unwrap()
-            .assert(0, &["has caught up"]);
+        run.end(PATIENCE).await.unwrap().assert_clean();
     }
     assert_eq!(site.new_events().len(), 5);
 }
@@ -271,9 +261,13 @@ async fn a_served_component_cannot_take_the_state_of_one_whose_checkpoint_is_els
         .await;
     site.command(&format!("resnapshot --yes {sink}"), 0).await;
     let mut host = site.start(serve);
-    logged(&mut host, "with a snapshot", 1).await;
-    host.kill_9().unwrap();
+    until(&mut host, async |_| {
+        let shown = site.command(&format!("checkpoint show {sink}"), 0).await;
+        !shown.contains("waiting for a new snapshot")
+    })
+    .await;
     site.command(&format!("verify {sink}"), 0).await;
+    host.kill_9().unwrap();
 
     // The webhook's ledger has outlasted that.
     webhook();
