@@ -6,6 +6,7 @@ mod buckets;
 mod dead_letters;
 mod diff_events;
 mod duplicates;
+mod environments;
 mod events;
 mod future;
 mod guards;
