@@ -17,7 +17,6 @@ mod once;
 mod previous_rows;
 mod queries;
 mod removed_views;
-mod staging;
 mod state;
 
 use std::ffi::OsStr;
