@@ -58,22 +58,29 @@ impl Selector {
         }
     }
 
+    /// A command without the program's name is part of a sentence, so its full form follows at the end.
     fn qualify_text(&self, text: &str) -> String {
-        let spans = text.split('`').enumerate().map(|(index, span)| {
-            let command = (index % 2 == 1).then(|| self.qualify_command(span));
-            command.flatten().unwrap_or_else(|| span.to_owned())
-        });
-        spans.collect::<Vec<_>>().join("`")
+        let mut spans: Vec<_> = text.split('`').map(String::from).collect();
+        let mut full_forms = Vec::new();
+        for code in spans.iter_mut().skip(1).step_by(2) {
+            if let Some(command) = code.strip_prefix("mz-wasm-sink ") {
+                *code = self.qualify_command(command).unwrap_or(code.clone());
+            } else if !["check", "status"].contains(&code.as_str()) {
+                // Those two are more likely the names of columns.
+                full_forms.extend(self.qualify_command(code));
+            }
+        }
+        let text = spans.join("`");
+        if full_forms.is_empty() {
+            return text;
+        }
+        let text = text.trim_end_matches('.');
+        format!("{text}. Use the full form: `{}`", full_forms.join("`, `"))
     }
 
     fn qualify_command(&self, code: &str) -> Option<String> {
-        let bare = code.strip_prefix("mz-wasm-sink ");
-        // Without the program, these are more likely the names of columns.
-        if bare.is_none() && ["check", "status"].contains(&code) {
-            return None;
-        }
         REMOTE.into_iter().chain(LOCAL).find_map(|command| {
-            let rest = bare.unwrap_or(code).strip_prefix(command)?;
+            let rest = code.strip_prefix(command)?;
             let rest = rest
                 .strip_prefix(&format!(" {}", self.name))
                 .unwrap_or(rest);
@@ -104,7 +111,6 @@ mod tests {
             options: " --server U".into(),
         };
         for (advised, expected) in [
-            ("pause", "mz-wasm-sink pause a/s --server U"),
             (
                 "mz-wasm-sink resnapshot --view v",
                 "mz-wasm-sink resnapshot a/s --view v --server U",
@@ -121,5 +127,9 @@ mod tests {
             let text = selector.qualify_text(&format!("pause; run `{advised}` now"));
             assert_eq!(text, format!("pause; run `{expected}` now"));
         }
+        assert_eq!(
+            selector.qualify_text("`pause` it."),
+            "`pause` it. Use the full form: `mz-wasm-sink pause a/s --server U`"
+        );
     }
 }
