@@ -8,6 +8,7 @@ use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters}
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
 use crate::commands::runtime::block_on;
+use crate::commands::target::{Intent, announce_local};
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
 
@@ -31,6 +32,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     let (component, config) = arguments.sink.find()?;
+    announce_local(&component, &config, Intent::action("retire", arguments.yes));
     block_on(async {
         let deployment = Deployment::load(&component, config, None).await?;
         let session = deployment.session();
@@ -44,21 +46,22 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         else {
             return Err(unable());
         };
-        if arguments.keep_data {
+        let state = deployment.state()?;
+        dead_letters::admit_removal(state, has_checkpoint)?;
+        let successor = state.successor().filter(|_| !arguments.keep_data);
+        if let Some(id) = &successor {
+            let id = one_line(id);
+            output::print(&format!(
+                "the rows stay in the target, because the sink {id} has written them since\n"
+            ))?;
+        }
+        let keep_data = arguments.keep_data || successor.is_some();
+        if keep_data {
             found.clear();
         }
         let is_in_target = has_checkpoint || !found.is_empty();
         if has_checkpoint {
             found.push("the checkpoint".into());
-        }
-        let state = deployment.state()?;
-        if let Some(file) = state.lender().filter(|_| !has_checkpoint) {
-            let text = format!(
-                "this sink's checkpoint is in {}, so nothing was removed; point checkpoint.store \
-                 at that file, or run this command in its directory",
-                file.display()
-            );
-            return Err(Failure::needs_operator("foreign-state", text));
         }
         let config = &state.config();
         // The files of another address stay, because this target may be a clone of the one there.
@@ -67,19 +70,18 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         } else {
             ""
         };
-        let is_shared = state.shares_dead_letters();
+        let file = config.dead_letter.path.as_ref().filter(|it| it.exists());
+        let has_rows = config.dead_letter_store.is_some()
+            && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
+        let is_shared = (file.is_some() || has_rows) && state.shares_dead_letters();
         if is_shared {
             tracing::warn!(
-                "the dead letters are kept, because this sink id has used their store at another address too; `dlq discard` removes them"
+                "the dead letters are kept, because this sink id may have used their store at another address too; `dlq discard` removes them"
             );
         }
-        let letters = config.dead_letter.path.as_ref();
-        let letters = letters.filter(|path| path.exists() && !is_shared);
+        let (letters, in_table) = (file.filter(|_| !is_shared), has_rows && !is_shared);
         found.extend(letters.map(|path| format!("{copy}the dead letters in {}", path.display())));
-        let in_table = config.dead_letter_store.is_some()
-            && !is_shared
-            && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
-        found.extend(in_table.then(|| "the dead letters in their table".to_owned()));
+        found.extend(in_table.then(|| format!("{copy}the dead letters in their table")));
         let mut ledger = SinkLedger::locate(&deployment)?;
         let has_ledger = !ledger.is_missing_file() && ledger.exists().await?;
         found.extend(has_ledger.then(|| format!("{copy}the ledger in {}", ledger.location())));
@@ -99,13 +101,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             return output::print("nothing was removed\n");
         }
         if is_in_target {
-            remove(&deployment, arguments.keep_data).await?;
+            remove(&deployment, keep_data).await?;
         }
         if has_ledger {
             ledger.remove().await?;
         }
         if in_table {
-            dead_letters::discard_ids(config, &[])?;
+            dead_letters::discard_ids(&state.config(), &[])?;
         }
         if letters.is_some() {
             remove_dead_letters(&state.config())?;

@@ -57,7 +57,10 @@ impl Writer {
             .as_ref()
             .map(Checkpoint::annotations)
             .unwrap_or_default();
-        self.annotations.owner = self.owner.or(self.annotations.owner);
+        if let Some(claim) = self.claim {
+            self.annotations.owner = Some(claim.owner);
+            self.annotations.binding = Some(claim.binding);
+        }
         // The claim records the current settings, which only a snapshot makes true of these views.
         for view in snapshots {
             if let Some(Some(former)) = self.former.get_mut(&(*view as u32)) {
@@ -192,11 +195,16 @@ impl Writer {
         };
         self.attempt += 1;
         in_flight.unknown = None;
-        let settings = &self.spec.settings.schema.settings;
-        self.annotations = self.annotations.next(settings, &in_flight.next.views);
+        let (schema, identities) = (&self.spec.settings.schema, &in_flight.next.views);
+        self.annotations = self.annotations.next(&schema.settings, identities);
+        if schema.binds_templates(&self.config) {
+            let advances = Some(in_flight.info.upper) > self.committed;
+            let templates = &schema.templates;
+            templates.record(&mut self.annotations, identities, advances);
+        }
         self.annotations.ledger.clone_from(&in_flight.tag);
-        if self.environment.is_some() {
-            self.annotations.environment.clone_from(&self.environment);
+        if let Some(environment) = &self.origin.environment {
+            self.annotations.environment = Some(environment.clone());
         }
         self.annotations.resync = self.pending_resyncs(&in_flight.info);
         let mut annotations = self.annotations.clone();
