@@ -38,6 +38,9 @@ export interface Batch<R = Row> {
   token: string | null;
 }
 
+/** The key columns of all views, or an object with those of each view. */
+export type Key = string | readonly string[] | Readonly<Record<string, string | readonly string[]>>;
+
 export interface SubscribeOptions {
   /** Tables, sources or views, which are read at the same timestamps. */
   views?: string | readonly string[];
@@ -50,7 +53,7 @@ export interface SubscribeOptions {
   /** The cluster that runs the subscription. */
   cluster?: string;
   /** The columns that identify a row, to get puts and deletes. */
-  key?: string | readonly string[];
+  key?: Key;
   /** The token of the last batch that was applied. */
   resume?: string | null;
   /** The time to stop before, in milliseconds since the epoch. */
@@ -82,8 +85,8 @@ export function subscribe<R = Row>(
 ): AsyncGenerator<Batch<R>, void, undefined>;
 
 export interface LiveViewOptions extends Pick<SubscribeOptions, 'views' | 'query' | 'url' | 'password' | 'cluster'> {
-  /** The columns that identify a row, or an object with those of each view. */
-  key: string | readonly string[] | Readonly<Record<string, string | readonly string[]>>;
+  /** The columns that identify a row. */
+  key: Key;
   /** The milliseconds between updates of `staleness` while nothing changes. The default is 1000. */
   idleInterval?: number;
 }

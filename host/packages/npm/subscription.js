@@ -4,7 +4,6 @@
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { setTimeout as sleep } from 'node:timers/promises';
 
 import { decodeBatch } from './batch.js';
 import { SubscribeError } from './error.js';
@@ -12,8 +11,6 @@ import { findProgram } from './program.js';
 
 const PASSWORD_VARIABLE = 'MZ_WASM_SINK_SUBSCRIBE_PASSWORD';
 const USAGE_EXIT_CODE = 2;
-const MIN_BACKOFF_MS = 1000;
-const MAX_BACKOFF_MS = 60_000;
 
 /**
  * Turns the arguments of `subscribe` and `LiveView` into one object.
@@ -37,33 +34,7 @@ export function mergeArguments(views, options) {
  * @returns {AsyncGenerator<Batch, void, undefined>}
  */
 export async function* subscribe(views, more) {
-  const { retryForever, ...options } = mergeArguments(views, more);
-  let backoff = MIN_BACKOFF_MS;
-  for (;;) {
-    try {
-      for await (const batch of tail(options)) {
-        // A part without a token leaves none, so that a restart replaces every view.
-        options.resume = batch.token;
-        backoff = MIN_BACKOFF_MS;
-        yield batch;
-      }
-      return;
-    } catch (error) {
-      if (!retryForever || !(error instanceof SubscribeError) || error.code !== 'connection') throw error;
-      const wait = backoff * Math.max(0.05, Math.random());
-      console.warn(`mz-wasm-sink: retrying in ${(wait / 1000).toFixed(1)}s: ${error.message}`);
-      // After an abort, the next attempt throws the signal's reason.
-      await sleep(wait, null, { signal: options.signal }).catch(() => {});
-      backoff = Math.min(2 * backoff, MAX_BACKOFF_MS);
-    }
-  }
-}
-
-/**
- * @param {SubscribeOptions} options
- * @returns {AsyncGenerator<Batch, void, undefined>}
- */
-async function* tail(options) {
+  const options = mergeArguments(views, more);
   const { args, env } = command(options);
   const { signal } = options;
   signal?.throwIfAborted();
@@ -97,7 +68,7 @@ async function* tail(options) {
 
 /** @param {SubscribeOptions} options */
 function command(options) {
-  const { views, query, url, password, cluster, key, resume, upTo, idleInterval, ...rest } = options;
+  const { views, query, url, password, cluster, key, resume, upTo, idleInterval, retryForever, ...rest } = options;
   const unknown = Object.keys(rest).find((name) => name !== 'signal');
   if (unknown) throw new SubscribeError('arguments', `unknown option \`${unknown}\``);
   const names = [views ?? []].flat();
@@ -118,7 +89,14 @@ function command(options) {
   for (const [flag, value] of Object.entries(flags)) {
     if (value != null) args.push(`--${flag}=${value}`);
   }
-  args.push(...[key ?? []].flat().map((name) => `--key-column=${name}`));
+  if (retryForever) args.push('--retry-forever');
+  if (typeof key === 'string' || Array.isArray(key)) {
+    args.push(...[key].flat().map((name) => `--key-column=${name}`));
+  } else {
+    for (const [view, columns] of Object.entries(key ?? {})) {
+      args.push(...[columns].flat().flatMap((name) => ['--key-of', view, name]));
+    }
+  }
   args.push('--', ...(query == null ? names : [query]));
   // Node's own error would quote the value.
   if ([...args, url, password].join().includes('\0')) {

@@ -43,6 +43,16 @@ describe('the bundled program', () => {
     assert.deepEqual([code, batches.flatMap(({ replace, changes }) => [...replace, ...changes])], [null, []]);
   });
 
+  test('each view can have its own key', async () => {
+    const views = ['orders', 'totals'];
+    for await (const batch of subscribe(views, { key: { orders: ['id', 'item'], totals: 'n' } })) {
+      assert.deepEqual(batch.replace, views);
+      break;
+    }
+    const refused = subscribe(views, { key: { orders: 'id', totals: ['-id', 'n'] } });
+    await assert.rejects(refused.next(), /totals has no key column "-id"/);
+  });
+
   test('the program ends with its parent', { timeout: 60_000 }, async () => {
     const source = `import { subscribe } from 'mz-wasm-sink';
       for await (const _ of subscribe({ views: 'orders', idleInterval: 3_600_000 })) console.log();`;
@@ -105,18 +115,6 @@ describe('a scripted program', () => {
     assert.equal(JSON.stringify(batch.changes), JSON.stringify(changes));
     assert.deepEqual(JSON.parse(JSON.stringify(batch)), { first: true, replace: [], changes, frontier: '1', token: 't' });
     assert.equal(batch.changes[0].row.n, 2n ** 53n + 1n);
-  });
-
-  test('a restart after an outage resumes from the last part', async () => {
-    const outage = `echo '{"type":"error","code":"connection","message":"m"}'`;
-    for (const [edit, resume] of [['', ['--resume=t']], ['s/"t"/null/', null]]) {
-      const first = `batch | command -p sed '${edit}'; ${outage}`;
-      process.env.SCRIPT = `case "$*" in *=old*) ${first};; *) batch; end;; esac`;
-      assert.equal((await outcome({ views, resume: 'old' })).code, 'connection');
-      const { batches, code } = await outcome({ views, resume: 'old', retryForever: true });
-      assert.deepEqual([batches.length, code], [2, null]);
-      assert.deepEqual(readFileSync('arguments', 'utf8').match(/--resume\S*/g), resume);
-    }
   });
 
   test('credentials are passed in the environment', async () => {

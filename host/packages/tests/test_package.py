@@ -34,6 +34,13 @@ class BundledProgram(unittest.TestCase):
         rest = list(subscribe("orders", key="id", resume=batch.token, up_to=batch.frontier + 1))
         self.assertFalse(any(batch.replace or batch.changes for batch in rest))
 
+    def test_each_view_can_have_its_own_key(self):
+        views = ["orders", "totals"]
+        batch = next(subscribe(views, key={"orders": ["id", "item"], "totals": "n"}))
+        self.assertEqual(batch.replace, views)
+        with self.assertRaisesRegex(SubscribeError, 'totals has no key column "-id"'):
+            next(subscribe(views, key={"orders": "id", "totals": ["-id", "n"]}))
+
     def test_the_module_runs_the_program(self):
         ended = subprocess.run([sys.executable, "-m", "mz_wasm_sink"], capture_output=True, check=False)
         self.assertEqual(ended.returncode, 2)
@@ -196,17 +203,6 @@ class ScriptedProgram(unittest.TestCase):
 
         for is_busy in (False, True):
             asyncio.run(main(is_busy))
-
-    def test_a_restart_after_an_outage_resumes_from_the_last_part(self):
-        outage = """echo '{"type":"error","code":"connection","message":"m"}'"""
-        for edit, resume in [("", ["--resume=t"]), ('s/"t"/null/', [])]:
-            first = f"batch | command -p sed '{edit}'; {outage}"
-            os.environ["SCRIPT"] = f'case "$*" in *=old*) {first};; *) batch; end;; esac'
-            self.assertEqual(self.outcome("v", resume="old"), (1, "connection"))
-            with self.assertLogs("mz_wasm_sink"):
-                self.assertEqual(self.outcome("v", resume="old", retry_forever=True), (2, None))
-            arguments = (self.records / "arguments").read_text().split()
-            self.assertEqual([it for it in arguments if "resume" in it], resume)
 
     def test_a_slow_consumer_blocks_the_program(self):
         os.environ["SCRIPT"] = "flood"

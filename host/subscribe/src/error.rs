@@ -1,6 +1,7 @@
 //! The error type of this crate.
 
 use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::checkpoint::{CheckpointError, MAX_BYTES};
 use mz_sink_core::session::SessionError;
 
 /// Why a subscription has ended, or a row cannot be deserialized.
@@ -57,6 +58,11 @@ fn describe(error: &SessionError) -> String {
              subscribe without the token"
             )
         }
+        // A token is checked before the session starts, so this is the one that it would write.
+        SessionError::Checkpoint(CheckpointError::TooLong(bytes)) => format!(
+            "the names and types of these views and their columns take {bytes} bytes, but a token holds \
+             at most {MAX_BYTES}; split the subscription, or read views with fewer columns"
+        ),
         SessionError::Spill(cause) => format!(
             "changes could not be spilled to disk: {cause}; check the directory, which is TMPDIR by default"
         ),

@@ -2,12 +2,14 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::{CatalogError, ObjectRef};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::recovery::{Holds, Keyword, Resync, Settings, SinkSpec};
+use mz_sink_core::session::context::PriorRun;
 use mz_sink_core::session::{KeyCheck, Notice, OnViewError, Outcome, SessionConfig, SessionError};
 use mz_sink_core::typed::ValueForm;
 use mz_sink_driver::budget::BudgetShare;
@@ -29,21 +31,30 @@ pub(crate) struct Request {
     pub(crate) objects: Vec<ObjectRef>,
     pub(crate) config: SessionConfig,
     pub(crate) spill_dir: PathBuf,
+    pub(crate) retries_forever: bool,
 }
 
 pub(crate) async fn run(
     request: Request,
     source: Materialize,
-    mut checkpoint: Option<String>,
+    checkpoint: Option<String>,
     consumer: mpsc::Sender<Batch>,
 ) -> Result<(), Error> {
+    let checkpoint = watch::Sender::new(checkpoint);
+    let (mut prior, mut failures) = (None, 0_u32);
     loop {
-        let sink = ChannelSink {
-            checkpoint: checkpoint.take(),
-            schemas: Arc::new([]),
-            consumer: consumer.clone(),
-        };
-        match run_session(&request, source.unconnected(), sink).await {
+        let sink = ChannelSink::new(checkpoint.clone(), consumer.clone());
+        match run_session(&request, source.unconnected(), sink, prior).await {
+            // A larger budget would not do: the session derives from it how much history it needs.
+            Err(SessionError::RetriesSpent { last, .. }) if request.retries_forever => {
+                prior = Some(PriorRun::Connected);
+                back_off(&request, request.config.retry.attempts, &last).await;
+            }
+            // Until it has connected, a session retries nothing, and takes a missing view for a typo.
+            Err(error @ SessionError::Unreachable(_)) if request.retries_forever => {
+                back_off(&request, failures, &error).await;
+                failures = failures.saturating_add(1);
+            }
             // An unqualified name falls back to other schemas, such as that of a staging copy.
             Err(SessionError::Catalog(CatalogError::ConfigurationChanged {
                 setting: "source.object",
@@ -64,10 +75,25 @@ pub(crate) async fn run(
                     | CatalogError::CheckpointAhead { .. }
                     | CatalogError::GoesOn(_),
                 ),
-            ) => tracing::warn!(code = error.code(), "cannot resume; taking a new snapshot"),
+            ) => {
+                tracing::warn!(code = error.code(), "cannot resume; taking a new snapshot");
+                checkpoint.send_replace(None);
+            }
             result => return result.map_err(|error| Error::session(&error)),
         }
     }
+}
+
+async fn back_off(request: &Request, failures: u32, error: &SessionError) {
+    let jitter = mz_sink_source::random_seed() as f64 / u64::MAX as f64;
+    let wait = request.config.retry.backoff(failures, jitter);
+    log_retry(wait, error);
+    tokio::time::sleep(wait).await;
+}
+
+fn log_retry(wait: Duration, error: &SessionError) {
+    let message = Error::session(error);
+    tracing::warn!(code = error.code(), "retrying in {wait:.1?}: {message}");
 }
 
 fn spec(request: &Request) -> SinkSpec {
@@ -96,6 +122,7 @@ async fn run_session(
     request: &Request,
     source: Materialize,
     sink: ChannelSink,
+    prior: Option<PriorRun>,
 ) -> Result<(), SessionError> {
     let (spec, config) = (spec(request), &request.config);
     let spill = SpillFiles::open(request.spill_dir.clone());
@@ -123,6 +150,7 @@ async fn run_session(
         lease: Some(holds.lease()),
         names: Some(names),
         budget: BUDGET.clone(),
+        prior,
         ..Services::default()
     };
     tokio::select! {
@@ -151,11 +179,7 @@ fn observer(view_errors: mpsc::UnboundedSender<SessionError>) -> impl FnMut(&Not
             if is_view_error && !std::mem::take(&mut is_first_error) {
                 drop(view_errors.send(error.clone()));
             } else {
-                tracing::warn!(
-                    code = error.code(),
-                    "retrying in {wait:.1?}: {}",
-                    Error::session(error)
-                );
+                log_retry(*wait, error);
             }
         }
         Notice::HistoryLost { object, .. } => {

@@ -8,9 +8,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{Access, BatchRows, Failure, PullError, SinkError};
+use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::types::{Op, View};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::batch::{Batch, Schema};
 use crate::token;
@@ -22,19 +23,45 @@ const PART_BYTES: usize = 256 << 10;
 const COLUMN_BYTES: usize = 64;
 
 pub(crate) struct ChannelSink {
-    pub(crate) checkpoint: Option<String>,
-    pub(crate) schemas: Arc<[Schema]>,
-    pub(crate) consumer: mpsc::Sender<Batch>,
+    /// Outlives the session, so that the next one can resume.
+    checkpoint: watch::Sender<Option<String>>,
+    schemas: Arc<[Schema]>,
+    consumer: mpsc::Sender<Batch>,
+    has_claimed: bool,
+}
+
+impl ChannelSink {
+    pub(crate) fn new(
+        checkpoint: watch::Sender<Option<String>>,
+        consumer: mpsc::Sender<Batch>,
+    ) -> Self {
+        Self {
+            checkpoint,
+            schemas: Arc::new([]),
+            consumer,
+            has_claimed: false,
+        }
+    }
+
+    /// Whether the consumer has all views at this checkpoint, with no snapshot due or interrupted.
+    fn is_complete(&self, checkpoint: &str) -> bool {
+        Checkpoint::parse(checkpoint, token::SINK_ID).is_ok_and(|it| {
+            it.frontier.is_some()
+                && it.views.len() == self.schemas.len()
+                && !it.views.iter().any(|view| view.needs_snapshot)
+        })
+    }
 }
 
 impl mz_sink_driver::Sink for ChannelSink {
     async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
         self.schemas = views.iter().map(Schema::new).collect();
+        self.has_claimed = false;
         self.checkpoint().await
     }
 
     async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
-        Ok(self.checkpoint.clone())
+        Ok(self.checkpoint.borrow().clone())
     }
 
     async fn write(
@@ -44,8 +71,11 @@ impl mz_sink_driver::Sink for ChannelSink {
         next: String,
     ) -> Result<(), SinkError> {
         let info = rows.info().clone();
-        // Claims and heartbeats change nothing that the consumer has.
-        if info.lower != info.upper || !info.snapshot_of.is_empty() {
+        let is_claim = !std::mem::replace(&mut self.has_claimed, true);
+        let advances = info.lower != info.upper || !info.snapshot_of.is_empty();
+        // Between the refreshes of a scheduled view, only heartbeats show that the consumer is up to
+        // date. A claim does not, because it precedes reading.
+        if advances || (!is_claim && self.is_complete(&next)) {
             let mut parts = Parts {
                 consumer: &self.consumer,
                 bytes: 0,
@@ -65,7 +95,7 @@ impl mz_sink_driver::Sink for ChannelSink {
             parts.pending.token = Some(token::encode(&next));
             parts.flush().await;
         }
-        self.checkpoint = Some(next);
+        self.checkpoint.send_replace(Some(next));
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! The builder and the stream.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use futures::Stream;
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::catalog::ObjectRef;
+use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::session::{OnKeyViolation, SessionConfig, ViewConfig};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_source::materialize::Materialize;
@@ -29,6 +31,8 @@ const QUEUED_PARTS: usize = 4;
 #[must_use]
 pub struct Subscribe {
     request: Request,
+    key: Vec<String>,
+    keys_by_view: BTreeMap<String, Vec<String>>,
     password: Option<String>,
     token: Option<String>,
 }
@@ -73,7 +77,10 @@ impl Subscribe {
                 objects,
                 config,
                 spill_dir: std::env::temp_dir(),
+                retries_forever: false,
             },
+            key: Vec::new(),
+            keys_by_view: BTreeMap::new(),
             password: None,
             token: None,
         }
@@ -90,15 +97,32 @@ impl Subscribe {
     /// row, and -1 deletes it and has NULL in the other columns. A duplicate ends the subscription with
     /// `key-violation`.
     pub fn key(mut self, columns: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        let key: Vec<String> = columns.into_iter().map(Into::into).collect();
-        self.request.config.envelope = if key.is_empty() {
-            Envelope::Diff
-        } else {
-            Envelope::Upsert
-        };
-        for view in &mut self.request.config.views {
-            view.key.clone_from(&key);
-        }
+        self.key = columns.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Overrides [`key`](Self::key) for one view. If any view has a key, all need one.
+    pub fn key_of(
+        mut self,
+        view: impl Into<String>,
+        columns: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
+        let key = columns.into_iter().map(Into::into).collect();
+        self.keys_by_view.insert(view.into(), key);
+        self
+    }
+
+    /// Waits out any outage, even one before the first connection. By default, the stream ends if its
+    /// first connection fails, or ten retries in a row. Errors that a retry cannot fix still end it.
+    pub fn retry_forever(mut self) -> Self {
+        self.request.retries_forever = true;
+        self
+    }
+
+    /// Shortens the backoff for tests. Internal.
+    #[doc(hidden)]
+    pub fn retry_policy(mut self, policy: RetryPolicy) -> Self {
+        self.request.config.retry = policy;
         self
     }
 
@@ -138,8 +162,8 @@ impl Subscribe {
     /// Starts to read in the background from a URL such as `postgres://user@host:6875/materialize`.
     ///
     /// # Errors
-    /// `arguments` for an invalid URL or list of views, or outside of a Tokio runtime, and `bad-token`.
-    /// The stream reports everything else, including a failure to connect.
+    /// `arguments` for an invalid URL, list of views or set of keys, or outside of a Tokio runtime, and
+    /// `bad-token`. The stream reports everything else, including a failure to connect.
     pub fn start(mut self, url: &str) -> Result<Subscription, Error> {
         let names = Names {
             url: "the URL".into(),
@@ -152,7 +176,8 @@ impl Subscribe {
 
     /// Starts with a source that is already configured. Internal.
     #[doc(hidden)]
-    pub fn start_with(self, source: Materialize) -> Result<Subscription, Error> {
+    pub fn start_with(mut self, source: Materialize) -> Result<Subscription, Error> {
+        self.assign_keys()?;
         let names: Vec<_> = self.request.objects.iter().map(ObjectRef::label).collect();
         if names.is_empty() || (1..names.len()).any(|at| names[..at].contains(&names[at])) {
             return Err(Error::new(
@@ -173,6 +198,30 @@ impl Subscribe {
         task.spawn_on(session, &runtime);
         Ok(Subscription { batches, task })
     }
+
+    fn assign_keys(&mut self) -> Result<(), Error> {
+        let config = &mut self.request.config;
+        for view in &mut config.views {
+            let own = self.keys_by_view.remove(&view.object);
+            view.key = own.unwrap_or_else(|| self.key.clone());
+        }
+        if let Some(name) = self.keys_by_view.keys().next() {
+            let message = format!("a key is given for {name:?}, which is not in this subscription");
+            return Err(Error::new(Kind::Arguments, message));
+        }
+        if config.views.iter().all(|view| view.key.is_empty()) {
+            return Ok(());
+        }
+        if let Some(view) = config.views.iter().find(|view| view.key.is_empty()) {
+            let message = format!(
+                "{:?} has no key; give one to all views or none",
+                view.object
+            );
+            return Err(Error::new(Kind::Arguments, message));
+        }
+        config.envelope = Envelope::Upsert;
+        Ok(())
+    }
 }
 
 /// Omits the password and the text of a query.
@@ -180,6 +229,8 @@ impl fmt::Debug for Subscribe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Subscribe")
             .field("views", &self.request.config.views)
+            .field("key", &self.key)
+            .field("keys_by_view", &self.keys_by_view)
             .finish_non_exhaustive()
     }
 }

@@ -32,12 +32,15 @@ pub struct Arguments {
     #[arg(value_name = "QUERY | OBJECT", required = true)]
     of: Vec<String>,
     /// Print a token with each batch, and reconnect, read large views and follow swaps as a sink does.
-    /// Several objects, --resume and --format parts-v1 imply this.
+    /// Several objects, --resume, --retry-forever, --key-of and --format parts-v1 imply this.
     #[arg(long)]
     resumable: bool,
     /// Continue after the batch with this token, or with a new snapshot if its history has expired.
     #[arg(long, value_name = "TOKEN")]
     resume: Option<String>,
+    /// Wait out any outage, even one before the first connection, instead of exiting after ten retries.
+    #[arg(long)]
+    retry_forever: bool,
     /// The output format. parts-v1 is binary, and is what the Python and npm packages read.
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -53,6 +56,9 @@ pub struct Arguments {
     /// Like --key, for one column whose name may contain commas. Can be repeated.
     #[arg(long, value_name = "COLUMN", conflicts_with = "key")]
     key_column: Vec<String>,
+    /// A key column of one object, which then ignores --key. Can be repeated.
+    #[arg(long, num_args = 2, value_names = ["OBJECT", "COLUMN"], allow_hyphen_values = true)]
+    key_of: Vec<String>,
     /// Skip the initial snapshot of existing rows.
     #[arg(long)]
     no_snapshot: bool,
@@ -86,7 +92,12 @@ enum Format {
 impl Arguments {
     /// Otherwise one plain SUBSCRIBE is used, which also accepts queries that a session refuses.
     fn is_resumable(&self) -> bool {
-        self.resumable || self.resume.is_some() || self.of.len() > 1 || self.format != Format::Rows
+        self.resumable
+            || self.resume.is_some()
+            || self.retry_forever
+            || !self.key_of.is_empty()
+            || self.of.len() > 1
+            || self.format != Format::Rows
     }
 
     fn key(&self) -> Vec<String> {

@@ -13,7 +13,7 @@ from weakref import WeakSet
 
 from ._error import SubscribeError
 from ._rows import Row, RowChange, Table, Transaction, hashable, merge
-from ._subscription import as_list, subscribe
+from ._subscription import Key, as_list, subscribe
 
 
 class LiveView:
@@ -35,7 +35,7 @@ class LiveView:
         self,
         views: str | Sequence[str] | None = None,
         *,
-        key: str | Sequence[str] | Mapping[str, str | Sequence[str]],
+        key: Key,
         query: str | None = None,
         url: str | None = None,
         password: str | None = None,

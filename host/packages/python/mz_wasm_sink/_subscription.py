@@ -1,12 +1,9 @@
 """`subscribe()`, and the iterator that it returns."""
 
 import asyncio
-import logging
 import math
 import os
-import random
-import time
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from threading import Thread
 from typing import Self
@@ -16,9 +13,8 @@ from ._error import SubscribeError
 from ._tail import Tail
 
 PASSWORD_VARIABLE = "MZ_WASM_SINK_SUBSCRIBE_PASSWORD"
-MAX_BACKOFF_SECONDS = 60.0
-# A signal handler can call `close`, so a backoff polls instead of waiting on a lock.
-POLL_SECONDS = 0.05
+
+Key = str | Sequence[str] | Mapping[str, str | Sequence[str]]
 
 
 class Subscription:
@@ -29,20 +25,14 @@ class Subscription:
     """
 
     def __init__(
-        self,
-        arguments: list[str],
-        environment: dict[str, str],
-        *,
-        resume: str | None = None,
-        retry_forever: bool = False,
+        self, arguments: list[str], environment: dict[str, str], *, resume: str | None = None
     ) -> None:
-        self._arguments = arguments
+        self._arguments = self._arguments_without_token = arguments
+        if resume is not None:
+            self._arguments = [arguments[0], f"--resume={resume}", *arguments[1:]]
         self._environment = environment
-        self._retry_forever = retry_forever
-        self._resume = resume
-        self._has_read = False
         self._is_closed = False
-        self._start()
+        self._tail = Tail(self._arguments, environment)
 
     def close(self) -> None:
         """Ends the program and the iteration. Other threads and signal handlers can call it."""
@@ -107,41 +97,15 @@ class Subscription:
         if self._is_closed:
             raise ValueError("the subscription is closed; subscribe again with its last token")
 
-    def _start(self) -> None:
-        command, *rest = self._arguments
-        resume = [] if self._resume is None else [f"--resume={self._resume}"]
-        self._tail = Tail([command, *resume, *rest], self._environment)
-
     def _read(self) -> Batch:
         if self._tail.parent_pid != os.getpid() and not self._is_closed:
-            if self._has_read:
-                # The fork may have come before another thread had applied the last batch.
-                self._resume = None
-            self._start()
-        backoff = 1.0
-        while not self._is_closed:
-            try:
-                batch = self._tail.read()
-            except SubscribeError as error:
-                if not self._retry_forever or error.code != "connection":
-                    raise
-                self._restart(error, backoff * random.uniform(0.05, 1))
-                backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
-            else:
-                # A part without a token leaves none, so that a restart replaces every view.
-                self._resume, self._has_read = batch.token, True
-                return batch
-        raise StopIteration
-
-    def _restart(self, error: SubscribeError, seconds: float) -> None:
-        self._tail.close()
-        logging.getLogger("mz_wasm_sink").warning("retrying in %.1fs: %s", seconds, error)
-        end = time.monotonic() + seconds
-        while time.monotonic() < end:
-            time.sleep(POLL_SECONDS)
-            if self._is_closed:
-                return
-        self._start()
+            self._tail = Tail(self._arguments, self._environment)
+        if self._is_closed:
+            raise StopIteration
+        batch = self._tail.read()
+        # A forked child cannot know which batches were applied, so it will take a new snapshot.
+        self._arguments = self._arguments_without_token
+        return batch
 
 
 def as_list(names: str | Sequence[str] | None) -> list[str]:
@@ -155,7 +119,7 @@ def subscribe(
     url: str | None = None,
     password: str | None = None,
     cluster: str | None = None,
-    key: str | Sequence[str] | None = None,
+    key: Key | None = None,
     resume: str | None = None,
     up_to: int | None = None,
     idle_interval: float | None = None,
@@ -169,7 +133,7 @@ def subscribe(
         url: The URL of Materialize. The default is MATERIALIZE_URL.
         password: The password, if the URL has none. Neither appears on a command line.
         cluster: The cluster that runs the subscription.
-        key: The columns that identify a row, to get puts and deletes.
+        key: The columns that identify a row, to get puts and deletes, or a dictionary of them by view.
         resume: The token of the last batch that was applied.
         up_to: The time to stop before, in milliseconds since the epoch.
         idle_interval: The seconds between batches while nothing changes.
@@ -193,6 +157,13 @@ def subscribe(
         flags["password-env"] = PASSWORD_VARIABLE
     arguments = ["tail", "--format=parts-v1", "--until-stdin-closes"]
     arguments += [f"--{flag}={value}" for flag, value in flags.items() if value is not None]
-    arguments += [f"--key-column={name}" for name in as_list(key)]
+    if retry_forever:
+        arguments.append("--retry-forever")
+    if isinstance(key, Mapping):
+        for view, columns in key.items():
+            for name in as_list(columns):
+                arguments += ["--key-of", view, name]
+    else:
+        arguments += [f"--key-column={name}" for name in as_list(key)]
     arguments += ["--", *names, *as_list(query)]
-    return Subscription(arguments, environment, resume=resume, retry_forever=retry_forever)
+    return Subscription(arguments, environment, resume=resume)

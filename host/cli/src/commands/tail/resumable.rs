@@ -104,6 +104,14 @@ fn subscribe(arguments: &Arguments) -> Result<Subscription, Failure> {
             arguments.spill.as_u64(),
             arguments.spill_dir(),
         );
+    for view in arguments.key_of.iter().step_by(2) {
+        let pairs = arguments.key_of.chunks_exact(2);
+        let columns = pairs.filter(|pair| pair[0] == *view).map(|pair| &pair[1]);
+        request = request.key_of(view, columns);
+    }
+    if arguments.retry_forever {
+        request = request.retry_forever();
+    }
     let (source, cluster) = arguments.connection.open()?;
     if let Some(cluster) = cluster {
         request = request.cluster(cluster);

@@ -12,9 +12,9 @@ use serde_json::value::RawValue;
 
 use super::{in_time, root, until};
 
-const HOUR: Option<u64> = Some(3_600_000);
+pub(super) const HOUR: Option<u64> = Some(3_600_000);
 
-fn create(control: &Control, table: &str, retention: Option<u64>) {
+pub(super) fn create(control: &Control, table: &str, retention: Option<u64>) {
     let columns = vec![
         Column::declared("k", "int").unwrap(),
         Column::declared("v", "text").unwrap(),
@@ -22,16 +22,16 @@ fn create(control: &Control, table: &str, retention: Option<u64>) {
     control.create_table(table, columns, retention).unwrap();
 }
 
-fn insert(control: &Control, table: &str, count: u32, value: &str) -> u64 {
+pub(super) fn insert(control: &Control, table: &str, count: u32, value: &str) -> u64 {
     let rows = (0..count).map(|k| (vec![Some(k.to_string()), Some(value.into())], 1));
     control.apply(table, rows.collect()).unwrap()
 }
 
-async fn next(batches: &mut Subscription) -> Batch {
+pub(super) async fn next(batches: &mut Subscription) -> Batch {
     in_time(batches.next()).await.unwrap().unwrap()
 }
 
-async fn read_past(batches: &mut Subscription, time: u64) -> Vec<Batch> {
+pub(super) async fn read_past(batches: &mut Subscription, time: u64) -> Vec<Batch> {
     let mut parts = Vec::new();
     while parts.last().and_then(Batch::frontier) <= Some(time) {
         parts.push(next(batches).await);

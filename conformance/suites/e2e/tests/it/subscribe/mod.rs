@@ -4,7 +4,9 @@
 mod consumer;
 mod examples;
 mod library;
+mod long_lived;
 mod scenarios;
+mod several_views;
 mod values;
 
 use std::path::{Path, PathBuf};
