@@ -16,7 +16,9 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::task::{Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use mz_sink_scheduler::Share;
@@ -218,8 +220,8 @@ mod tests {
 
     const LONG: u64 = 60_000;
 
-    #[test]
-    fn a_snapshot_that_advances_outlasts_only_the_default_limits() {
+    #[tokio::test(start_paused = true)]
+    async fn a_snapshot_that_advances_outlasts_only_the_default_limits() {
         let default = Clocks::new(&Limits::default(), Arc::default(), None);
         for (clocks, outlasts) in [(default, true), (clocks(LONG, LONG, LONG), false)] {
             clocks.cpu.store(u64::MAX / 2, Relaxed);
@@ -229,7 +231,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn waiting_for_the_source_is_not_idle() {
         let clocks = clocks(LONG, 1, 50);
         clocks.set_starved(true);
@@ -239,7 +241,7 @@ mod tests {
         );
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn waiting_is_idle_and_no_computing() {
         let never = || std::future::pending();
         assert_eq!(
@@ -252,7 +254,7 @@ mod tests {
         );
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn progress_moves_the_end_of_idleness_and_not_that_of_the_call() {
         let clocks = clocks(LONG, 50, 200);
         let steps = async {
@@ -264,46 +266,47 @@ mod tests {
         assert_eq!(met(clocks.run(steps).await), Some(Limit::Call));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn waiting_for_a_rate_is_not_idle_up_to_the_same_limit() {
         let clocks = clocks(LONG, 50, LONG);
+        // The clocks never read 0, which would cost the first interval a nanosecond.
+        tokio::time::advance(Duration::from_millis(1)).await;
         clocks.progress();
         let waits = |time| clocks.usage.has_waited(Duration::from_millis(time));
         let idle = || clocks.times()[1];
-        std::thread::sleep(Duration::from_millis(60));
+        tokio::time::advance(Duration::from_millis(60)).await;
         assert!(clocks.check().is_err());
         waits(40);
-        assert!(idle() >= Duration::from_millis(20));
+        assert_eq!(idle(), Duration::from_millis(20));
         waits(LONG);
-        assert!(idle() >= Duration::from_millis(10));
+        assert_eq!(idle(), Duration::from_millis(10));
         clocks.progress();
         assert_eq!(clocks.waited.load(Relaxed), clocks.usage.waited());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn work_between_waits_adds_up_in_full() {
+        const STEP: Duration = Duration::from_millis(3);
         let clocks = clocks(30, LONG, LONG);
+        tokio::time::advance(STEP).await;
         let started = Instant::now();
         // Up to the last check that was passed.
         let mut passed = Duration::ZERO;
         let steps = async {
             let mut worked = Duration::ZERO;
             loop {
-                let began = Instant::now();
-                while began.elapsed() < Duration::from_millis(3) {}
-                worked += began.elapsed();
                 clocks.check()?;
                 passed = worked;
-                tokio::task::yield_now().await;
+                // This advances the clock while the call is polled, and then yields.
+                tokio::time::advance(STEP).await;
+                worked += STEP;
             }
         };
         assert_eq!(met(clocks.run(steps).await), Some(Limit::Cpu));
-        assert!(started.elapsed() >= Duration::from_millis(30));
-        // The limit is in whole milliseconds.
-        assert!(passed < Duration::from_millis(31), "{passed:?}");
+        assert_eq!((passed, started.elapsed()), (10 * STEP, 11 * STEP));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn each_call_has_the_whole_of_its_time() {
         let clocks = clocks(LONG, LONG, 60);
         for _ in 0..4 {
