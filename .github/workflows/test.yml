@@ -47,3 +47,14 @@ jobs:
         with:
           init-shell: none
       - run: .ci/run ${{ (inputs.full || github.event_name == 'schedule') && '--full' || '' }}
+
+  # The tests that need no server. This job has not run yet, so it does not hold up a release.
+  macos:
+    runs-on: macos-15
+    continue-on-error: true
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo build --workspace --all-targets
+      - run: cargo test --no-fail-fast

@@ -315,6 +315,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn what_a_command_has_started_is_stopped_with_it() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("child");

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
 use crate::{API_KEY, programs};
@@ -118,6 +118,7 @@ impl Host {
         variables: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
         let (file, output) = tempfile::NamedTempFile::new_in(folder)?.keep()?;
+        #[cfg(target_os = "linux")]
         end_with_parent(&mut command);
         // A test must not use the developer's cloud account or emulator.
         for (name, _) in std::env::vars_os() {
@@ -182,7 +183,10 @@ impl Host {
         for _ in 0..1000 {
             kill(id, Signal::SIGSTOP)?;
             // On a busy machine, its threads continue for a moment.
-            waitid(Id::Pid(id), WaitPidFlag::WSTOPPED).context("it does not stop")?;
+            let status = waitpid(id, Some(WaitPidFlag::WUNTRACED))?;
+            if !matches!(status, WaitStatus::Stopped(..)) {
+                bail!("it does not stop: {status:?}");
+            }
             if !self.holds_write_lock() {
                 return Ok(());
             }
@@ -192,7 +196,8 @@ impl Host {
         anyhow::bail!("it always holds a write lock")
     }
 
-    /// Whether the process holds a POSIX write lock, as SQLite does in a transaction.
+    /// Whether the process holds a POSIX write lock, as SQLite does in a transaction. Only Linux
+    /// shows this.
     fn holds_write_lock(&self) -> bool {
         let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
         let id = self.id().to_string();
@@ -253,6 +258,7 @@ impl Drop for Host {
 
 /// Asks the system to kill the program when the test process ends for any reason. Otherwise a
 /// paused worker (SIGSTOP) would stay forever.
+#[cfg(target_os = "linux")]
 #[expect(
     unsafe_code,
     reason = "there is no other way to run something in the new process"

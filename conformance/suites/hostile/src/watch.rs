@@ -4,12 +4,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use e2e::{Ended, Host};
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
-
-/// The private memory that the process may have, in bytes. With more, the system would end it.
-const MEMORY: u64 = 1 << 30;
-/// The address space that the process may have, in bytes: one linear memory reserves 4 GiB.
-const ADDRESSES: u64 = 100 << 30;
 
 /// How often the memory is measured. The system remembers the peak, so only the usage in the last
 /// interval before the end can be missed.
@@ -38,15 +32,11 @@ pub(crate) async fn watch(
     mut stop_after: Option<StopAfter<'_>>,
 ) -> Result<Watched> {
     let id = host.id();
-    let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
-    for (resource, most) in [(Resource::Data, MEMORY), (Resource::As, ADDRESSES)] {
-        let limit = Rlimit {
-            current: Some(most),
-            maximum: Some(most),
-        };
-        // This fails when the process has already ended.
-        let _ = prlimit(pid, resource, limit);
+    if cfg!(not(target_os = "linux")) {
+        bail!("this suite needs Linux to limit and measure the memory of a process");
     }
+    #[cfg(target_os = "linux")]
+    limit_memory(id);
     let started = Instant::now();
     let (mut own, mut child) = (0, 0);
     let mut stop_at = None;
@@ -69,6 +59,26 @@ pub(crate) async fn watch(
         memory: own + child,
         ended: host.end(patience).await.context("it has ended")?,
     })
+}
+
+#[cfg(target_os = "linux")]
+fn limit_memory(id: u32) {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
+    /// The private memory that the process may have, in bytes. With more, the system would end it.
+    const MEMORY: u64 = 1 << 30;
+    /// The address space that the process may have, in bytes: one linear memory reserves 4 GiB.
+    const ADDRESSES: u64 = 100 << 30;
+
+    let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
+    for (resource, most) in [(Resource::Data, MEMORY), (Resource::As, ADDRESSES)] {
+        let limit = Rlimit {
+            current: Some(most),
+            maximum: Some(most),
+        };
+        // This fails when the process has already ended.
+        let _ = prlimit(pid, resource, limit);
+    }
 }
 
 /// The peak memory of a process, in bytes; 0 when it has ended.

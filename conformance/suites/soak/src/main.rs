@@ -79,6 +79,7 @@ struct Options {
 #[tokio::main]
 async fn main() -> ExitCode {
     // If `cargo xtask` is killed, nobody reads the result, so this program ends, too.
+    #[cfg(target_os = "linux")]
     if let Err(error) = nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL) {
         eprintln!("this goes on when cargo xtask is killed: {error}");
     }

@@ -325,6 +325,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.2")]
     async fn a_connection_to_an_address_that_the_name_no_longer_has_is_not_used() {
         let port = server("127.0.0.2", 0, 200).await;
         server("127.0.0.3", port, 300).await;
@@ -351,6 +352,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.2")]
     async fn only_allowed_addresses_of_a_name_are_used() {
         let port = server("127.0.0.2", 0, 200).await;
         let names = Names::default();

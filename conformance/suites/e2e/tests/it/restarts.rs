@@ -1,15 +1,11 @@
 //! However a run ends, the next one resumes after the last commit.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use std::io::Write;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use e2e::{API_KEY, PATIENCE, Random, Traffic, World, change, edited};
+use e2e::{PATIENCE, Random, Traffic, World, change, edited};
 use materialize_sim::Control;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use turbopuffer_sim::{Fault, FaultRule, Match};
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
@@ -236,9 +232,16 @@ async fn a_second_signal_ends_the_run_at_once() {
 }
 
 /// A thread that writes to a full pipe blocks. This must not prevent the end of the run.
+#[cfg(target_os = "linux")]
 #[tokio::test]
 #[ignore = "long-running"]
 async fn a_request_to_stop_ends_a_run_whose_log_nobody_reads() {
+    use std::io::Write;
+    use std::process::Command;
+
+    use nix::sys::signal::{Signal, kill};
+    use nix::unistd::Pid;
+
     let world = World::start().await.unwrap();
     let table = world.table(&COLUMNS).await.unwrap();
     let limits = "[limits]\nstop_within = \"1s\"\n";
@@ -251,7 +254,7 @@ async fn a_request_to_stop_ends_a_run_whose_log_nobody_reads() {
         .arg(e2e::component().unwrap())
         .arg("--config")
         .arg(world.config_file(&config).unwrap())
-        .env("TURBOPUFFER_API_KEY", API_KEY)
+        .env("TURBOPUFFER_API_KEY", e2e::API_KEY)
         .stderr(log)
         .spawn()
         .unwrap();
