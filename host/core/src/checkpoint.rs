@@ -110,8 +110,8 @@ impl Serialize for Canonical<'_, ViewIdentity> {
 pub enum CheckpointError {
     /// Larger than a checkpoint can be.
     #[error(
-        "the stored checkpoint has {0} bytes, more than the maximum of {MAX_BYTES}, so this \
-         program did not write it"
+        "the checkpoint takes {0} bytes, but the limit is {MAX_BYTES}; it names every view and column, \
+         so split the views over several sinks, or read views with fewer columns"
     )]
     TooLong(usize),
     /// Cut, edited by hand, or written by something else.
@@ -142,18 +142,28 @@ pub enum CheckpointError {
     },
 }
 
+/// Refuses views that alone exceed a checkpoint. One that was added is not in the checkpoint until its
+/// snapshot has been read.
+pub(crate) fn check_size(views: &[ViewIdentity]) -> Result<(), CheckpointError> {
+    to_text(&Vec::from_iter(views.iter().map(Canonical))).map(drop)
+}
+
+fn to_text(value: &impl Serialize) -> Result<String, CheckpointError> {
+    let text =
+        serde_json::to_string(value).map_err(|e| CheckpointError::Unreadable(e.to_string()))?;
+    if text.len() > MAX_BYTES {
+        return Err(CheckpointError::TooLong(text.len()));
+    }
+    Ok(text)
+}
+
 impl Checkpoint {
     /// The text to store.
     ///
     /// # Errors
     /// [`CheckpointError::TooLong`] when there are more columns than a checkpoint can name.
     pub fn encode(&self) -> Result<String, CheckpointError> {
-        let text = serde_json::to_string(&Canonical(self))
-            .map_err(|e| CheckpointError::Unreadable(e.to_string()))?;
-        if text.len() > MAX_BYTES {
-            return Err(CheckpointError::TooLong(text.len()));
-        }
-        Ok(text)
+        to_text(&Canonical(self))
     }
 
     /// The nonce of a command, such as `verify --repair`, that takes the sink from a running worker.

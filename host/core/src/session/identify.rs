@@ -211,6 +211,7 @@ impl Session {
                 }
             }
         }
+        crate::checkpoint::check_size(self.writer.identities())?;
         let out = &mut self.commands;
         self.writer.adopt_ledger(self.stored, out)?;
         if let Some(found) = &mut found {

@@ -42,10 +42,13 @@ async fn more_columns_than_a_token_can_name_are_refused_before_reading() {
         let columns = (0..40).map(|at| Column::declared(format!("c{at:050}"), "text").unwrap());
         control.create_table(name, columns.collect(), HOUR).unwrap();
     }
-    let mut batches = Subscribe::views(names).start(world.url()).unwrap();
-    let error = in_time(batches.next()).await.unwrap().unwrap_err();
-    let advice = "at most 65536; split the subscription";
-    assert!(error.to_string().contains(advice), "{error}");
-    let statements = control.statements();
-    assert!(!statements.iter().any(|sql| sql.contains("c0000")));
+    let first = next(&mut Subscribe::views(["t0"]).start(world.url()).unwrap()).await;
+    for token in [None, first.token()] {
+        let request = Subscribe::views(&names).resume(token);
+        let ended = in_time(request.start(world.url()).unwrap().next()).await;
+        let error = ended.unwrap().unwrap_err().to_string();
+        assert!(error.contains("at most 65536; split the"), "{error}");
+    }
+    let is_read = |sql: &String| sql.contains("SUBSCRIBE") && sql.contains("t29");
+    assert!(!control.statements().iter().any(is_read));
 }
