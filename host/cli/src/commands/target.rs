@@ -250,6 +250,17 @@ impl Target {
         }
     }
 
+    /// As [`Executor::admit_update`]. A server has only its own files, so it needs no check.
+    ///
+    /// # Errors
+    /// Returns the error that a replay or a discard would have.
+    pub async fn admit_update(&self) -> Result<(), Failure> {
+        match self {
+            Self::Local(executor) => executor.admit_update().await,
+            Self::Remote(_) => Ok(()),
+        }
+    }
+
     /// Completes the commands that an error advises, if the sink is on a server.
     pub fn advise(&self, failure: Failure) -> Failure {
         match self {

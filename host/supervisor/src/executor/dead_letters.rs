@@ -88,6 +88,18 @@ impl Executor {
         }
     }
 
+    /// Checks that this sink may change its dead letters. An empty list can also mean that the
+    /// arguments lead to another sink's checkpoint.
+    ///
+    /// # Errors
+    /// Returns the error that a replay or a discard would have.
+    pub async fn admit_update(&self) -> Result<(), Failure> {
+        if let Subject::Sink(sink) = &self.subject {
+            dead_letters::locate(sink.component(), sink.config.clone(), true).await?;
+        }
+        Ok(())
+    }
+
     /// `ids` may be prefixes. None select all.
     async fn select(&mut self, ids: Vec<String>, access: Access) -> Result<Selected, Failure> {
         let store = self.open(access).await?;

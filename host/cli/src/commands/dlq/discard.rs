@@ -36,6 +36,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     block_on(async {
         let (count, requests) = chosen.select(&mut target, arguments.yes).await?;
         if count == 0 {
+            target.admit_update().await?;
             return output::print(NONE);
         }
         let question = format!("discard {} permanently?", counted(count));

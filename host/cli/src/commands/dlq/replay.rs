@@ -38,6 +38,9 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     block_on(async {
         let (count, requests) = chosen.select(&mut target, is_unprompted).await?;
         if count == 0 {
+            if !dry_run {
+                target.admit_update().await?;
+            }
             return output::print(NONE);
         }
         let question = format!("write {} to the target?", counted(count));
