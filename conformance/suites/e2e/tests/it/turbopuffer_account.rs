@@ -236,11 +236,11 @@ async fn a_key_that_cannot_list_moves_to_a_namespace_for_each_tenant_with_resnap
         .end(PATIENCE)
         .await
         .unwrap();
-    ran.assert(1, &["`namespace` has changed", "resnapshot"]);
+    ran.assert(1, &["error[settings-changed]", "resnapshot"]);
     let checked = command(&world, "check").await;
     assert_eq!(checked.code, Some(1), "{}", checked.output);
     assert!(
-        checked.output.contains("(settings-changed)"),
+        checked.output.contains("sink.namespace changed"),
         "{}",
         checked.output
     );
