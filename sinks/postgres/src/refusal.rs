@@ -130,6 +130,16 @@ pub(crate) fn error(refusal: Refusal) -> Error {
             format!("a statement is refused by {}", reason(&refusal)),
         ),
         "25006" => read_only(),
+        // The server names the cause only in the error's detail, which could quote rows.
+        "42P10" if refusal.message.starts_with("cannot ") => permanent(
+            "sqlstate-42p10",
+            format!(
+                "{}, because the row filter or column list of a publication does not fit the table's \
+                 key; alter the publication, whose filter may use only key columns and whose list must \
+                 include them all",
+                refusal.message
+            ),
+        ),
         "42P01" | "42703" | "42P10" | "42804" => permanent(
             "table-changed",
             format!(

@@ -116,7 +116,7 @@ pub struct Connection {
     #[arg(long, env = "MATERIALIZE_URL", hide_env_values = true)]
     url: Option<String>,
     /// Use the connection settings from a sink's configuration file.
-    #[arg(long, short, conflicts_with = "url")]
+    #[arg(long, short)]
     config: Option<PathBuf>,
     /// The environment variable that holds the password.
     #[arg(long, value_name = "NAME", conflicts_with = "config")]
@@ -197,6 +197,11 @@ impl Connection {
     /// When the URL or the password cannot be used.
     pub fn open(&self) -> Result<(Materialize, Option<String>), Failure> {
         if let Some(path) = &self.config {
+            // clap would take the variable for a conflict too.
+            if self.url != std::env::var("MATERIALIZE_URL").ok() {
+                let conflict = "--config cannot be used with --url; remove one of them";
+                return Err(Failure::usage("arguments", conflict));
+            }
             let config = Config::load(path, |name| std::env::var(name).ok())
                 .map_err(|e| Failure::usage("config", e))?;
             let cluster = self.cluster.clone().or(config.materialize.cluster.clone());

@@ -1,127 +1,218 @@
-//! One spelling for a geometry in WKT, EWKT, GeoJSON or hexadecimal WKB: its type and its positions.
+//! One spelling for a geometry in WKT, EWKT, GeoJSON or hexadecimal WKB, which is itself WKT.
 //!
-//! It leaves out what a column may add when it stores the value: the SRID, `MULTI`, and a Z of 0.
+//! It leaves out what a column may add when it stores the value: the SRID, `MULTI` around a single
+//! geometry, and a Z of 0.
 
 use serde_json::Value;
 
 /// Deeper collections are compared as they are written.
-const MAX_DEPTH: usize = 128;
+const MAX_DEPTH: usize = 64;
 
-/// The types by their code in WKB, from 1, without `MULTI`.
-const TYPES: [&str; 17] = [
-    "point",
-    "linestring",
-    "polygon",
-    "point",
-    "linestring",
-    "polygon",
-    "geometrycollection",
-    "circularstring",
-    "compoundcurve",
-    "curvepolygon",
-    "curve",
-    "surface",
-    "curve",
-    "surface",
-    "polyhedralsurface",
-    "tin",
-    "triangle",
+/// The types by their code in WKB, from 1, each with the code of the parts that WKT does not name.
+const TYPES: [(&str, u32); 17] = [
+    ("point", 0),
+    ("linestring", 0),
+    ("polygon", LINE),
+    ("multipoint", POINT),
+    ("multilinestring", LINE),
+    ("multipolygon", POLYGON),
+    ("geometrycollection", 0),
+    ("circularstring", 0),
+    ("compoundcurve", LINE),
+    ("curvepolygon", LINE),
+    ("multicurve", LINE),
+    ("multisurface", POLYGON),
+    ("curve", 0),
+    ("surface", 0),
+    ("polyhedralsurface", POLYGON),
+    ("tin", TRIANGLE),
+    ("triangle", LINE),
 ];
+const POINT: u32 = 1;
+const LINE: u32 = 2;
+const POLYGON: u32 = 3;
+const ARC: u32 = 8;
+const TRIANGLE: u32 = 17;
 
-type Positions = Vec<Vec<f64>>;
+/// X, Y, Z and M.
+type Position = [f64; 4];
+
+/// A point, line or arc has positions, and any other type has parts.
+struct Geometry {
+    code: u32,
+    name: &'static str,
+    part_code: u32,
+    positions: Vec<Position>,
+    parts: Vec<Geometry>,
+}
+
+impl Geometry {
+    fn empty(code: u32) -> Option<Self> {
+        let (name, part_code) = *TYPES.get(code.checked_sub(1)? as usize)?;
+        Some(Self {
+            code,
+            name,
+            part_code,
+            positions: Vec::new(),
+            parts: Vec::new(),
+        })
+    }
+
+    /// The type with which `word` begins.
+    fn named(word: &str) -> Option<Self> {
+        let types = (1..)
+            .zip(TYPES)
+            .filter(|(_, (name, _))| word.starts_with(name));
+        Self::empty(types.max_by_key(|(_, (name, _))| name.len())?.0)
+    }
+
+    fn has_positions(&self) -> bool {
+        matches!(self.code, POINT | LINE | ARC)
+    }
+
+    /// Returns `None` if it is empty.
+    fn to_wkt(&self, implied: u32, on_sphere: bool) -> Option<String> {
+        // An empty point has NaN in WKB.
+        let positions = self
+            .positions
+            .iter()
+            .filter(|it| !it[0].is_nan() || !it[1].is_nan());
+        let positions = positions.map(|it| position_text(*it, on_sphere));
+        let parts = self
+            .parts
+            .iter()
+            .filter_map(|it| it.to_wkt(self.part_code, on_sphere));
+        let items: Vec<_> = positions.chain(parts).collect();
+        let name = if self.code == implied { "" } else { self.name };
+        (!items.is_empty()).then(|| format!("{name}({})", items.join(",")))
+    }
+}
 
 /// Returns `None` if the text is not a geometry. With `on_sphere`, longitudes and latitudes wrap around.
 pub(super) fn normalize(text: &str, on_sphere: bool) -> Option<String> {
     let text = text.trim().to_ascii_lowercase();
-    let text = match text.strip_prefix("srid") {
+    let mut text = match text.strip_prefix("srid") {
         Some(rest) => rest.split_once(';')?.1.trim_start(),
         None => &text,
     };
-    let mut positions = Positions::new();
-    let name = match text.as_bytes().first()? {
-        b'{' => {
-            let object: Value = serde_json::from_str(text).ok()?;
-            geojson(&object, &mut positions)?;
-            object["type"].as_str()?.to_owned()
-        }
-        b'0' => {
-            let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-            let bytes: Vec<u8> = (0..text.len())
-                .step_by(2)
-                .map(byte)
-                .collect::<Option<_>>()?;
-            wkb(&mut &bytes[..], &mut positions, MAX_DEPTH)?.to_owned()
-        }
-        _ => wkt(text, &mut positions),
+    let geometry = match text.as_bytes().first()? {
+        b'{' => geojson(&serde_json::from_str(text).ok()?)?,
+        b'0' => wkb(&mut &hex::decode(text).ok()?[..], MAX_DEPTH)?,
+        _ => wkt(&mut text, 0, false, MAX_DEPTH).filter(|_| text.is_empty())?,
     };
-    // The name in WKT can have a suffix, as in `POINTZM`.
-    let name = name.strip_prefix("multi").unwrap_or(&name);
-    let name = TYPES
-        .into_iter()
-        .filter(|it| name.starts_with(it))
-        .max_by_key(|it| it.len())?;
-    // An empty point has NaN in WKB.
-    positions.retain(|position| !position.iter().all(|it| it.is_nan()));
-    let positions: Vec<_> = positions
-        .into_iter()
-        .map(|it| position(it, on_sphere))
-        .collect();
-    Some(format!(
-        "{}({})",
-        name.to_ascii_uppercase(),
-        positions.join(",")
-    ))
+    let single = match &geometry.parts[..] {
+        [only] if geometry.name.starts_with("multi") => only,
+        _ => &geometry,
+    };
+    let empty = || format!("{} empty", single.name.trim_start_matches("multi"));
+    let wkt = single.to_wkt(0, on_sphere).unwrap_or_else(empty);
+    Some(wkt.to_ascii_uppercase())
 }
 
-fn position(mut ordinates: Vec<f64>, on_sphere: bool) -> String {
-    while ordinates.len() > 2 && ordinates.last() == Some(&0.0) {
-        ordinates.pop();
+/// With `lacks_z`, a third ordinate is M.
+fn position(ordinates: &[f64], lacks_z: bool) -> Option<Position> {
+    match *ordinates {
+        [x, y] => Some([x, y, 0.0, 0.0]),
+        [x, y, m] if lacks_z => Some([x, y, 0.0, m]),
+        [x, y, z] => Some([x, y, z, 0.0]),
+        [x, y, z, m] => Some([x, y, z, m]),
+        _ => None,
     }
-    if on_sphere && let [longitude, latitude, ..] = &mut ordinates[..] {
+}
+
+fn position_text(mut position: Position, on_sphere: bool) -> String {
+    if on_sphere {
+        let [longitude, latitude, ..] = &mut position;
         // The server's arithmetic for this rounds differently.
         let round = |degrees: f64| (degrees * 1e9).round() / 1e9;
         let from_south_pole = (*latitude + 90.0).rem_euclid(360.0);
         *latitude = round(from_south_pole.min(360.0 - from_south_pole) - 90.0);
         *longitude = round((round(*longitude) + 180.0).rem_euclid(360.0) - 180.0);
     }
-    let ordinates: Vec<_> = ordinates.iter().map(|it| (it + 0.0).to_string()).collect();
+    let last = position.iter().rposition(|it| *it != 0.0);
+    let ordinates = position[..=last.unwrap_or(0).max(1)].iter();
+    let ordinates: Vec<_> = ordinates.map(|it| (it + 0.0).to_string()).collect();
     ordinates.join(" ")
 }
 
-fn wkt(text: &str, positions: &mut Positions) -> String {
-    let numbers = |part: &str| {
-        part.split_whitespace()
-            .map(|it| it.parse().ok())
-            .collect::<Option<_>>()
+/// Reads one geometry, which has the type `implied` unless it names one.
+fn wkt(text: &mut &str, implied: u32, mut lacks_z: bool, depth: usize) -> Option<Geometry> {
+    let is_word = |c: char| c.is_ascii_alphabetic() || c.is_ascii_whitespace();
+    let words;
+    (words, *text) = text.split_at(text.find(|c| !is_word(c)).unwrap_or(text.len()));
+    let words: String = words.split_whitespace().collect();
+    let name = words.strip_suffix("empty").unwrap_or(&words);
+    let mut geometry = if name.is_empty() {
+        Geometry::empty(implied)?
+    } else {
+        Geometry::named(name)?
     };
-    positions.extend(text.split(['(', ')', ',']).filter_map(numbers));
-    text.chars().take_while(char::is_ascii_alphabetic).collect()
+    lacks_z |= name.strip_prefix(geometry.name) == Some("m");
+    if name != words {
+        return Some(geometry);
+    }
+    let parse = |text: &str| {
+        let ordinates = text.split_whitespace().map(|it| it.parse().ok());
+        position(&ordinates.collect::<Option<Vec<_>>>()?, lacks_z)
+    };
+    let Some(rest) = text.strip_prefix('(') else {
+        // The points of a MULTIPOINT need no parentheses.
+        let ordinates;
+        (ordinates, *text) = text.split_at(text.find([',', ')'])?);
+        geometry.positions.push(parse(ordinates)?);
+        return (implied == POINT).then_some(geometry);
+    };
+    *text = rest;
+    if geometry.has_positions() {
+        let (positions, rest) = text.split_once(')')?;
+        geometry.positions = positions.split(',').map(parse).collect::<Option<_>>()?;
+        *text = rest.trim_start();
+        return Some(geometry);
+    }
+    loop {
+        let part = wkt(text, geometry.part_code, lacks_z, depth.checked_sub(1)?)?;
+        geometry.parts.push(part);
+        if let Some(rest) = text.strip_prefix(')') {
+            *text = rest.trim_start();
+            return Some(geometry);
+        }
+        *text = text.strip_prefix(',')?;
+    }
 }
 
 /// The JSON parser has limited the depth.
-fn geojson(value: &Value, positions: &mut Positions) -> Option<()> {
-    let number = |it: &Value| it.as_f64().or_else(|| it.as_str()?.parse().ok());
-    match value {
-        Value::Object(object) => {
-            geojson(
-                object.get("coordinates").or(object.get("geometries"))?,
-                positions,
-            )?;
-        }
-        Value::Array(items) if items.first().and_then(number).is_some() => {
-            // GeoJSON gives a fourth number no meaning.
-            positions.push(items.iter().take(3).map(number).collect::<Option<_>>()?);
-        }
-        items => items
-            .as_array()?
-            .iter()
-            .try_for_each(|item| geojson(item, positions))?,
-    }
-    Some(())
+fn geojson(object: &Value) -> Option<Geometry> {
+    let mut geometry = Geometry::named(object["type"].as_str()?)?;
+    let Some(parts) = object["geometries"].as_array() else {
+        return with_coordinates(geometry, &object["coordinates"]);
+    };
+    geometry.parts = parts.iter().map(geojson).collect::<Option<_>>()?;
+    Some(geometry)
 }
 
-/// Reads one geometry in the ISO or the extended format, and returns its type.
-fn wkb(bytes: &mut &[u8], positions: &mut Positions, depth: usize) -> Option<&'static str> {
+fn with_coordinates(mut geometry: Geometry, coordinates: &Value) -> Option<Geometry> {
+    let parse = |array: &Value| {
+        let number = |it: &Value| it.as_f64().or_else(|| it.as_str()?.parse().ok());
+        // GeoJSON gives a fourth number no meaning.
+        let ordinates = array.as_array()?.iter().take(3).map(number);
+        position(&ordinates.collect::<Option<Vec<_>>>()?, false)
+    };
+    let items = coordinates.as_array()?;
+    if geometry.code == POINT && !items.is_empty() {
+        geometry.positions.push(parse(coordinates)?);
+    } else if geometry.has_positions() {
+        geometry.positions = items.iter().map(parse).collect::<Option<_>>()?;
+    } else {
+        for item in items {
+            let part = with_coordinates(Geometry::empty(geometry.part_code)?, item)?;
+            geometry.parts.push(part);
+        }
+    }
+    Some(geometry)
+}
+
+/// Reads one geometry in the ISO or the extended format.
+fn wkb(bytes: &mut &[u8], depth: usize) -> Option<Geometry> {
     const HAS_Z: u32 = 1 << 31;
     const HAS_M: u32 = 1 << 30;
     const HAS_SRID: u32 = 1 << 29;
@@ -132,31 +223,31 @@ fn wkb(bytes: &mut &[u8], positions: &mut Positions, depth: usize) -> Option<&'s
         integer(bytes)?;
     }
     let (iso, code) = ((header & 0xffff) / 1000, (header & 0xffff) % 1000);
-    let dimensions = 2 + (header & (HAS_Z | HAS_M)).count_ones() + iso.count_ones();
-    let mut points = |bytes: &mut &[u8], count: u32| {
-        (0..count).try_for_each(|_| {
-            let ordinate = |_| take(bytes, is_little_endian).map(f64::from_le_bytes);
-            positions.push((0..dimensions).map(ordinate).collect::<Option<_>>()?);
-            Some(())
-        })
+    let has_z = header & HAS_Z != 0 || iso & 1 != 0;
+    let has_m = header & HAS_M != 0 || iso & 2 != 0;
+    let read_positions = |bytes: &mut &[u8], code: u32| {
+        let mut geometry = Geometry::empty(code)?;
+        let count = if code == POINT { 1 } else { integer(bytes)? };
+        for _ in 0..count {
+            let ordinates = (0..2 + u8::from(has_z) + u8::from(has_m))
+                .map(|_| take(bytes, is_little_endian).map(f64::from_le_bytes));
+            let ordinates: Vec<_> = ordinates.collect::<Option<_>>()?;
+            geometry.positions.push(position(&ordinates, !has_z)?);
+        }
+        Some(geometry)
     };
-    let name = *TYPES.get(code.checked_sub(1)? as usize)?;
-    let count = if code == 1 { 1 } else { integer(bytes)? };
-    match code {
-        1 | 2 | 8 => points(bytes, count)?,
-        3 | 17 => {
-            for _ in 0..count {
-                let in_ring = integer(bytes)?;
-                points(bytes, in_ring)?;
-            }
-        }
-        _ => {
-            for _ in 0..count {
-                wkb(bytes, positions, depth.checked_sub(1)?)?;
-            }
-        }
+    let mut geometry = Geometry::empty(code)?;
+    if geometry.has_positions() {
+        return read_positions(bytes, code);
     }
-    Some(name)
+    for _ in 0..integer(bytes)? {
+        geometry.parts.push(match code {
+            // Rings have no header.
+            POLYGON | TRIANGLE => read_positions(bytes, LINE)?,
+            _ => wkb(bytes, depth.checked_sub(1)?)?,
+        });
+    }
+    Some(geometry)
 }
 
 /// The next number's bytes, in little-endian order.
@@ -177,7 +268,8 @@ mod tests {
         for text in [
             "POINT(1 2)",
             "SRID=4326; point z ( 1.0 2e0 -0 )",
-            "MULTIPOINT((1 2), EMPTY)",
+            "MULTIPOINT((1 2))",
+            "MULTIPOINT(1 2)",
             r#"{"type": "Point", "coordinates": [1, 2.0], "bbox": [0, 0, 3, 3]}"#,
             "0101000020E6100000000000000000F03F0000000000000040",
             "00000003E93FF000000000000040000000000000000000000000000000",
@@ -195,9 +287,54 @@ mod tests {
     }
 
     #[test]
+    fn parts_and_measures_are_kept() {
+        // MULTILINESTRING M((1 2 2)), and POLYGON((1 2),(2 1)).
+        let (one, two) = ("000000000000F03F", "0000000000000040");
+        let measured = format!("010500004001000000010200004001000000{one}{two}{two}");
+        let rings = format!("01030000000200000001000000{one}{two}01000000{two}{one}");
+        let collection = r#"{"type": "GeometryCollection", "geometries": [
+            {"type": "MultiPoint", "coordinates": [[0, 0], [1, 1]]},
+            {"type": "Polygon", "coordinates": [[[1, 2]], [[2, 1]]]}]}"#;
+        for (text, expected) in [
+            ("POINT Z(1 2 3)", "POINT(1 2 3)"),
+            ("POINTM(1 2 3)", "POINT(1 2 0 3)"),
+            ("multipolygon empty", "POLYGON EMPTY"),
+            ("MULTIPOINT(0 0, EMPTY, (1 1))", "MULTIPOINT((0 0),(1 1))"),
+            (&measured, "LINESTRING(1 2 0 2)"),
+            (&rings, "POLYGON((1 2),(2 1))"),
+            (
+                collection,
+                "GEOMETRYCOLLECTION(MULTIPOINT((0 0),(1 1)),POLYGON((1 2),(2 1)))",
+            ),
+        ] {
+            assert_eq!(normalize(text, false).as_deref(), Some(expected));
+            assert_eq!(normalize(expected, false).as_deref(), Some(expected));
+        }
+        for text in [
+            "MULTILINESTRING((0 0,1 1),(2 2,3 3,4 4))",
+            "MULTILINESTRING((0 0,1 1,2 2),(3 3,4 4))",
+            "GEOMETRYCOLLECTION(POINT(1 2),LINESTRING(0 0,1 1))",
+            "COMPOUNDCURVE(CIRCULARSTRING(0 0,1 1,2 0),(2 0,3 0))",
+        ] {
+            assert_eq!(normalize(text, false).as_deref(), Some(text));
+        }
+    }
+
+    #[test]
     fn malformed_input_is_compared_as_it_is() {
         let endless = "010700000001000000".repeat(100_000);
-        for text in ["", "x", "0é", "010", "0102000000FFFFFFFF", "{}", &endless] {
+        let nested = "GEOMETRYCOLLECTION(".repeat(100_000);
+        for text in [
+            "",
+            "x",
+            "0é",
+            "010",
+            "0102000000FFFFFFFF",
+            "{}",
+            "POINT(1)",
+            &endless,
+            &nested,
+        ] {
             assert_eq!(normalize(text, false), None);
         }
     }

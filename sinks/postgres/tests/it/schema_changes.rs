@@ -181,6 +181,20 @@ fn the_key_of_a_published_table_changes() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn a_publication_that_filters_by_the_old_key_is_named() {
+    let mut world = deployed(t("id integer, k text"), defaults(), &["0 + 1|a"]);
+    RUNTIME.block_on(async {
+        let superuser = world.database.connect_as_superuser().await.unwrap();
+        let publish = superuser.batch_execute("CREATE PUBLICATION p FOR TABLE t WHERE (id > 0)");
+        publish.await.unwrap();
+    });
+    let error = world.swap("k text, id integer", &["0 + a|3"]).err();
+    let error = format!("{error:?}");
+    assert!(error.contains("row filter or column list"), "{error}");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn a_schema_change_that_a_reader_blocks_names_the_table_and_asks_for_a_retry() {
     let a = || view("a", "id integer", &["id"]);
     for after in [
