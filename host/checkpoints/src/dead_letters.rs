@@ -24,10 +24,11 @@ use crate::session::Session;
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS mz_wasm_sink_dead_letters (sink_id text, id text, \
     position bigint GENERATED ALWAYS AS IDENTITY, letter text NOT NULL, PRIMARY KEY (sink_id, id))";
 
-/// The row must be durable before the sink commits past it, whatever the server's default is.
+/// The rows must be durable before the sink commits past them, whatever the server's default is.
 const INSERT: &str = "INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter) \
-    SELECT $1, $2, $3 FROM set_config('synchronous_commit', 'on', true) \
-    ON CONFLICT DO NOTHING RETURNING 1";
+    SELECT $1, id, letter FROM set_config('synchronous_commit', 'on', true), \
+        unnest(string_to_array($2, ' '), string_to_array($3, chr(10))) AS letters (id, letter) \
+    ON CONFLICT DO NOTHING RETURNING id";
 
 const READ: &str =
     "SELECT id, letter FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 ORDER BY position";
@@ -47,6 +48,9 @@ const UNDEFINED_TABLE: &str = "42P01";
 
 /// The time limit for connecting, and for each statement.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Keeps an insert well within that limit.
+const LETTERS_PER_INSERT: usize = 2_000;
 
 /// The pause between a worker's attempts to reach the database.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -155,18 +159,21 @@ impl DeadLetterTable {
         self.query_if_exists(DELETE, &[&removed]).map(drop)
     }
 
-    /// Returns whether the id is new.
-    fn insert(&mut self, id: &str, letter: &str) -> Result<bool, Error> {
-        let rows = match self.query(INSERT, &[id, letter]) {
+    /// Returns the ids that are new.
+    fn insert(&mut self, entries: &[Entry]) -> Result<BTreeSet<String>, Error> {
+        let ids: Vec<_> = entries.iter().map(|it| it.id.as_str()).collect();
+        let lines: Vec<_> = entries.iter().map(|it| it.line.as_str()).collect();
+        let (ids, lines) = (ids.join(" "), lines.join("\n"));
+        let rows = match self.query(INSERT, &[&ids, &lines]) {
             Err(error) if error.is_missing_table() => {
                 let created = self.execute(CREATE, Vec::new());
                 // If several sinks create it at the same time, PostgreSQL refuses all but one.
-                self.query(INSERT, &[id, letter])
+                self.query(INSERT, &[&ids, &lines])
                     .map_err(|error| created.err().unwrap_or(error))?
             }
             rows => rows?,
         };
-        Ok(!rows.is_empty())
+        Ok(rows.iter().filter_map(|row| row.try_get(0).ok()).collect())
     }
 
     /// Deletes superseded rows, and returns the index of the others.
@@ -288,19 +295,38 @@ impl TableDeadLetters {
         }
     }
 
-    fn insert(&self, entry: &Entry) -> Result<(), Error> {
+    /// Inserts the dead letters with these lines.
+    fn store(&self, lines: &[Vec<u8>]) -> io::Result<()> {
+        let entries: Option<Vec<_>> = lines.iter().map(|line| index::parse(line)).collect();
+        let (entries, started) = (entries.ok_or(io::ErrorKind::InvalidData)?, Instant::now());
+        loop {
+            match self.insert(&entries) {
+                // An error stops the worker, which a switchover should not.
+                Err(Error::Unavailable(_)) if started.elapsed() < TIMEOUT => {
+                    std::thread::sleep(RETRY_INTERVAL);
+                }
+                inserted => return inserted.map_err(io::Error::other),
+            }
+        }
+    }
+
+    fn insert(&self, entries: &[Entry]) -> Result<(), Error> {
         let (table, known) = &mut *self.table.lock().unwrap_or_else(PoisonError::into_inner);
         let max = self.max_bytes;
         // Commands delete rows meanwhile, so measure again before refusing.
-        let index = match known.take().filter(|it| it.live_bytes_with(entry) <= max) {
+        let index = match known
+            .take()
+            .filter(|it| it.live_bytes_with_all(entries) <= max)
+        {
             Some(index) => known.insert(index),
             None => known.insert(table.compact()?),
         };
-        let size = index.live_bytes_with(entry);
+        let size = index.live_bytes_with_all(entries);
         if size > max {
             return Err(Error::Full { size, max });
         }
-        if table.insert(&entry.id, &entry.line)? {
+        let new = table.insert(entries)?;
+        for entry in entries.iter().filter(|entry| new.contains(&entry.id)) {
             index.add(entry);
         }
         if index.needs_compaction() {
@@ -321,19 +347,17 @@ impl DeadLetters for TableDeadLetters {
         server_message: Option<&str>,
     ) -> io::Result<u64> {
         let line = refused.line_with_server_message(&self.log.sink_id, server_message);
-        let entry = index::parse(&line).ok_or(io::ErrorKind::InvalidData)?;
-        let started = Instant::now();
-        loop {
-            match self.insert(&entry) {
-                // An error stops the worker, which a switchover should not.
-                Err(Error::Unavailable(_)) if started.elapsed() < TIMEOUT => {
-                    std::thread::sleep(RETRY_INTERVAL);
-                }
-                inserted => break inserted.map_err(io::Error::other)?,
-            }
-        }
+        self.store(std::slice::from_ref(&line))?;
         self.log.keep(refused)?;
         Ok(line.len() as u64)
+    }
+
+    fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
+        for some in violations.chunks(LETTERS_PER_INSERT) {
+            let lines: Vec<_> = some.iter().map(|it| it.line(&self.log.sink_id)).collect();
+            self.store(&lines)?;
+        }
+        self.log.keep_violations(violations)
     }
 
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {

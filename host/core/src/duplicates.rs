@@ -4,12 +4,53 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::chunk::ColumnData;
 use crate::dead_letter::{Entry, KEY_VIOLATION, index};
-use crate::keys;
-use crate::types::{Timestamp, View};
+use crate::types::{ColumnType, Timestamp, View};
+use crate::{keys, text};
 
 /// The values of a view's key columns, in Materialize's text form.
 pub type Key = Vec<Option<String>>;
+
+/// Whether a literal with the printed text of a value equals that value, and no other.
+pub(crate) fn is_exact(ty: &ColumnType) -> bool {
+    use ColumnType as T;
+    let is_inexact = matches!(
+        ty,
+        T::Float32 | T::Float64 | T::Json | T::Interval | T::Other(_)
+    );
+    !is_inexact && !may_be_rounded(ty)
+}
+
+/// Whether different values can have the same text. The server keeps nanoseconds, and prints
+/// microseconds (recording `printed_values`).
+pub(crate) fn may_be_rounded(ty: &ColumnType) -> bool {
+    match ty {
+        ColumnType::Time | ColumnType::Timestamp | ColumnType::TimestampTz => true,
+        ColumnType::Other(name) => {
+            let has_times = ["time", "tsrange", "tstzrange"]
+                .iter()
+                .any(|it| name.contains(it));
+            has_times || matches!(name.as_str(), "list" | "map" | "record")
+        }
+        _ => false,
+    }
+}
+
+/// Converts a key as the server prints it to the text of the decoded row, which ledgers and dead letters
+/// have. They differ for floats and leap seconds.
+pub(crate) fn decoded(view: &View, mut key: Key) -> Key {
+    for (at, value) in view.key.iter().zip(&mut key) {
+        let ty = &view.columns[*at].ty;
+        if let Some(value) = value.as_mut().filter(|_| !is_exact(ty)) {
+            let mut column = ColumnData::for_type(ty);
+            if text::push(&mut column.values, ty, value.as_bytes()).is_some() {
+                *value = text::to_string(column.get(0), ty);
+            }
+        }
+    }
+    key
+}
 
 /// The keys that have several rows at the time of a snapshot.
 #[derive(Clone, Default, PartialEq, Eq)]

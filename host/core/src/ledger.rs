@@ -25,8 +25,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-pub(crate) use buckets::bucket_count;
 pub use buckets::{BucketCodec, BucketSums, Selection, Sum, SumRequest};
+pub(crate) use buckets::{bucket_count, key_bitmap};
 pub use entry::{Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
 pub use manifest::{Manifest, Run, Table};
@@ -131,6 +131,8 @@ pub enum GapCause {
     ViewError,
     /// An earlier worker began a resync and did not commit it.
     Interrupted,
+    /// It had more duplicated keys than the key watch can track.
+    DuplicateKeys,
 }
 
 impl GapCause {
@@ -141,6 +143,7 @@ impl GapCause {
             Self::Swap => "swap",
             Self::ViewError => "view-error",
             Self::Interrupted => "interrupted-resync",
+            Self::DuplicateKeys => "duplicate-keys",
         }
     }
 }

@@ -20,11 +20,13 @@ use crate::planted::{self, Planted};
 use crate::types::{CLOSED, Frontier, Timestamp};
 
 mod error;
+mod segment;
 mod start;
 #[cfg(test)]
 mod tests;
 
 pub use error::StreamError;
+pub use segment::Segment;
 pub use start::{Start, resume_as_of};
 
 /// A chunk is sealed when it reaches this many bytes.
@@ -39,40 +41,6 @@ pub const STREAMED: SegmentId = SegmentId::MAX - 1;
 
 /// A segment id has a counter in this many low bits, and the index of the view in the bits above.
 const VIEW_BITS: u32 = 48;
-
-/// A sealed run of rows.
-#[derive(Clone, Debug)]
-pub struct Segment {
-    /// Its name.
-    pub id: SegmentId,
-    /// Index of the view.
-    pub view: u32,
-    /// Number of rows.
-    pub rows: usize,
-    /// Size in memory, in bytes.
-    pub bytes: usize,
-    /// Time of the first row.
-    pub min: Timestamp,
-    /// Time of the last row.
-    pub max: Timestamp,
-    /// The rows; `None` once they are in the spill file.
-    pub chunk: Option<Arc<Chunk>>,
-}
-
-impl Segment {
-    /// Rows that were never held.
-    pub(crate) fn alone(chunk: Arc<Chunk>) -> Self {
-        Self {
-            id: SegmentId::MAX,
-            rows: chunk.rows(),
-            bytes: chunk.byte_len(),
-            min: chunk.timestamps.first().copied().unwrap_or_default(),
-            max: chunk.timestamps.last().copied().unwrap_or_default(),
-            view: chunk.view,
-            chunk: Some(chunk),
-        }
-    }
-}
 
 /// The changes of one view that are not yet in a batch.
 #[derive(Debug)]
@@ -98,6 +66,8 @@ pub struct Held {
     frontier: Frontier,
     last: Timestamp,
     next_ordinal: u32,
+    /// That of the last [withheld](Role::Withheld) row.
+    pub(crate) withheld_ordinal: u32,
     buckets: BucketOrdinals,
     /// Bytes of values accepted since the open chunk was measured.
     unmeasured: usize,
@@ -123,8 +93,8 @@ pub(crate) enum Role {
     Change,
     /// It takes an ordinal, but the sink does not get it.
     Withheld,
-    /// The server has not sent it. Its key identifies it within its timestamp, so its ordinal is fixed.
-    Substitute,
+    /// It comes from a lookup, and has this ordinal.
+    Substitute(u32),
 }
 
 impl Held {
@@ -149,6 +119,7 @@ impl Held {
             },
             last: 0,
             next_ordinal: 0,
+            withheld_ordinal: 0,
             buckets: BucketOrdinals::default(),
             unmeasured: 0,
         }
@@ -263,13 +234,14 @@ impl Held {
         }
         if let Some(ordinal) = self.open.ordinals.last_mut() {
             *ordinal = match role {
-                Role::Substitute => BucketOrdinals::FIRST - 1,
+                Role::Substitute(ordinal) => ordinal,
                 _ => decoder.ordinal(row, self.next_ordinal, &mut self.buckets)?,
             };
         }
         self.next_ordinal = self.next_ordinal.saturating_add(1);
         self.last = time;
         if role == Role::Withheld {
+            self.withheld_ordinal = self.open.ordinals.last().copied().unwrap_or_default();
             self.open.pop();
             return Ok(accepted);
         }

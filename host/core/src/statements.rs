@@ -1,6 +1,11 @@
 //! Every SQL text that is sent to Materialize.
 
+mod duplicates;
+
 use std::time::Duration;
+
+pub(crate) use duplicates::{rows_by_bucket, subscribe_duplicated_texts};
+pub use duplicates::{rows_by_key, subscribe_duplicates};
 
 use crate::hold::HoldTarget;
 use crate::ordinals::{BUCKET_COLUMN, BUCKETS};
@@ -194,60 +199,6 @@ pub(crate) fn in_range(column: &str, lower: Option<String>, upper: Option<String
 /// Asks how many stored bytes a filter reads, without reading them (recording `key_ranges`).
 pub(crate) fn explain_pushdown(relation: &str, predicate: &str) -> String {
     format!("EXPLAIN FILTER PUSHDOWN FOR SELECT * FROM {relation} WHERE {predicate}")
-}
-
-/// Opens a cursor over the keys that several rows of `relation` have.
-pub fn subscribe_duplicates(relation: &str, key: &[String], as_of: Timestamp) -> [String; 2] {
-    let key = identifiers(key, ", ");
-    subscribe_live(&LiveSubscribe {
-        of: format!("(SELECT {key} FROM {relation} GROUP BY {key} HAVING count(*) > 1)"),
-        key: &[],
-        with_snapshot: true,
-        as_of: Some(as_of),
-        up_to: None,
-    })
-}
-
-/// Selects the rows whose `columns` have one of `keys`, which are in text format.
-pub fn rows_by_key(
-    relation: &str,
-    columns: &[String],
-    keys: &[Vec<Option<String>>],
-    as_of: Timestamp,
-) -> String {
-    format!("{} AS OF {as_of}", select_by_key(relation, columns, keys))
-}
-
-/// [`rows_by_key`] for keys that may have any number of rows.
-pub(crate) fn limited_rows_by_key(
-    relation: &str,
-    columns: &[String],
-    keys: &[Vec<Option<String>>],
-    as_of: Timestamp,
-    limit: usize,
-) -> String {
-    format!(
-        "{} LIMIT {limit} AS OF {as_of}",
-        select_by_key(relation, columns, keys)
-    )
-}
-
-fn select_by_key(relation: &str, columns: &[String], keys: &[Vec<Option<String>>]) -> String {
-    let equals = |(column, value): (&String, &Option<String>)| match value {
-        None => format!("{} IS NULL", identifier(column)),
-        // The wire protocol cannot carry NUL in a statement.
-        Some(value) if value.contains('\0') => {
-            let escaped = value.replace('\\', "\\\\").replace('\0', "\\u0000");
-            format!("{} = E{}", identifier(column), literal(&escaped))
-        }
-        Some(value) => format!("{} = {}", identifier(column), literal(value)),
-    };
-    let condition = |key: &Vec<Option<String>>| {
-        let terms: Vec<_> = columns.iter().zip(key).map(equals).collect();
-        format!("({})", terms.join(" AND "))
-    };
-    let conditions: Vec<_> = keys.iter().map(condition).collect();
-    format!("SELECT * FROM {relation} WHERE {}", conditions.join(" OR "))
 }
 
 /// What a subscription that is never resumed reads, and from when on.

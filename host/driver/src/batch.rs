@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::dead_letter::Refused;
+use mz_sink_core::dead_letter::{KEY_VIOLATION, Refused};
 use mz_sink_core::netting;
 use mz_sink_core::pairing;
 use mz_sink_core::release::{STREAMED, Segment};
@@ -153,15 +153,15 @@ impl Prepare {
         let mut is_acknowledged = self.acknowledged.of(&segments).into_iter();
         for part in &parts {
             let chunk = load(part, &self.spill).map_err(io::Error::other)?;
-            for row in (0..chunk.rows()).filter(|_| is_acknowledged.next() != Some(true)) {
-                let view = &views[chunk.view as usize];
-                self.dead_letters.keep(&refused(
-                    view,
-                    &chunk,
-                    row,
-                    &dead.category,
-                    &dead.message,
-                ))?;
+            let view = &views[chunk.view as usize];
+            let rows = (0..chunk.rows()).filter(|_| is_acknowledged.next() != Some(true));
+            let mut rows =
+                rows.map(|row| refused(view, &chunk, row, &dead.category, &dead.message));
+            if dead.category == KEY_VIOLATION {
+                self.dead_letters
+                    .keep_violations(&rows.collect::<Vec<_>>())?;
+            } else {
+                rows.try_for_each(|row| self.dead_letters.keep(&row).map(drop))?;
             }
         }
         Ok(())

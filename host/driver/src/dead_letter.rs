@@ -38,6 +38,12 @@ pub trait DeadLetters: Send + Sync {
         self.keep(refused)
     }
 
+    /// Like [`Self::keep`] for many duplicated keys of one view. Internal.
+    #[doc(hidden)]
+    fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
+        violations.iter().try_for_each(|it| self.keep(it).map(drop))
+    }
+
     /// Durably removes the dead letters of key violations that have ended. Internal.
     #[doc(hidden)]
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
@@ -48,6 +54,9 @@ pub trait DeadLetters: Send + Sync {
 
 /// About how many bytes a log line has in addition to its texts.
 const FRAME: usize = 200;
+
+/// More duplicated keys than this share one log line.
+const MAX_LOGGED_VIOLATIONS: usize = 10;
 
 /// Only says that a row was refused, without its values.
 #[derive(Clone, Debug)]
@@ -74,6 +83,23 @@ impl DeadLetters for LogDeadLetters {
         );
         let key = key.map_or(0, |key| key.len());
         Ok((FRAME + key + refused.category.len() + refused.message.len()) as u64)
+    }
+
+    fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
+        if violations.len() <= MAX_LOGGED_VIOLATIONS {
+            return violations.iter().try_for_each(|it| self.keep(it).map(drop));
+        }
+        let first = &violations[0];
+        tracing::warn!(
+            sink_id = %self.sink_id,
+            view = %first.view.name,
+            mz_timestamp = first.chunk.timestamps[first.row],
+            category = %first.category,
+            first_key = self.log_key.then(|| keys::key_text(first.view, first.chunk, first.row)),
+            "{} keys have several rows: source.key must be unique",
+            violations.len()
+        );
+        Ok(())
     }
 }
 
@@ -118,6 +144,13 @@ impl DeadLetters for FileDeadLetters {
         Ok(line.len() as u64)
     }
 
+    fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
+        let lines = violations.iter().flat_map(|it| it.line(&self.log.sink_id));
+        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        file.append(&lines.collect::<Vec<_>>(), self.most)?;
+        self.log.keep_violations(violations)
+    }
+
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         file.clear_violations(resolved)
@@ -145,6 +178,14 @@ impl DeadLetters for Counted {
             .keep_with_server_message(refused, server_message)?;
         self.progress.dead_lettered(refused.category);
         Ok(bytes)
+    }
+
+    fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
+        self.kept_by.keep_violations(violations)?;
+        for refused in violations {
+            self.progress.dead_lettered(refused.category);
+        }
+        Ok(())
     }
 
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {

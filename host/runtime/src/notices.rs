@@ -60,6 +60,12 @@ pub fn logger(
             %sink_id,
             "everything is committed and the views can never change; watching their names for a replacement"
         ),
+        Notice::UnlistedDuplicates { object, keys } => tracing::warn!(
+            %sink_id,
+            %object,
+            keys,
+            "more keys are duplicated, too many to keep a dead letter for each"
+        ),
         Notice::ViewFailed { object } => tracing::warn!(
             %sink_id,
             %object,

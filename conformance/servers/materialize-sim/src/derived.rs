@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::error::SqlError;
 use crate::ledger::Updates;
+use crate::print::print;
 use crate::record::{RecordFormat, md5};
 use crate::row::{Row, SharedChange, consolidate};
 use crate::types::{Column, FLOAT8, INT4, INT8, NUMERIC, TEXT};
@@ -20,6 +21,8 @@ pub(crate) enum Scalar {
     Round(usize),
     /// The column at this position, cast to `int`.
     ToInteger(usize),
+    /// The column at this position, which has this type, cast to `text`.
+    ToText(usize, u32),
     /// The MD5 of the whole row.
     Digest(RecordFormat),
     Number(i128),
@@ -81,6 +84,7 @@ impl Scalar {
             // The text is copied unchanged, whatever its type is.
             Self::Column(at) => Ok(row[*at].clone()),
             Self::Round(at) => Ok(row[*at].as_deref().map(round)),
+            Self::ToText(at, oid) => Ok(row[*at].as_deref().map(|it| print(*oid, it).into())),
             Self::Digest(format) => Ok(Some(md5(&format.text(row)))),
             computed => match computed.integer(row)? {
                 Some(number) if !fits(number, oid) => Err("integer out of range".to_owned()),
@@ -105,7 +109,9 @@ impl Scalar {
                 };
                 return row[*at].as_deref().map(parse).transpose();
             }
-            Self::Round(_) | Self::Digest(_) => return Err("invalid integer".to_owned()),
+            Self::Round(_) | Self::ToText(..) | Self::Digest(_) => {
+                return Err("invalid integer".to_owned());
+            }
             Self::Binary(operator, left, right) => (operator, left, right),
         };
         let (Some(left), Some(right)) = (left.integer(row)?, right.integer(row)?) else {
@@ -137,6 +143,10 @@ impl Scalar {
                 let name = name.as_deref().unwrap_or("round");
                 return Ok(Column::exact(name, "double precision", FLOAT8, -1));
             }
+            Self::ToText(at, _) => {
+                let name = name.as_deref().unwrap_or(&input[*at].name);
+                return Ok(Column::exact(name, "text", TEXT, -1));
+            }
             Self::Digest(_) => {
                 return Ok(Column::exact(
                     name.as_deref().unwrap_or("md5"),
@@ -162,7 +172,7 @@ impl Scalar {
                 NUMERIC => Err(SqlError::unsupported("arithmetic of numerics")),
                 _ => Err(SqlError::unsupported("arithmetic of anything but integers")),
             },
-            Self::Round(_) | Self::Digest(_) => {
+            Self::Round(_) | Self::ToText(..) | Self::Digest(_) => {
                 Err(SqlError::unsupported("arithmetic of anything but integers"))
             }
             Self::Binary(_, left, right) => {

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use crate::error::{SqlError, quoted};
 use crate::filter::value_order;
 use crate::object::{Content, Object};
+use crate::print::print_rows;
 use crate::record::RecordFormat;
 use crate::row::Row;
 use crate::select::read_time;
@@ -46,8 +47,11 @@ impl Bitmap<String> {
 
 impl Bitmap<usize> {
     pub(crate) fn contains(&self, record: &[u8]) -> bool {
-        let bit = (seahash::hash(record) % self.modulus) as usize;
-        (self.bits[bit / 8] >> (bit % 8)) & 1 == 1
+        self.has_bit(seahash::hash(record) % self.modulus)
+    }
+
+    fn has_bit(&self, bit: u64) -> bool {
+        (self.bits[bit as usize / 8] >> (bit % 8)) & 1 == 1
     }
 
     pub(crate) fn share(&self, rows: u64) -> u64 {
@@ -73,6 +77,8 @@ pub(crate) enum HashOutput {
     /// A column in order, of the rows whose remainder is 0. With `by_size`, of those whose remainder is
     /// below their size, which is a second output.
     Sample { column: String, by_size: bool },
+    /// The rows whose remainder is in the bitmap.
+    Rows(Bitmap<String>),
 }
 
 pub(crate) fn positions(names: &[String], columns: &[Column]) -> Result<Vec<usize>, SqlError> {
@@ -166,6 +172,25 @@ impl HashQuery {
         });
         Ok((outputs, rows))
     }
+
+    fn rows(
+        &self,
+        input: (&Object, u64),
+        bitmap: &Bitmap<String>,
+    ) -> Result<(Vec<Column>, Vec<Row>), SqlError> {
+        let columns = &input.0.columns;
+        let (bitmap, mut rows) = (bitmap.resolve(columns)?, Vec::<Row>::new());
+        let all: Vec<_> = (0..columns.len()).collect();
+        self.scan(input, &all, |values, remainder, _| {
+            if bitmap.has_bit(remainder) {
+                let text = |it: &Option<&[u8]>| Some(String::from_utf8_lossy((*it)?).into_owned());
+                rows.push(values.iter().map(text).collect());
+            }
+        })?;
+        // The server promises no order, so a client must not rely on the sorted one.
+        rows.reverse();
+        Ok((columns.clone(), rows))
+    }
 }
 
 impl Session {
@@ -176,10 +201,12 @@ impl Session {
             .readable_at(std::slice::from_ref(&object), query.as_of)
             .await?;
         let input = (&*object, read_time(&object, as_of));
-        let (columns, rows) = match &query.output {
+        let (columns, mut rows) = match &query.output {
             HashOutput::Sums { salt, columns } => query.sums(input, salt, columns)?,
             HashOutput::Sample { column, by_size } => query.sample(input, column, *by_size)?,
+            HashOutput::Rows(bitmap) => query.rows(input, bitmap)?,
         };
+        print_rows(&mut rows, &columns);
         self.wire.describe(&columns);
         self.send_result(&rows).await
     }

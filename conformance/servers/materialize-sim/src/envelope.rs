@@ -2,6 +2,7 @@
 
 use crate::datarow;
 use crate::error::{SqlError, quoted};
+use crate::print::print;
 use crate::row::{SharedChange, ValueKey, sort_rows};
 use crate::types::{BOOL, Column, INT8, NUMERIC, TEXT};
 
@@ -151,8 +152,9 @@ impl Shape {
     /// Writes the whole message of a data row.
     pub(crate) fn data_row(&self, out: &mut Vec<u8>, time: &[u8], row: &OutputRow<'_>) {
         let at = self.start_row(out, time, row.state);
-        for value in &row.values {
-            datarow::value(out, value.map(str::as_bytes));
+        for (value, column) in row.values.iter().zip(&self.order) {
+            let printed = value.map(|stored| print(self.oids[*column], stored));
+            datarow::value(out, printed.as_deref().map(str::as_bytes));
         }
         datarow::finish(out, at);
     }

@@ -49,6 +49,7 @@ mod literal;
 mod names;
 mod object;
 mod parser;
+mod print;
 mod privileges;
 mod pushdown;
 mod record;

@@ -1,5 +1,6 @@
 //! The text form of a row, `r::text`, and its digest, as in the recording `row_digests`.
 
+use crate::print::{may_differ, print};
 use crate::types::{Column, LIST, MAP, is_array};
 
 const QUOTES: u8 = 1;
@@ -22,8 +23,8 @@ static NEEDS: [u8; 256] = {
 /// Converts the rows of one object to text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RecordFormat {
-    /// For each column, whether it is never quoted. PostgreSQL would quote arrays.
-    verbatim: Vec<bool>,
+    /// For each column, its type and whether it is never quoted. PostgreSQL would quote arrays.
+    columns: Box<[(u32, bool)]>,
 }
 
 impl RecordFormat {
@@ -32,7 +33,7 @@ impl RecordFormat {
         let is_verbatim =
             |column: &Column| matches!(column.oid, LIST | MAP) || is_array(column.oid);
         Self {
-            verbatim: columns.iter().map(is_verbatim).collect(),
+            columns: columns.iter().map(|it| (it.oid, is_verbatim(it))).collect(),
         }
     }
 
@@ -57,10 +58,14 @@ impl RecordFormat {
         for (nth, at) in columns.enumerate() {
             out.extend((nth > 0).then_some(b','));
             let Some(text) = value(at) else { continue };
+            let (oid, is_verbatim) = self.columns[at];
+            let stored = may_differ(oid, text.len()).then(|| String::from_utf8_lossy(text));
+            let printed = stored.as_deref().map(|stored| print(oid, stored));
+            let text = printed.as_deref().map_or(text, str::as_bytes);
             let needs = text
                 .iter()
                 .fold(0, |needs, byte| needs | NEEDS[usize::from(*byte)]);
-            if self.verbatim[at] || (needs == 0 && !text.is_empty()) {
+            if is_verbatim || (needs == 0 && !text.is_empty()) {
                 out.extend_from_slice(text);
                 continue;
             }

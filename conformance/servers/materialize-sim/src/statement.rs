@@ -311,6 +311,8 @@ pub(crate) enum Expression {
     Round(String),
     /// `column::int`.
     ToInteger(String),
+    /// `column::text`.
+    ToText(String),
     /// `md5(alias::text)`, the digest of the whole row.
     Digest(String),
     Number(i128),

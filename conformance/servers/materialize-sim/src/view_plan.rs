@@ -10,7 +10,7 @@ use crate::object::{Content, Derivation, Object};
 use crate::record::RecordFormat;
 use crate::reduce::Reduce;
 use crate::statement::{Expression, Grouping, Output};
-use crate::types::{Column, FLOAT8, INT8, TEXT, is_small_integer};
+use crate::types::{BOOL, Column, FLOAT8, INT8, TEXT, is_small_integer};
 
 /// `outputs` is `None` for `*`.
 pub(crate) fn plan_view(
@@ -93,7 +93,9 @@ impl Scope<'_> {
             other => other,
         };
         match expression {
-            Expression::Column(_) | Expression::Round(_) => self.scalar(expression),
+            Expression::Column(_) | Expression::Round(_) | Expression::ToText(_) => {
+                self.scalar(expression)
+            }
             _ => Err(SqlError::unsupported("GROUP BY this expression")),
         }
     }
@@ -129,6 +131,14 @@ impl Scope<'_> {
             }
             Expression::Digest(_) => Scalar::Digest(RecordFormat::new(&input.columns)),
             Expression::ToInteger(name) => self.grouped(name, Scalar::ToInteger)?,
+            Expression::ToText(name) => {
+                let oid = input.columns[position(input, name)?].oid;
+                // Their casts differ from their text on the wire.
+                if matches!(oid, BOOL | 1042) {
+                    return Err(SqlError::unsupported("this cast to text in a view"));
+                }
+                self.grouped(name, |at| Scalar::ToText(at, oid))?
+            }
             Expression::Number(number) => Scalar::Number(*number),
             Expression::Binary(operator, left, right) => Scalar::Binary(
                 *operator,
@@ -144,7 +154,7 @@ impl Scope<'_> {
     }
 
     /// Applies `function` to a column. The result must be the same for all rows of a group.
-    fn grouped(&self, name: &str, function: fn(usize) -> Scalar) -> Result<Scalar, SqlError> {
+    fn grouped(&self, name: &str, function: impl Fn(usize) -> Scalar) -> Result<Scalar, SqlError> {
         let at = position(self.input, name)?;
         let scalar = function(at);
         let determines = |part: &Scalar| *part == scalar || *part == Scalar::Column(at);

@@ -94,6 +94,13 @@ impl Index {
         self.live_bytes + size(entry) - replaced.map_or(0, |it| it.1)
     }
 
+    /// The same for several entries. It is too high if they replace each other.
+    pub fn live_bytes_with_all(&self, entries: &[Entry]) -> u64 {
+        entries.iter().fold(self.live_bytes, |bytes, entry| {
+            (bytes + self.live_bytes_with(entry)).saturating_sub(self.live_bytes)
+        })
+    }
+
     /// Whether about half of the store no longer counts, so that compaction costs amortised constant time.
     pub fn needs_compaction(&self) -> bool {
         self.stored_bytes * 10 > self.live_bytes * 19

@@ -18,7 +18,7 @@ use super::page::Corrupt;
 use super::record::RecordHasher;
 use super::rows::Layout;
 use crate::decode::Fields;
-use crate::duplicates::DuplicateKeys;
+use crate::duplicates::{DuplicateKeys, Key};
 use crate::text::parse_unsigned;
 use crate::types::{ColumnType, Frontier, View};
 
@@ -45,6 +45,39 @@ pub struct SumRequest {
 pub(crate) fn bucket_count(bytes: u64) -> usize {
     let buckets = (bytes / BUCKET_BYTES).clamp(MIN_BUCKETS, MAX_BUCKETS);
     buckets.next_power_of_two() as usize
+}
+
+/// The hashes from which the server derives the buckets of these keys.
+fn key_hashes<'a>(
+    view: &'a View,
+    keys: impl Iterator<Item = &'a Key>,
+) -> impl Iterator<Item = u64> {
+    let mut columns: Vec<_> = view
+        .key
+        .iter()
+        .map(|at| &view.columns[*at])
+        .zip(0_usize..)
+        .collect();
+    columns.sort_by_key(|(column, _)| &column.name);
+    let mut hasher = RecordHasher::new("");
+    keys.map(move |key| {
+        for (column, at) in &columns {
+            hasher.push_text(key[*at].as_deref().map(str::as_bytes), &column.ty);
+        }
+        hasher.finish()
+    })
+}
+
+/// A bitmap with the buckets of these keys. Up to 256 keys select at most one in 4,096 other rows, and the
+/// largest bitmap takes 256 KiB in SQL.
+pub(crate) fn key_bitmap(view: &View, keys: &[&Key]) -> Vec<u8> {
+    let buckets = keys.len().clamp(1, 256).next_power_of_two() << 12;
+    let mut bitmap = vec![0; buckets / 8];
+    for hash in key_hashes(view, keys.iter().copied()) {
+        let bucket = hash as usize & (buckets - 1);
+        bitmap[bucket / 8] |= 1 << (bucket % 8);
+    }
+    bitmap
 }
 
 /// The count and the sum of the digests of some rows, modulo 2^64.
@@ -118,19 +151,9 @@ impl BucketSums {
 
     /// Puts the buckets of these keys in doubt.
     pub(crate) fn doubt(&mut self, view: &View, keys: &DuplicateKeys) {
-        let (mut hasher, mask) = (RecordHasher::new(""), self.buckets.len() - 1);
-        for key in keys.0.iter() {
-            let mut fields: Vec<_> = view
-                .key
-                .iter()
-                .map(|at| &view.columns[*at])
-                .zip(key)
-                .collect();
-            fields.sort_by_key(|(column, _)| &column.name);
-            for (column, value) in fields {
-                hasher.push_text(value.as_deref().map(str::as_bytes), &column.ty);
-            }
-            self.buckets[hasher.finish() as usize & mask] += Sum::IN_DOUBT;
+        let mask = self.buckets.len() - 1;
+        for hash in key_hashes(view, keys.0.iter()) {
+            self.buckets[hash as usize & mask] += Sum::IN_DOUBT;
         }
     }
 

@@ -322,6 +322,9 @@ pub enum Notice {
     /// Everything is committed and the objects can never change, so only their names are watched.
     #[doc(hidden)]
     AwaitingReplacement,
+    /// Keys are duplicated, and get no dead letters because too many others have one. Internal.
+    #[doc(hidden)]
+    UnlistedDuplicates { object: String, keys: u64 },
     /// The object computes an error. It is read again once it is healthy.
     ViewFailed {
         /// The object.

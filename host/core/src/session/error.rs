@@ -176,6 +176,20 @@ pub enum SessionError {
         "the duplicated keys of {0} exceed 64 MiB or have too many rows; choose columns in source.key that identify a row, and run `mz-wasm-sink resnapshot`"
     )]
     TooManyDuplicates(String),
+    /// The same for a sink that recovers by itself.
+    #[doc(hidden)]
+    #[error(
+        "the duplicated keys of {0} exceed 64 MiB or have too many rows; remove the duplicates, and the \
+         sink then reads it again"
+    )]
+    AwaitingUniqueKeys(String),
+    /// The rows of a duplicated key contradict the subscriptions.
+    #[doc(hidden)]
+    #[error(
+        "a query of {0} lacks the rows of a duplicated key; check that its key is deterministic, and \
+         run `mz-wasm-sink resnapshot`"
+    )]
+    DuplicateNotFound(String),
     /// A snapshot has to start again.
     #[error("{0} was refreshed while its snapshot started")]
     Refreshed(String),
@@ -194,6 +208,7 @@ pub enum SessionError {
             GapCause::Swap => "was replaced by a different object",
             GapCause::ViewError => "produced an error",
             GapCause::Interrupted => "has an unfinished resync",
+            GapCause::DuplicateKeys => "had too many duplicated keys",
         }
     )]
     NoLedger {
@@ -300,9 +315,11 @@ impl SessionError {
             Self::TimestampTooLarge { .. } => "timestamp-too-large",
             Self::Spill(_) => "spill",
             Self::DeadLetter(_) => "dead-letter",
-            Self::KeyViolation { .. } | Self::TooManyDuplicates(_) | Self::Recount(_) => {
-                "key-violation"
-            }
+            Self::KeyViolation { .. }
+            | Self::TooManyDuplicates(_)
+            | Self::AwaitingUniqueKeys(_)
+            | Self::DuplicateNotFound(_)
+            | Self::Recount(_) => "key-violation",
             Self::Refreshed(_) => "refreshed",
             Self::Unexpected { .. } => "internal",
         }

@@ -1,112 +1,118 @@
 //! Corrects a stream whose key is not always unique.
 //!
 //! ```text
-//!   upsert rows ──> queue ──rewrite──> release
-//!                              ^  ^
-//!   SUBSCRIBE duplicated keys ─┘  └─ SELECT the surviving row AS OF t
+//!   the view's rows ──> queue ──withhold, substitute──> release
+//!                                  ^           ^
+//!   SUBSCRIBE duplicated keys ─────┘           └── SELECT their rows AS OF t
 //! ```
 //!
 //! The server's envelope sees one timestamp at a time: it reports a second row of a key as an
-//! update, and that row's removal as a delete. Every change in the number of rows of a key produces
-//! exactly one row in the upsert stream, so rewriting those rows is enough, and keeps their
-//! ordinals. A row waits until the duplicates are known for its time. [`first_row`] corrects the diff
-//! stream of a sink with previous rows.
+//! update, and that row's removal as a delete. So a row waits until the duplicates are known for its
+//! time. The changes of a key that has or had several rows are withheld. Once their timestamp is
+//! complete, one [`lookup`] finds what replaces all of them.
+//!
+//! ```text
+//!   the view     rows of key 1    Withhold    Replace     FirstRow
+//!   +(1, a)      a, b                                     -(1, b) +(1, a)
+//!   +(1, c)      a, b, c                      put a
+//!   -(1, a)      b, c                         put b       -(1, a) +(1, b)
+//!   -(1, b)      c                put c       put c       -(1, b) +(1, c)
+//! ```
+//!
+//! A restart loses which row was delivered. The first row by text depends only on the view, so snapshots,
+//! resyncs and repeated events all agree on it. The subscription could deliver that row too, but a minimum
+//! would keep every row in the cluster's memory, where a count keeps only the keys.
 
-mod first_row;
+mod correct;
+mod duplicates;
+mod lookup;
+mod row;
+#[cfg(test)]
+mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use super::command::{Command, SourceEvent};
 use super::connection::{Connection, SourceError, Step};
 use super::{Now, SessionConfig, SessionError};
-use crate::catalog::{Object, Table};
-use crate::classify::{ErrorClass, Phase, classify};
+use crate::catalog::Object;
+use crate::classify::{ErrorClass, classify};
 use crate::decode::{DecodeError, Fields};
-use crate::duplicates::{DuplicateKeys, Key};
+use crate::duplicates::{DuplicateKeys, Key, decoded, may_be_rounded};
 use crate::release::Role;
 use crate::statements;
-use crate::types::{CLOSED, Frontier, Timestamp};
-use first_row::FirstRows;
+use crate::types::{CLOSED, Frontier, Timestamp, View};
+use duplicates::{Duplicates, Overflow};
+use lookup::{Lookup, Wanted};
+use row::{KeyColumns, KeyId, OwnedRow, values};
 
-/// Positions in both streams. The key columns follow the protocol's, in the order of the key.
+/// Positions in both streams. The data columns follow the protocol's.
 const TIMESTAMP: usize = 0;
 const PROGRESSED: usize = 1;
 const CHANGE: usize = 2;
-const KEY: usize = 3;
-
-/// The most memory for the duplicated keys of one view.
-const MAX_BYTES: usize = 64 << 20;
-
-/// The most keys in one query for surviving rows.
-const KEYS_PER_QUERY: usize = 100;
-
-/// Bounds the memory for the response to a query for the rows of duplicated keys.
-const MAX_ROWS: usize = 100_000;
+const DATA: usize = 3;
 
 /// The lookup connection is closed once the stream is this far past its last query.
 const LOOKUP_IDLE_MS: u64 = 10_000;
-
-/// A row in the object's column order.
-type Values = Vec<Option<String>>;
 
 /// What the sink gets while a key has several rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WatchMode {
     Delete,
-    /// Nothing, so that the target keeps its row.
+    /// Nothing.
     Withhold,
-    /// The changes of the key's [first row](first_row).
+    /// Its first row, at every change that may have removed the row in the target.
+    Replace,
+    /// The changes of its first row, under the diff envelope.
     FirstRow,
+}
+
+impl WatchMode {
+    /// Whether a snapshot gets the rows of duplicated keys from the watch.
+    pub(super) fn supplies_rows(self) -> bool {
+        matches!(self, Self::Replace | Self::FirstRow)
+    }
 }
 
 pub(super) enum Output {
     Row(OwnedRow, Role),
-    /// A key of a diff stream has changed, and has several rows.
+    /// A withheld row whose substitute needs its ordinal. Pass that to [`KeyWatch::set_ordinal`].
+    Replaced(OwnedRow),
+    /// A key needs a dead letter, and has no row that says so.
     Violation(Timestamp, Key),
 }
 
-/// A row that outlives its block.
-pub(super) struct OwnedRow(Vec<Option<Vec<u8>>>);
-
-impl Fields for OwnedRow {
-    fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    fn get(&self, index: usize) -> Option<&[u8]> {
-        self.0.get(index)?.as_deref()
-    }
+/// Where and how a key is watched.
+pub(super) struct WatchPlan<'a> {
+    pub(super) object: &'a Object,
+    pub(super) view: &'a View,
+    pub(super) mode: WatchMode,
+    pub(super) as_of: Timestamp,
+    /// The first of two connections.
+    pub(super) connection: usize,
+    pub(super) memory_bytes: usize,
 }
 
 pub(super) struct KeyWatch {
     object: Object,
-    key: Vec<String>,
+    view: View,
     mode: WatchMode,
-    pub(super) subscription: Connection,
-    pub(super) lookup: Connection,
-    queried_at: Timestamp,
     as_of: Timestamp,
-    /// Duplicates are known for all times below this.
-    frontier: Frontier,
-    /// Keys that become duplicated (true) or stop being so, ahead of the upsert stream.
-    transitions: VecDeque<(Timestamp, Key, bool)>,
-    /// The time that the upsert stream has reached.
-    time: Timestamp,
-    /// The keys that have several rows at `time`.
-    duplicated: BTreeSet<Key>,
-    /// The keys that had several rows until just before `time`.
-    recovered: BTreeSet<Key>,
-    /// The only row of a recovered key, if it has one.
-    survivors: BTreeMap<Key, Option<Values>>,
-    /// When keys became unique, until [`Self::take_resolved`].
-    resolved: BTreeMap<Key, Timestamp>,
-    first_rows: FirstRows,
-    /// The number of lookups without a response.
-    queries: usize,
-    key_bytes: usize,
+    subscription: Connection,
+    /// The key in the subscription's rows, and in those of the view's stream.
+    watched_key: KeyColumns,
+    stream_key: KeyColumns,
+    duplicates: Duplicates,
+    lookup: Lookup,
+    queried_at: Frontier,
+    /// The keys with a put at the current time, if different keys may have the same text.
+    puts: Option<HashSet<KeyId>>,
+    /// For each data column of the stream, its position in the object. Empty until a lookup needs it.
+    sources: Vec<Option<usize>>,
     queue: VecDeque<(Timestamp, OwnedRow)>,
-    /// Whether the upsert stream waits for the first duplicates.
+    ready: VecDeque<Output>,
+    /// Whether the view's stream waits for the first duplicates.
     is_deferred: bool,
 }
 
@@ -114,70 +120,87 @@ pub(super) struct KeyWatch {
 impl std::fmt::Debug for KeyWatch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("KeyWatch")
-            .field("frontier", &self.frontier)
+            .field("frontier", &self.duplicates.frontier)
             .finish_non_exhaustive()
     }
 }
 
 impl KeyWatch {
-    /// Subscribes to the duplicated keys from `as_of` on. Uses the connections `first` and
-    /// `first + 1`.
-    pub(super) fn start(
-        object: &Object,
-        key: Vec<String>,
-        mode: WatchMode,
-        as_of: Timestamp,
-        first: usize,
-        out: &mut VecDeque<Command>,
-    ) -> Self {
-        let mut subscription = Connection::new(first);
+    /// Subscribes to the duplicated keys.
+    pub(super) fn start(plan: &WatchPlan<'_>, out: &mut VecDeque<Command>) -> Self {
+        let WatchPlan {
+            object,
+            view,
+            mode,
+            as_of,
+            connection,
+            memory_bytes,
+        } = *plan;
+        let mut subscription = Connection::new(connection);
         let relation = statements::by_id(&object.id, &object.full_name);
-        subscription.subscribe(
-            statements::subscribe_duplicates(&relation, &key, as_of),
-            out,
-        );
+        let statements = statements::subscribe_duplicated_texts(&relation, view, as_of);
+        subscription.subscribe(statements, out);
+
+        let names = view.key_names();
+        let in_object = |offset: usize| {
+            let positions = names.iter().filter_map(|name| position(object, name));
+            KeyColumns(positions.map(|at| offset + at).collect())
+        };
+        let leading = || KeyColumns((DATA..DATA + names.len()).collect());
+        let is_diff = mode == WatchMode::FirstRow;
+        let is_rounded = view
+            .key
+            .iter()
+            .any(|at| may_be_rounded(&view.columns[*at].ty));
         Self {
             object: object.clone(),
-            key,
+            view: view.clone(),
             mode,
-            subscription,
-            lookup: Connection::new(first + 1),
-            queried_at: 0,
             as_of,
-            frontier: 0,
-            transitions: VecDeque::new(),
-            time: 0,
-            duplicated: BTreeSet::new(),
-            recovered: BTreeSet::new(),
-            survivors: BTreeMap::new(),
-            resolved: BTreeMap::new(),
-            first_rows: FirstRows::default(),
-            queries: 0,
-            key_bytes: 0,
+            subscription,
+            watched_key: leading(),
+            stream_key: if is_diff { in_object(DATA) } else { leading() },
+            duplicates: Duplicates::new(as_of),
+            lookup: Lookup::new(connection + 1, object, view, in_object(0), memory_bytes),
+            queried_at: 0,
+            puts: (is_rounded && !is_diff).then(HashSet::new),
+            sources: Vec::new(),
             queue: VecDeque::new(),
+            ready: VecDeque::new(),
             is_deferred: false,
         }
     }
 
     pub(super) fn stop(mut self, out: &mut VecDeque<Command>) {
         self.subscription.disconnect(out);
-        self.lookup.disconnect(out);
+        self.lookup.connection.disconnect(out);
     }
 
-    /// Delays the upsert stream until the watch has hydrated. Otherwise the server would have to
-    /// buffer the whole snapshot meanwhile.
+    pub(super) fn connections(&self) -> [&Connection; 2] {
+        [&self.subscription, &self.lookup.connection]
+    }
+
+    /// Delays a snapshot until the watch has hydrated. Otherwise the server would have to buffer all of
+    /// it meanwhile.
     pub(super) fn defer(&mut self) {
         self.is_deferred = true;
     }
 
     /// Returns true once, when the deferred stream may start.
     pub(super) fn take_deferred(&mut self) -> bool {
-        let may_start = self.frontier > self.as_of && std::mem::take(&mut self.is_deferred);
-        if may_start {
-            self.advance(self.as_of);
-            if self.mode == WatchMode::FirstRow {
-                // The rows of a streamed snapshot do not pass through the watch.
-                self.first_rows.changed.clone_from(&self.duplicated);
+        let may_start =
+            self.duplicates.frontier > self.as_of && std::mem::take(&mut self.is_deferred);
+        // The rows of a streamed snapshot do not pass through the watch.
+        if may_start && self.mode.supplies_rows() {
+            let keys = self.duplicates.keys().map(|(key, id)| (key.clone(), id));
+            for (key, id) in keys.collect::<BTreeMap<_, _>>() {
+                self.lookup.add(Wanted {
+                    id,
+                    key,
+                    needs_letter: self.duplicates.change(id).needs_letter,
+                    remains: true,
+                    ..Wanted::default()
+                });
             }
         }
         may_start
@@ -185,17 +208,31 @@ impl KeyWatch {
 
     /// The duplicated keys, unless they are deleted from the target.
     pub(super) fn duplicates(&self) -> Option<DuplicateKeys> {
-        (self.mode != WatchMode::Delete).then(|| DuplicateKeys(Arc::new(self.duplicated.clone())))
+        let keys = self.duplicates.keys();
+        let keys = keys.map(|(key, _)| decoded(&self.view, key.clone()));
+        (self.mode != WatchMode::Delete).then(|| DuplicateKeys(Arc::new(keys.collect())))
     }
 
-    /// The keys that have become unique since the last call, and when.
+    /// The keys with dead letters that have become unique since the last call, and when.
     pub(super) fn take_resolved(&mut self) -> BTreeMap<Key, Timestamp> {
-        std::mem::take(&mut self.resolved)
+        let keys = std::mem::take(&mut self.duplicates.resolved).into_iter();
+        keys.map(|(key, time)| (decoded(&self.view, key), time))
+            .collect()
     }
 
-    /// Whether rows are waiting, so that the upsert stream must pause.
+    /// How many changes of duplicated keys have got no dead letter since the last call.
+    pub(super) fn take_unlisted(&mut self) -> u64 {
+        std::mem::take(&mut self.duplicates.unlisted)
+    }
+
+    /// Whether rows are waiting, so that the view's stream must pause.
     pub(super) fn is_blocked(&self) -> bool {
-        !self.queue.is_empty() || self.queries > 0
+        !self.queue.is_empty() || self.lookup.is_scanning()
+    }
+
+    /// Whether this is a connection of the watch that must pause.
+    pub(super) fn pauses(&self, connection: usize) -> bool {
+        connection == self.subscription.index() && self.duplicates.is_far_ahead()
     }
 
     /// Takes an event of one of the two connections.
@@ -207,73 +244,63 @@ impl KeyWatch {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
-        let step = if connection == self.subscription.index() {
-            self.subscription.handle(now, event, config, out)?
+        if connection == self.subscription.index() {
+            let closed = match self.subscription.handle(now, event, config, out) {
+                Ok(Step::Ended) => self.duplicates.close(CLOSED),
+                Ok(_) => Ok(()),
+                Err(error) if is_too_large(&error) => Err(Overflow),
+                Err(error) => return Err(error),
+            };
+            closed.map_err(|Overflow| self.overflow())?;
         } else {
-            self.lookup
-                .handle(now, event, config, out)
-                .map_err(redact)?
-        };
-        match step {
-            Step::Ended => self.frontier = CLOSED,
-            Step::Response(table) if table.rows.len() >= MAX_ROWS => {
-                return Err(SessionError::TooManyDuplicates(self.object.name()).into());
-            }
-            Step::Response(table) => {
-                self.queries = self.queries.saturating_sub(1);
-                if self.mode == WatchMode::FirstRow {
-                    self.store_first_rows(table);
-                } else {
-                    self.store_survivors(table)?;
-                }
-            }
-            Step::Pending | Step::Idle | Step::Quiet | Step::Sized(_) | Step::Selected => {}
+            self.lookup.handle(now, event, config, out)?;
+            self.queried_at = self.duplicates.frontier;
         }
-        if !self.is_blocked() && self.frontier.saturating_sub(self.queried_at) > LOOKUP_IDLE_MS {
-            self.lookup.disconnect(out);
+        let idle_ms = self.duplicates.frontier.saturating_sub(self.queried_at);
+        if !self.is_blocked() && self.lookup.is_empty() && idle_ms > LOOKUP_IDLE_MS {
+            self.lookup.connection.disconnect(out);
         }
         Ok(())
     }
 
-    /// Takes a row of the stream of duplicated keys.
-    pub(super) fn push_duplicate(
+    /// Takes a row of one of the two connections.
+    pub(super) fn handle_row(
         &mut self,
+        connection: usize,
         row: &(impl Fields + ?Sized),
     ) -> Result<(), SessionError> {
+        if connection != self.subscription.index() {
+            self.lookup.push(row);
+            return Ok(());
+        }
         if !self.subscription.accepts_row(row) {
             return Ok(());
         }
-        let time = self.time_of(row)?;
-        if is_progress(row) {
-            self.frontier = time;
-            return Ok(());
-        }
-        let is_duplicated = match row.get(CHANGE) {
-            Some(b"1") => true,
-            Some(b"-1") => false,
+        let time = self.time_of(row, &self.watched_key)?;
+        let accepted = match row.get(CHANGE) {
+            _ if is_progress(row) => self.duplicates.close(time),
+            Some(diff @ (b"1" | b"-1")) => {
+                let (id, key) = (self.watched_key.id(row), self.watched_key.key(row));
+                self.duplicates.push(time, id, key, diff == b"1")
+            }
             _ => return Err(self.invalid("mz_diff", "change of one row")),
         };
-        let key = self.key_of(row);
-        self.key_bytes += size(&key);
-        if self.key_bytes > MAX_BYTES {
-            return Err(SessionError::TooManyDuplicates(self.object.name()));
-        }
-        self.transitions.push_back((time, key, is_duplicated));
-        Ok(())
+        accepted.map_err(|Overflow| self.overflow())
     }
 
-    /// Takes a row of the upsert stream. Returns true if it can be used as it is. Otherwise
+    /// Takes a row of the view's stream. Returns true if it can be used as it is. Otherwise
     /// [`Self::pop`] returns it.
     pub(super) fn passes(&mut self, row: &(impl Fields + ?Sized)) -> Result<bool, SessionError> {
-        let time = self.time_of(row)?;
-        let is_clean =
-            self.transitions.is_empty() && self.duplicated.is_empty() && self.recovered.is_empty();
-        let is_next = self.queue.is_empty() && self.first_rows.changed.is_empty();
-        if is_next && (is_progress(row) || (is_clean && time < self.frontier)) {
+        let time = self.time_of(row, &self.stream_key)?;
+        let is_clean = time < self.duplicates.frontier
+            && self.duplicates.is_empty()
+            && (self.puts.is_none() || time == self.as_of);
+        let is_next = self.queue.is_empty() && self.lookup.is_empty();
+        if is_next && (is_clean || is_progress(row)) {
             return Ok(true);
         }
-        let values = (0..row.len()).map(|at| row.get(at).map(<[u8]>::to_vec));
-        self.queue.push_back((time, OwnedRow(values.collect())));
+        let row = OwnedRow::new(values(row, row.len()));
+        self.queue.push_back((time, row));
         Ok(false)
     }
 
@@ -284,149 +311,64 @@ impl KeyWatch {
         is_ended: bool,
         out: &mut VecDeque<Command>,
     ) -> Option<Output> {
-        if let Some(output) = self.pop_substitute(names, is_ended, out) {
-            return Some(output);
-        }
-        if self.queries > 0 {
-            return None;
-        }
-        let (time, row) = self.queue.front()?;
-        if is_progress(row) {
-            return self
-                .queue
-                .pop_front()
-                .map(|(_, row)| Output::Row(row, Role::Change));
-        }
-        if *time >= self.frontier {
-            return None;
-        }
-        if self.mode == WatchMode::FirstRow {
-            return self.pop_diff();
-        }
-        let key = self.key_of(row);
-        self.advance(*time);
-        if self.recovered.contains(&key) {
-            self.query_survivors(out);
-            return None;
-        }
-        let (_, mut row) = self.queue.pop_front()?;
-        let mut role = Role::Change;
-        let state = match self.survivors.remove(&key) {
-            Some(Some(values)) => {
-                self.fill(&mut row, &values, names);
-                "upsert"
-            }
-            Some(None) => "delete",
-            None if self.duplicated.contains(&key) => {
-                // A snapshot omits or marks the key in every mode.
-                if self.mode == WatchMode::Withhold && self.time > self.as_of {
-                    role = Role::Withheld;
-                }
-                "key_violation"
-            }
-            None => return Some(Output::Row(row, role)),
-        };
-        row.0[CHANGE] = Some(state.into());
-        Some(Output::Row(row, role))
-    }
-
-    fn fill(&self, row: &mut OwnedRow, values: &[Option<String>], names: &[String]) {
-        for (slot, name) in row.0.iter_mut().zip(names).skip(KEY) {
-            *slot = self.value(values, name).map(String::into_bytes);
-        }
-    }
-
-    fn query(&mut self, keys: &[Key], as_of: Timestamp, out: &mut VecDeque<Command>) {
-        let relation = statements::by_id(&self.object.id, &self.object.full_name);
-        let sql = if self.mode == WatchMode::FirstRow {
-            statements::limited_rows_by_key(&relation, &self.key, keys, as_of, MAX_ROWS)
-        } else {
-            statements::rows_by_key(&relation, &self.key, keys, as_of)
-        };
-        self.lookup.query(sql, Phase::Declare, out);
-        self.queries += 1;
-        self.queried_at = self.frontier;
-    }
-
-    fn advance(&mut self, time: Timestamp) {
-        if time != self.time {
-            self.recovered.clear();
-            self.time = time;
-        }
-        while let Some((at, key, is_duplicated)) =
-            self.transitions.pop_front_if(|next| next.0 <= time)
+        while self.ready.is_empty()
+            && let Some(found) = self.lookup.pop()
         {
-            if is_duplicated {
-                self.duplicated.insert(key);
-                continue;
-            }
-            // Both of the key's transitions were counted.
-            self.key_bytes = self.key_bytes.saturating_sub(2 * size(&key));
-            self.duplicated.remove(&key);
-            self.resolved.insert(key.clone(), at);
-            if at == time {
-                self.recovered.insert(key);
-            }
+            self.substitute(found, names);
         }
-    }
-
-    fn query_survivors(&mut self, out: &mut VecDeque<Command>) {
-        let rows = self.queue.iter().take_while(|(time, _)| *time == self.time);
-        let keys = rows.map(|(_, row)| self.key_of(row));
-        let keys: Vec<_> = keys
-            .filter(|key| self.recovered.contains(key))
-            .take(KEYS_PER_QUERY)
-            .collect();
-        self.query(&keys, self.time, out);
-        for key in keys {
-            self.recovered.remove(&key);
-            self.survivors.insert(key, None);
+        if !self.ready.is_empty() || self.lookup.is_scanning() {
+            return self.ready.pop_front();
         }
-    }
-
-    fn store_survivors(&mut self, table: Table) -> Result<(), SessionError> {
-        for row in table.rows {
-            let key = self.key_in(&row);
-            match self.survivors.get_mut(&key) {
-                Some(slot @ None) => *slot = Some(row),
-                _ => return Err(self.invalid(&self.key.join(", "), "unique key")),
+        let time = self.duplicates.time;
+        let is_complete = self.queue.front().map_or(is_ended, |next| next.0 > time);
+        if is_complete && !self.lookup.is_empty() {
+            if self.mode == WatchMode::FirstRow {
+                self.lookup.sort();
             }
+            self.sources.clear();
+            self.lookup.start(time, out);
+            return None;
         }
-        Ok(())
+        let frontier = self.duplicates.frontier;
+        let is_known =
+            |(time, row): &mut (Timestamp, OwnedRow)| *time < frontier || is_progress(row);
+        let (next, row) = self.queue.pop_front_if(is_known)?;
+        if is_progress(&row) {
+            return Some(Output::Row(row, Role::Change));
+        }
+        if let Some(puts) = self.puts.as_mut().filter(|_| next != time) {
+            *puts = HashSet::new();
+        }
+        self.duplicates.advance(next);
+        Some(if self.mode == WatchMode::FirstRow {
+            self.correct_diff(row)
+        } else {
+            self.correct_upsert(row)
+        })
     }
 
-    /// A column of a row that is in the object's column order.
-    fn value(&self, row: &[Option<String>], name: &str) -> Option<String> {
-        let at = self
-            .object
-            .columns
-            .iter()
-            .position(|(column, _)| column.name == name)?;
-        row.get(at)?.clone()
-    }
-
-    fn key_in(&self, values: &[Option<String>]) -> Key {
-        self.key
-            .iter()
-            .map(|name| self.value(values, name))
-            .collect()
-    }
-
-    fn key_of(&self, row: &(impl Fields + ?Sized)) -> Key {
-        let value = |at| {
-            row.get(at)
-                .map(|bytes| String::from_utf8_lossy(bytes).into_owned())
-        };
-        (KEY..KEY + self.key.len()).map(value).collect()
+    /// Completes an [`Output::Replaced`].
+    pub(super) fn set_ordinal(&mut self, ordinal: u32) {
+        if let Some(wanted) = self.lookup.last_mut() {
+            wanted.ordinal = Some(ordinal);
+        }
     }
 
     /// Also checks that the row has all key columns.
-    fn time_of(&self, row: &(impl Fields + ?Sized)) -> Result<Timestamp, SessionError> {
+    fn time_of(
+        &self,
+        row: &(impl Fields + ?Sized),
+        key: &KeyColumns,
+    ) -> Result<Timestamp, SessionError> {
         let parse = || std::str::from_utf8(row.get(TIMESTAMP)?).ok()?.parse().ok();
-        let time = (row.len() >= KEY + self.key.len()).then(parse).flatten();
+        let time = (row.len() >= DATA && key.fit(row)).then(parse).flatten();
         // A plain view of constants ignores AS OF.
         let time = time.map(|time| if time == CLOSED { self.as_of } else { time });
         time.ok_or_else(|| self.invalid("mz_timestamp", "time in milliseconds"))
+    }
+
+    fn overflow(&self) -> SessionError {
+        SessionError::TooManyDuplicates(self.object.name())
     }
 
     fn invalid(&self, column: &str, ty: &str) -> SessionError {
@@ -438,25 +380,16 @@ impl KeyWatch {
     }
 }
 
+fn position(object: &Object, name: &str) -> Option<usize> {
+    let mut columns = object.columns.iter();
+    columns.position(|(column, _)| column.name == name)
+}
+
 fn is_progress(row: &(impl Fields + ?Sized)) -> bool {
     row.get(PROGRESSED) == Some(b"t")
 }
 
-fn size(key: &Key) -> usize {
-    let values: usize = key.iter().flatten().map(String::len).sum();
-    size_of::<Key>() + size_of_val(key.as_slice()) + values
-}
-
-/// The server may quote the statement's literals, which are row values.
-fn redact(mut failure: SourceError) -> SourceError {
-    if let SourceError::Server(Phase::Declare, error) = &mut failure
-        && let Some(code) = &error.code
-        && classify(Phase::Declare, Some(code), &error.message) == ErrorClass::Fatal
-    {
-        error.message =
-            format!("the query for the row of a formerly duplicated key failed with {code}");
-        error.detail = None;
-        error.hint = Some("`mz-wasm-sink resnapshot` reads the view again".into());
-    }
-    failure
+fn is_too_large(failure: &SourceError) -> bool {
+    matches!(failure, SourceError::Server(phase, error)
+        if classify(*phase, error.code.as_deref(), &error.message) == ErrorClass::ResultTooLarge)
 }

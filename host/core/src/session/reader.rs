@@ -37,7 +37,7 @@ use crate::release::{Held, STREAMED, Segment};
 use crate::types::{Frontier, Timestamp, View};
 use admission::Estimates;
 use backlog::Backlog;
-pub(super) use duplicates::key_violation;
+pub(super) use duplicates::{check_violation, key_violations};
 use gaps::Expired;
 use rebuild::Rebuild;
 use resolve::{Lookups, Resolving};
@@ -280,10 +280,13 @@ impl Reader {
         if connection == self.spec.connections(&self.config) {
             return self.loads.current.as_ref().is_none_or(Load::has_room);
         }
-        let is_blocked = self
-            .streams
-            .get(connection)
-            .is_some_and(ViewStream::is_blocked);
+        let is_blocked = match self.streams.get(connection) {
+            Some(stream) => stream.is_blocked(),
+            None => {
+                let mut watches = self.streams.iter().flat_map(|stream| &stream.watch);
+                watches.any(|watch| watch.pauses(connection))
+            }
+        };
         !is_blocked && self.has_room(connection)
     }
 

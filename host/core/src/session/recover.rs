@@ -30,7 +30,9 @@ impl Session {
             let found = &self.reader.objects()[view];
             let object = found.object.name();
             let situation = match cause {
-                GapCause::HistoryLost => self.reader.forecast().expiry(found),
+                GapCause::HistoryLost | GapCause::DuplicateKeys => {
+                    self.reader.forecast().expiry(found)
+                }
                 GapCause::Swap => Cause::Swapped,
                 GapCause::ViewError => Cause::ViewError,
                 GapCause::Interrupted => Cause::Interrupted,

@@ -47,19 +47,21 @@ impl Appender {
         })
     }
 
-    /// Makes a line durable, unless the listed dead letters would exceed `limit`.
-    pub(super) fn append(&mut self, line: &[u8], limit: u64) -> io::Result<()> {
+    /// Makes whole lines durable, unless the listed dead letters would exceed `limit`.
+    pub(super) fn append(&mut self, lines: &[u8], limit: u64) -> io::Result<()> {
         // Somebody may have moved or removed it: what is written to it would be lost.
         if !file::is_at(&self.file, &self.path) {
             tracing::warn!(path = %self.path.display(), "the dead-letter file was moved; starting a new one");
             *self = Self::open(&self.path).map_err(io::Error::other)?;
         }
         self.catch_up()?;
-        let entry = index::parse(line).ok_or(io::ErrorKind::InvalidData)?;
+        let entries = lines.split_inclusive(|byte| *byte == b'\n');
+        let entries: Option<Vec<_>> = entries.map(index::parse).collect();
+        let entries = entries.ok_or(io::ErrorKind::InvalidData)?;
         let length = if self.indexed / MAX_GROWTH > limit {
             self.indexed
         } else {
-            self.index.live_bytes_with(&entry)
+            self.index.live_bytes_with_all(&entries)
         };
         if length > limit {
             return Err(io::Error::other(format!(
@@ -68,8 +70,8 @@ impl Appender {
                 self.path.display(),
             )));
         }
-        // One call for the whole line: lines of several workers do not mix.
-        self.file.write_all(line)?;
+        // One call, so that the lines of several workers do not mix.
+        self.file.write_all(lines)?;
         self.file.sync_data()?;
         self.catch_up()
     }

@@ -80,6 +80,10 @@ impl DeadLetters for WorkerDeadLetters {
             .keep_with_server_message(refused, server_message)
     }
 
+    fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
+        self.open()?.keep_violations(violations)
+    }
+
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
         self.open()?.clear_violations(resolved)
     }

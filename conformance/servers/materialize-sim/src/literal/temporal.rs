@@ -17,8 +17,16 @@ pub(super) fn date(text: &str) -> Option<String> {
     Some(format!("{}{era}", full.split_once(' ')?.0))
 }
 
+/// Unlike a timestamp, it keeps nanoseconds.
 pub(super) fn time(text: &str) -> Option<String> {
     let (time, is_leap) = parse_clock(text).filter(|(time, _)| *time < DAY)?;
+    if let Some((seconds, fraction)) = text.trim_end_matches('0').split_once('.')
+        && (7..=9).contains(&fraction.len())
+        && !is_leap
+    {
+        let (seconds, _) = parse_clock(seconds)?;
+        return Some(format!("{}.{fraction}", print_clock(seconds, false)));
+    }
     Some(print_clock(time, is_leap))
 }
 

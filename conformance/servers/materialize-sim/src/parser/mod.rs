@@ -259,6 +259,7 @@ impl Parser<'_> {
                 self.attempt(Self::size)
                     .or_else(|| self.attempt(Self::sums))
                     .or_else(|| self.attempt(Self::sample))
+                    .or_else(|| self.attempt(Self::bucket_rows))
                     .or_else(|| self.attempt(Self::types_of))
                     .map_or_else(|| self.select(), Ok)
             }

@@ -102,6 +102,20 @@ impl Parser<'_> {
         }))
     }
 
+    pub(super) fn bucket_rows(&mut self) -> Option<Statement> {
+        self.phrase("select * from")?;
+        let from = self.relation().ok()?;
+        self.phrase("where")?;
+        let (bitmap, as_of) = (self.bitmap()?, self.read_time().ok()?);
+        Some(Statement::Hash(HashQuery {
+            from,
+            key: bitmap.columns.clone(),
+            modulus: bitmap.modulus,
+            output: HashOutput::Rows(bitmap),
+            as_of,
+        }))
+    }
+
     fn seahash_modulo(&mut self) -> Option<(Vec<String>, u64)> {
         self.phrase("seahash ( row (")?;
         let columns = self.list(Self::identifier).ok()?;

@@ -251,6 +251,9 @@ impl Parser<'_> {
                 if self.attempt(|parser| parser.phrase(":: int")).is_some() {
                     return Ok(Expression::ToInteger(name));
                 }
+                if self.attempt(|parser| parser.phrase(":: text")).is_some() {
+                    return Ok(Expression::ToText(name));
+                }
                 if !self.symbol("(") {
                     return Ok(Expression::Column(name));
                 }

@@ -43,3 +43,17 @@ async fn floats_are_rounded_without_extra_digits() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_time_keeps_nanoseconds_and_prints_microseconds() {
+    let server = server().await;
+    let setup = [
+        "CREATE TABLE t (k time)",
+        "INSERT INTO t VALUES ('01:02:03.123456789')",
+    ];
+    let client = prepared(&server, &setup).await;
+    let printed = [[Some("01:02:03.123457".to_owned())]];
+    assert_eq!(rows(&client, "SELECT k FROM t").await.unwrap(), printed);
+    let by_text = "SELECT k FROM t WHERE k = '01:02:03.123457'";
+    assert!(rows(&client, by_text).await.unwrap().is_empty());
+}

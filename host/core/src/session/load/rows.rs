@@ -1,7 +1,6 @@
 //! Decodes and counts the rows of a slice.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use super::{Load, Tally};
 use crate::chunk::Chunk;
@@ -9,7 +8,7 @@ use crate::decode::{Decoded, Decoder, Fields};
 use crate::keys;
 use crate::release::{CHUNK_BYTES, StreamError};
 use crate::session::connection::SourceError;
-use crate::session::reader::{key_violation, stream_error};
+use crate::session::reader::{check_violation, key_violations, stream_error};
 use crate::session::{Command, SessionConfig, SessionError};
 
 impl Load {
@@ -49,7 +48,7 @@ impl Load {
             .as_ref()
             .filter(|it| !it.0.is_empty());
         let tally = &mut self.tally;
-        let before = tally.position;
+        let (before, mut violations) = (tally.position, None::<Chunk>);
         for row in rows {
             let at = open.rows();
             let decoded = decoder.decode(&row, open);
@@ -66,21 +65,24 @@ impl Load {
             }
             open.timestamps[at] = self.plan.as_of;
             tally.multiplicity = tally.multiplicity.saturating_add(open.count(at));
-            if omitted.is_some_and(|it| it.0.contains(&keys::key(view, open, at))) {
+            let is_omitted = omitted.is_some_and(|it| it.0.contains(&keys::key(view, open, at)));
+            if !self.plan.counts_first && (is_omitted || open.count(at) > 1) {
+                return Err(recount());
+            }
+            if is_omitted {
+                tally.has_violations |= is_violation;
                 open.pop();
                 continue;
             }
-            if !self.plan.counts_first && open.count(at) > 1 {
-                return Err(recount());
-            }
             if is_violation {
-                let letter =
-                    key_violation(Arc::new(open.slice(at..at + 1)), &self.plan.views, config)?;
+                check_violation(open, at, config)?;
                 if !self.plan.counts_first {
                     return Err(recount());
                 }
-                // These are durable before the write begins.
-                out.extend(self.is_counting.then_some(letter));
+                if self.is_counting {
+                    let violations = violations.get_or_insert_with(|| open.empty_like());
+                    violations.push_from(open, at);
+                }
                 tally.has_violations = true;
                 if !self.plan.marks_violations {
                     open.pop();
@@ -103,6 +105,8 @@ impl Load {
             tally.position += 1;
             tally.rows += 1;
         }
+        // These are durable before the write begins.
+        out.extend(violations.map(|rows| key_violations(rows, &self.plan.views, None)));
         let (expected, found) = (self.rows[index], tally.rows);
         if found > expected {
             return Err(broken(StreamError::WrongCount { expected, found }));

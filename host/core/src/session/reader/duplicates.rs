@@ -12,9 +12,10 @@ use crate::dead_letter::KEY_VIOLATION;
 use crate::decode::DecodeError;
 use crate::duplicates::{Key, ResolvedViolations};
 use crate::ledger::{Layout, RowCodec};
-use crate::release::Segment;
-use crate::session::command::{Command, DeadLetter};
-use crate::session::key_watch::{KeyWatch, WatchMode};
+use crate::recovery::Keyword;
+use crate::release::{CHUNK_BYTES, Segment};
+use crate::session::command::{Command, DeadLetter, Notice};
+use crate::session::key_watch::WatchMode;
 use crate::session::writer::Reload;
 use crate::session::{OnKeyViolation, SessionConfig, SessionError};
 use crate::types::{Envelope, Timestamp, View};
@@ -25,24 +26,41 @@ impl Reader {
         let (spec, config) = (&self.spec, &self.config);
         let is_watched = spec.relies_on_key(config, &config.views[view])
             && spec.watches_key(&self.objects[view], &self.views[view].key_names());
+        let stores_rows = !spec.sends_events() || spec.declares(Keyword::StoresState);
+        let continues = config.on_key_violation != OnKeyViolation::Stall;
         is_watched.then(|| match config.envelope {
             Envelope::Diff => WatchMode::FirstRow,
-            Envelope::Upsert if spec.keeps_duplicated_keys() => WatchMode::Withhold,
-            Envelope::Upsert => WatchMode::Delete,
+            Envelope::Upsert if !spec.keeps_duplicated_keys() => WatchMode::Delete,
+            Envelope::Upsert if stores_rows && continues => WatchMode::Replace,
+            Envelope::Upsert => WatchMode::Withhold,
         })
     }
 
+    /// Takes a row with a duplicated key. Dead letters are collected, so that many cost one write.
     pub(super) fn report_violation(
         &mut self,
-        chunk: Arc<Chunk>,
+        row: &Chunk,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
-        self.backlog.withheld_at = chunk.timestamps.first().copied();
-        out.push_back(key_violation(chunk, &self.views, &self.config)?);
+        check_violation(row, 0, &self.config)?;
+        self.backlog.withheld_at = row.timestamps.first().copied();
+        let view = row.view as usize;
+        let violations = &mut self.streams[view].violations;
+        let violations = violations.get_or_insert_with(|| row.empty_like());
+        violations.push_from(row, 0);
+        if violations.byte_len() >= CHUNK_BYTES {
+            self.write_letters(view, out);
+        }
         Ok(())
     }
 
-    /// Reports a violation under the diff envelope, which has no row for one.
+    fn write_letters(&mut self, view: usize, out: &mut VecDeque<Command>) {
+        if let Some(rows) = self.streams[view].violations.take() {
+            out.push_back(key_violations(rows, &self.views, self.watch_mode(view)));
+        }
+    }
+
+    /// Reports a violation that no row of the stream shows.
     pub(super) fn report_key(
         &mut self,
         index: usize,
@@ -63,13 +81,20 @@ impl Reader {
                 error: DecodeError::BadValue { column, ty }.into(),
             });
         }
-        self.report_violation(Arc::new(chunk), out)
+        self.report_violation(&chunk, out)
     }
 
-    /// Clears the dead letters of the keys that have become unique.
-    pub(super) fn clear_resolved(&mut self, view: usize, out: &mut VecDeque<Command>) {
-        let watch = self.streams[view].watch.as_mut();
-        let keys = watch.map(KeyWatch::take_resolved).unwrap_or_default();
+    /// Writes the collected dead letters, and clears those of the keys that have become unique.
+    pub(super) fn update_letters(&mut self, view: usize, out: &mut VecDeque<Command>) {
+        self.write_letters(view, out);
+        let Some(watch) = &mut self.streams[view].watch else {
+            return;
+        };
+        if let keys @ 1.. = watch.take_unlisted() {
+            let object = self.objects[view].object.name();
+            out.push_back(Command::Tell(Notice::UnlistedDuplicates { object, keys }));
+        }
+        let keys = watch.take_resolved();
         if !keys.is_empty() && self.spec.keeps_duplicated_keys() {
             let resolved =
                 ResolvedViolations::of_keys(&self.config.sink_id, &self.views[view], keys);
@@ -102,26 +127,36 @@ impl Reader {
     }
 }
 
-/// The dead letter for a duplicated key, or the error if the policy is to stall.
-pub(in crate::session) fn key_violation(
-    chunk: Arc<Chunk>,
-    views: &Arc<[View]>,
+/// Fails for a row with a duplicated key if the policy is to stall.
+pub(in crate::session) fn check_violation(
+    chunk: &Chunk,
+    row: usize,
     config: &SessionConfig,
-) -> Result<Command, SessionError> {
+) -> Result<(), SessionError> {
     if config.on_key_violation == OnKeyViolation::Stall {
         return Err(SessionError::KeyViolation {
             object: config.views[chunk.view as usize].object.clone(),
-            time: chunk.timestamps[0],
+            time: chunk.timestamps[row],
         });
     }
-    let effect = match config.envelope {
-        Envelope::Upsert => "none of them is written",
-        Envelope::Diff => "only one of them is sent",
+    Ok(())
+}
+
+/// The dead letters for rows with duplicated keys.
+pub(in crate::session) fn key_violations(
+    rows: Chunk,
+    views: &Arc<[View]>,
+    mode: Option<WatchMode>,
+) -> Command {
+    let effect = match mode {
+        Some(WatchMode::Replace) => "only one of them is written",
+        Some(WatchMode::FirstRow) => "only one of them is sent",
+        _ => "none of them is written",
     };
-    Ok(Command::DeadLetter(Box::new(DeadLetter {
+    Command::DeadLetter(Box::new(DeadLetter {
         views: views.clone(),
-        segments: vec![Segment::alone(chunk)],
+        segments: vec![Segment::alone(Arc::new(rows))],
         category: KEY_VIOLATION.into(),
         message: format!("several rows have this key, so {effect}: source.key must be unique"),
-    })))
+    }))
 }

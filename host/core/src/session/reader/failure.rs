@@ -11,7 +11,7 @@ use crate::recovery::{Cause, Recovery, Strategy};
 use crate::server_error::ServerError;
 use crate::session::command::{Command, Notice};
 use crate::session::connection::SourceError;
-use crate::session::{Now, OnHistoryLoss, SessionError};
+use crate::session::{Now, OnHistoryLoss, OnKeyViolation, SessionError};
 
 /// The longest wait between two lookups of a dropped view. A name watch ends it earlier.
 const MAX_AWAIT: Duration = Duration::from_secs(10);
@@ -38,6 +38,9 @@ impl Reader {
                 return Outcome::Nothing;
             }
             SourceError::Temporary(error) => return self.again(now, true, error, out),
+            SourceError::Final(SessionError::TooManyDuplicates(object)) => {
+                return self.await_unique_keys(now, view, object, out);
+            }
             SourceError::Final(error) => return Outcome::Failed(error),
         };
         let class = classify(phase, error.code.as_deref(), &error.message);
@@ -108,6 +111,28 @@ impl Reader {
         let wait = self.retries.backoff(&self.config.retry);
         let class = ErrorClass::StreamPoisoned;
         self.wait(now, wait, SessionError::Server { class, error }, out);
+        Outcome::Nothing
+    }
+
+    /// Gives up the changes of a view whose duplicates cannot be tracked, if the sink may close a gap. It is
+    /// then read again, outside the retry budget, until few enough are left.
+    fn await_unique_keys(
+        &mut self,
+        now: Now,
+        view: usize,
+        object: String,
+        out: &mut VecDeque<Command>,
+    ) -> Outcome {
+        let recovery = self.after_history_loss(view);
+        let may_reread = matches!(recovery, Recovery::Resync | Recovery::Snapshot)
+            && self.config.on_key_violation != OnKeyViolation::Stall;
+        let is_new = may_reread && self.expire(view, GapCause::DuplicateKeys, recovery);
+        // A single run tries the present once, because the duplicates may lie in the past.
+        if !may_reread || (self.context.is_once && !is_new) {
+            return Outcome::Failed(SessionError::TooManyDuplicates(object));
+        }
+        let wait = self.retries.backoff(&self.config.retry);
+        self.wait(now, wait, SessionError::AwaitingUniqueKeys(object), out);
         Outcome::Nothing
     }
 

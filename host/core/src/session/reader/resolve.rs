@@ -66,7 +66,7 @@ impl Reader {
         streams
             .chain([&self.side.connection])
             .chain(self.loads.current.iter().map(|load| &load.connection))
-            .chain(watches.flat_map(|watch| [&watch.subscription, &watch.lookup]))
+            .chain(watches.flat_map(|watch| watch.connections()))
             .find(|connection| connection.index() == index)
             .map_or_else(Vec::new, Connection::next_statements)
     }

@@ -164,8 +164,8 @@ impl Reader {
                 size,
             )
         };
-        let omitted =
-            |view| (self.watch_mode(view) != Some(WatchMode::FirstRow)).then(Default::default);
+        let is_supplied = |view| self.watch_mode(view).is_some_and(WatchMode::supplies_rows);
+        let omitted = |view| (!is_supplied(view)).then(Default::default);
         let plan = LoadPlan {
             omitted: (0..self.views.len()).map(omitted).collect(),
             views: self.views.clone(),

@@ -12,7 +12,7 @@ use crate::release::{Start, resume_as_of};
 use crate::scan::Scan;
 use crate::session::Now;
 use crate::session::command::{Command, Notice};
-use crate::session::key_watch::KeyWatch;
+use crate::session::key_watch::{KeyWatch, WatchPlan};
 use crate::slice::Relation;
 use crate::types::{CLOSED, Frontier, Timestamp, View};
 
@@ -280,7 +280,6 @@ impl Reader {
                 start,
             }));
         }
-        let key = self.views[view].key_names();
         let rows_from = match start {
             // The load reads the snapshot, which looks empty in this stream.
             Start::SnapshotAt(as_of) if self.loads.current.is_some() => {
@@ -299,11 +298,19 @@ impl Reader {
         }
         self.streams[view].scan = Some(scan);
         let watch = start.as_of().zip(self.watch_mode(view));
-        let connection = self.watch_connection(view);
+        let watch = watch.map(|(as_of, mode)| {
+            let plan = WatchPlan {
+                object,
+                view: &self.views[view],
+                mode,
+                as_of,
+                connection: self.watch_connection(view),
+                memory_bytes: self.config.memory_bytes,
+            };
+            KeyWatch::start(&plan, out)
+        });
         let stream = &mut self.streams[view];
-        stream.duplicates = None;
-        stream.watch =
-            watch.map(|(as_of, mode)| KeyWatch::start(object, key, mode, as_of, connection, out));
+        (stream.watch, stream.duplicates) = (watch, None);
         match &mut stream.watch {
             Some(watch) if start.is_snapshot() => watch.defer(),
             _ => self.open_piece(view, out),

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::{Outcome, Phase, Reader};
+use crate::chunk::Chunk;
 use crate::classify::{ErrorClass, classify};
 use crate::decode::{Decoder, Fields};
 use crate::duplicates::DuplicateKeys;
@@ -32,6 +33,8 @@ pub(super) struct ViewStream {
     pub(super) watch: Option<KeyWatch>,
     /// Those of the snapshot. They outlive the watch, which may end before the snapshot is taken.
     pub(super) duplicates: Option<DuplicateKeys>,
+    /// The duplicated keys whose dead letters are not written yet.
+    pub(super) violations: Option<Chunk>,
     pub(super) reservation: Reservation,
     /// Whether the current piece of the scan has yet to ask for its reservation.
     pub(super) is_due: bool,
@@ -50,6 +53,7 @@ impl ViewStream {
             scan: None,
             watch: None,
             duplicates: None,
+            violations: None,
             reservation: Reservation::new(index),
             is_due: false,
             readable: Readable::Held,
@@ -66,6 +70,7 @@ impl ViewStream {
         if let Some(watch) = self.watch.take() {
             watch.stop(out);
         }
+        self.violations = None;
         self.decoder = None;
         self.scan = None;
     }
@@ -190,7 +195,7 @@ impl Reader {
             let Some(watch) = &mut stream.watch else {
                 return Outcome::Nothing;
             };
-            rows.try_for_each(|row| Ok(watch.push_duplicate(&row)?))
+            rows.try_for_each(|row| Ok(watch.handle_row(connection, &row)?))
         } else if rows
             .peek()
             .is_some_and(|row| stream.connection.accepts_row(row))
@@ -251,6 +256,12 @@ impl Reader {
             }
             match watch.pop(&stream.names, stream.connection.is_ended(), out) {
                 Some(Output::Row(row, role)) => self.accept(view, &row, role, out)?,
+                Some(Output::Replaced(row)) => {
+                    self.accept(view, &row, Role::Withheld, out)?;
+                    if let Some(watch) = &mut self.streams[view].watch {
+                        watch.set_ordinal(self.backlog.held[view].withheld_ordinal);
+                    }
+                }
                 Some(Output::Violation(time, key)) => self.report_key(view, time, &key, out)?,
                 None => return self.end_if_drained(view, out),
             }
@@ -285,11 +296,11 @@ impl Reader {
                 if self.backlog.held.iter().all(|it| it.closed().is_some()) {
                     self.retries.recovered();
                 }
-                self.clear_resolved(view, out);
+                self.update_letters(view, out);
                 self.has_advanced(view, out);
             }
             Accepted::KeyViolation(chunk) => {
-                self.report_violation(chunk, out)?;
+                self.report_violation(&chunk, out)?;
                 self.backlog.changes_read += 1;
             }
         }
@@ -317,7 +328,7 @@ impl Reader {
         if !is_drained(&self.streams[view]) {
             return Ok(());
         }
-        self.clear_resolved(view, out);
+        self.update_letters(view, out);
         if let Some(watch) = self.streams[view].watch.take() {
             watch.stop(out);
         }

@@ -19,6 +19,22 @@ impl Site {
         std::fs::write(self.directory.join("mz-wasm-sink.toml"), text).unwrap();
     }
 
+    /// Configures turbopuffer with the names that [`Self::documents`] expects.
+    pub(super) async fn init_turbopuffer(&self) {
+        self.init(&format!("{} --sink-id e2e", self.turbopuffer()), "")
+            .await;
+        self.edit("[sink]", "[sink]\ncontrol_namespace = 'checkpoints'");
+    }
+
+    /// What readers of turbopuffer see.
+    pub(super) async fn documents(&self) -> Vec<Value> {
+        let target = &self.world.target;
+        match target.committed().await.unwrap() {
+            Some(committed) => target.documents(&committed.namespace, false).await.unwrap(),
+            None => Vec::new(),
+        }
+    }
+
     async fn insert_rows(&self, rows: &str) {
         self.sql(&[&format!("INSERT INTO data.blue VALUES {rows}")])
             .await;
@@ -203,6 +219,35 @@ async fn redis_has_the_new_row_after_an_insert_and_a_delete() {
     assert_eq!(site.outcome(&mut host).await.1, 0);
     let output = site.command("verify", 0).await;
     assert!(output.contains("5 rows are equal"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_document_of_a_duplicated_key_follows_the_view_across_a_resync() {
+    let site = Site::new().await;
+    site.init_turbopuffer().await;
+    site.insert_rows("(1, 'twin')").await;
+    let expect = async |host: &mut Host, value: &str| {
+        let is_expected = |it: &Value| it["v"] == value;
+        until(host, async |_| {
+            site.documents().await.iter().any(is_expected)
+        })
+        .await;
+    };
+    let mut host = site.start("run");
+    expect(&mut host, "a").await;
+    site.sql(&["UPDATE data.blue SET v = 'revoked' WHERE k = 1"])
+        .await;
+    expect(&mut host, "revoked").await;
+
+    host.kill_9().unwrap();
+    site.sql(&["UPDATE data.blue SET v = 'in a gap' WHERE k = 1"])
+        .await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    let mut host = site.start("run");
+    expect(&mut host, "in a gap").await;
+    logged(&mut host, "resynced", 1).await;
+    assert_eq!(site.outcome(&mut host).await.1, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

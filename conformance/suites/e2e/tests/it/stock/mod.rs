@@ -12,6 +12,7 @@
 
 mod computed;
 mod constants;
+mod duplicates;
 mod flags;
 mod history;
 mod keys;

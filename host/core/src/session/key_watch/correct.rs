@@ -1,0 +1,131 @@
+//! Decides which changes are withheld, and what replaces them.
+
+use super::duplicates::KeyState;
+use super::lookup::Wanted;
+use super::row::{OwnedRow, values};
+use super::{CHANGE, DATA, KeyWatch, Output, WatchMode, position};
+use crate::decode::Fields;
+use crate::ordinals::BucketOrdinals;
+use crate::release::Role;
+
+/// The ordinal of a row that replaces no particular change. Its key identifies it within its timestamp.
+const SUBSTITUTE_ORDINAL: u32 = BucketOrdinals::FIRST - 1;
+
+impl KeyWatch {
+    pub(super) fn correct_diff(&mut self, row: OwnedRow) -> Output {
+        let id = self.stream_key.id(&row);
+        let state = self.duplicates.state(id);
+        if state == KeyState::Unique {
+            return Output::Row(row, Role::Change);
+        }
+        if self.lookup.get_mut(id).is_none() {
+            self.lookup.add(Wanted {
+                id,
+                key: self.stream_key.key(&row),
+                needs_letter: self.duplicates.change(id).needs_letter,
+                needs_before: true,
+                remains: state == KeyState::Duplicated,
+                ..Wanted::default()
+            });
+        }
+        Output::Row(row, Role::Withheld)
+    }
+
+    pub(super) fn correct_upsert(&mut self, mut row: OwnedRow) -> Output {
+        let id = self.stream_key.id(&row);
+        let is_put = row.get(CHANGE) == Some(b"upsert");
+        let is_delete = row.get(CHANGE) == Some(b"delete");
+        let is_snapshot = self.duplicates.time == self.as_of;
+        let state = self.duplicates.state(id);
+        let (needs_letter, needs_row) = match (state, self.mode) {
+            (KeyState::Unique, _) => {
+                let puts = self.puts.as_mut().filter(|_| !is_snapshot);
+                // A key that moves by less than a microsecond is put and deleted, in either order.
+                let has_moved = puts.is_some_and(|puts| {
+                    puts.extend(is_put.then_some(id));
+                    is_delete && puts.contains(&id)
+                });
+                let role = if has_moved {
+                    Role::Withheld
+                } else {
+                    Role::Change
+                };
+                return Output::Row(row, role);
+            }
+            (KeyState::Recovered, _) => (false, true),
+            (KeyState::Duplicated, WatchMode::Replace) => {
+                let change = self.duplicates.change(id);
+                // The put that duplicates a key only adds a row, so the one in the target is still there.
+                (change.needs_letter, !(change.is_first && is_put))
+            }
+            (KeyState::Duplicated, WatchMode::Withhold) if !is_snapshot => {
+                (self.duplicates.change(id).needs_letter, false)
+            }
+            (KeyState::Duplicated, _) => {
+                row.set(CHANGE, "key_violation");
+                return Output::Row(row, Role::Change);
+            }
+        };
+        let change = if needs_letter {
+            "key_violation"
+        } else {
+            "delete"
+        };
+        row.set(CHANGE, change);
+        if !needs_row {
+            return Output::Row(row, Role::Withheld);
+        }
+        let is_duplicated = state == KeyState::Duplicated;
+        if let Some(wanted) = self.lookup.get_mut(id) {
+            // The server has several keys with this text, so one change does not tell what is left.
+            (wanted.remains, wanted.needs_before) = (is_duplicated, !is_duplicated);
+            return Output::Row(row, Role::Withheld);
+        }
+        // A single delete leaves one of two rows.
+        let remains = is_duplicated || is_delete;
+        self.lookup.add(Wanted {
+            id,
+            key: self.stream_key.key(&row),
+            needs_before: !remains,
+            remains,
+            ..Wanted::default()
+        });
+        Output::Replaced(row)
+    }
+
+    /// Queues what replaces the withheld changes of a key.
+    pub(super) fn substitute(&mut self, found: Wanted, names: &[String]) {
+        if self.sources.is_empty() {
+            let names = names.iter().skip(DATA);
+            self.sources = names.map(|name| position(&self.object, name)).collect();
+        }
+        let (time, sources) = (self.duplicates.time, &self.sources);
+        let role = Role::Substitute(found.ordinal.unwrap_or(SUBSTITUTE_ORDINAL));
+        let mut buffer = itoa::Buffer::new();
+        let printed = buffer.format(time);
+        let head = |change: &'static str| [printed, "f", change].map(|it| Some(it.as_bytes()));
+        let whole = |change: &'static str, row: &OwnedRow| {
+            let data = sources.iter().map(|at| row.get((*at)?));
+            Output::Row(OwnedRow::new(head(change).into_iter().chain(data)), role)
+        };
+        match (self.mode, &found.before, &found.after) {
+            (WatchMode::FirstRow, Some(before), Some(after))
+                if values(before, before.len()).eq(values(after, after.len())) => {}
+            (WatchMode::FirstRow, before, after) => {
+                self.ready.extend(before.iter().map(|row| whole("-1", row)));
+                self.ready.extend(after.iter().map(|row| whole("1", row)));
+            }
+            (_, _, Some(after)) => self.ready.push_back(whole("upsert", after)),
+            (_, _, None) => {
+                let key = |at: usize| found.key.get(at)?.as_deref().map(str::as_bytes);
+                let row = head("delete")
+                    .into_iter()
+                    .chain((0..sources.len()).map(key));
+                self.ready.push_back(Output::Row(OwnedRow::new(row), role));
+            }
+        }
+        if found.needs_letter {
+            self.ready.push_back(Output::Violation(time, found.key));
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Tracks which keys have several rows at the time that the view's stream has reached.
+
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+
+use super::row::KeyId;
+use crate::duplicates::Key;
+use crate::types::{Frontier, Timestamp};
+
+/// The most memory for the keys that are duplicated at one time.
+pub(super) const MAX_BYTES: usize = 64 << 20;
+
+/// The most duplicated keys that have dead letters at one time. Reloading a table duplicates all of its
+/// keys, and storing and clearing a dead letter costs several times as much as delivering a row.
+pub(super) const MAX_LETTERS: usize = 10_000;
+
+/// The duplicated keys exceed [`MAX_BYTES`].
+pub(super) struct Overflow;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeyState {
+    Unique,
+    Duplicated,
+    /// It had several rows until just now.
+    Recovered,
+}
+
+/// A change of a duplicated key.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Change {
+    /// Whether this is the key's first change since it was unique.
+    pub(super) is_first: bool,
+    pub(super) needs_letter: bool,
+}
+
+struct Duplicate {
+    key: Key,
+    since: Timestamp,
+    changed_at: Option<Timestamp>,
+    has_letter: bool,
+}
+
+struct Transition {
+    time: Timestamp,
+    id: KeyId,
+    /// `None` if it stops being duplicated.
+    key: Option<Key>,
+}
+
+impl Transition {
+    fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.key.as_ref().map_or(0, size)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Duplicates {
+    as_of: Timestamp,
+    /// Transitions are known for all times below this.
+    pub(super) frontier: Frontier,
+    /// The size of the keys that are duplicated after the last known transition.
+    newest_bytes: usize,
+    /// Those after `time`.
+    transitions: VecDeque<Transition>,
+    transition_bytes: usize,
+    /// The time that the view's stream has reached.
+    pub(super) time: Timestamp,
+    duplicated: HashMap<KeyId, Duplicate>,
+    recovered: HashSet<KeyId>,
+    letters: usize,
+    /// When the keys that may have dead letters became unique, until the caller takes them.
+    pub(super) resolved: BTreeMap<Key, Timestamp>,
+    /// How many changes got no dead letter, until the caller takes the number.
+    pub(super) unlisted: u64,
+}
+
+impl Duplicates {
+    pub(super) fn new(as_of: Timestamp) -> Self {
+        Self {
+            as_of,
+            time: as_of,
+            ..Self::default()
+        }
+    }
+
+    /// Takes a key that becomes duplicated or stops being so. They arrive in time order.
+    pub(super) fn push(
+        &mut self,
+        time: Timestamp,
+        id: KeyId,
+        key: Key,
+        is_duplicated: bool,
+    ) -> Result<(), Overflow> {
+        self.close(time)?;
+        self.newest_bytes = if is_duplicated {
+            self.newest_bytes + size(&key)
+        } else {
+            self.newest_bytes.saturating_sub(size(&key))
+        };
+        // The rest of this timestamp can remove no more than what was there before it.
+        if self.newest_bytes > 2 * MAX_BYTES {
+            return Err(Overflow);
+        }
+        let key = is_duplicated.then_some(key);
+        let transition = Transition { time, id, key };
+        self.transition_bytes += transition.memory_bytes();
+        self.transitions.push_back(transition);
+        Ok(())
+    }
+
+    /// Notes that all transitions below `frontier` have arrived.
+    pub(super) fn close(&mut self, frontier: Frontier) -> Result<(), Overflow> {
+        if frontier <= self.frontier {
+            return Ok(());
+        }
+        if self.newest_bytes > MAX_BYTES {
+            return Err(Overflow);
+        }
+        self.frontier = frontier;
+        // The keys that are duplicated at the start need no change of the view to take effect.
+        self.advance(self.time);
+        Ok(())
+    }
+
+    /// Whether no transitions should be read until the view's stream has used up some.
+    pub(super) fn is_far_ahead(&self) -> bool {
+        let is_usable = |next: &Transition| next.time < self.frontier;
+        self.transition_bytes > MAX_BYTES && self.transitions.front().is_some_and(is_usable)
+    }
+
+    /// Whether every key is unique from now until the frontier.
+    pub(super) fn is_empty(&self) -> bool {
+        self.transitions.is_empty() && self.duplicated.is_empty() && self.recovered.is_empty()
+    }
+
+    /// Moves to a time below the frontier.
+    pub(super) fn advance(&mut self, time: Timestamp) {
+        if time != self.time {
+            (self.time, self.recovered) = (time, HashSet::new());
+            if self.duplicated.is_empty() {
+                self.duplicated.shrink_to_fit();
+            }
+        }
+        while let Some(next) = self.transitions.pop_front_if(|next| next.time <= time) {
+            self.transition_bytes -= next.memory_bytes();
+            if let Some(key) = next.key {
+                let duplicate = Duplicate {
+                    key,
+                    since: next.time,
+                    changed_at: None,
+                    has_letter: false,
+                };
+                self.duplicated.insert(next.id, duplicate);
+            } else if let Some(ended) = self.duplicated.remove(&next.id) {
+                self.recovered
+                    .extend((next.time == time).then_some(next.id));
+                self.letters -= usize::from(ended.has_letter);
+                if ended.has_letter || ended.since == self.as_of {
+                    self.resolved.insert(ended.key, next.time);
+                }
+            }
+        }
+        if self.transitions.is_empty() {
+            self.transitions.shrink_to_fit();
+        }
+    }
+
+    pub(super) fn state(&self, id: KeyId) -> KeyState {
+        if self.duplicated.contains_key(&id) {
+            KeyState::Duplicated
+        } else if self.recovered.contains(&id) {
+            KeyState::Recovered
+        } else {
+            KeyState::Unique
+        }
+    }
+
+    /// Notes that a key changes at the current time. Does nothing unless it is duplicated.
+    pub(super) fn change(&mut self, id: KeyId) -> Change {
+        let Some(duplicate) = self.duplicated.get_mut(&id) else {
+            return Change::default();
+        };
+        if duplicate.changed_at.replace(self.time) == Some(self.time) {
+            return Change::default();
+        }
+        if !duplicate.has_letter && self.letters < MAX_LETTERS {
+            duplicate.has_letter = true;
+            self.letters += 1;
+        }
+        self.unlisted += u64::from(!duplicate.has_letter);
+        Change {
+            is_first: duplicate.since == self.time && self.time > self.as_of,
+            needs_letter: duplicate.has_letter,
+        }
+    }
+
+    /// The duplicated keys, in no particular order.
+    pub(super) fn keys(&self) -> impl Iterator<Item = (&Key, KeyId)> {
+        self.duplicated.iter().map(|(id, it)| (&it.key, *id))
+    }
+}
+
+fn size(key: &Key) -> usize {
+    let values: usize = key.iter().flatten().map(String::len).sum();
+    size_of::<Key>() + size_of_val(key.as_slice()) + values
+}

@@ -1,0 +1,319 @@
+//! Reads the first row, by text, of each key that a timestamp needs one for.
+//!
+//! ```text
+//!   collect keys ──> [scan at t - 1] ──> scan at t ──> found: hand out in order
+//!                          ^────── the keys whose rows did not fit ──────┘
+//! ```
+//!
+//! One scan serves any number of keys, because it selects their hash buckets. A few keys whose text is
+//! exact are compared with literals instead, for which the server can use an index.
+//!
+//! Every key has several rows at `t - 1` or at `t`. So if neither scan finds it, the filter is wrong and
+//! the key is not gone: all buckets are read then.
+
+use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
+
+use super::row::{KeyColumns, KeyId, OwnedRow, values};
+use crate::catalog::Object;
+use crate::classify::{ErrorClass, Phase, classify};
+use crate::decode::Fields;
+use crate::duplicates::{Key, is_exact};
+use crate::ledger::key_bitmap;
+use crate::session::command::{Command, SourceEvent};
+use crate::session::connection::{Connection, SourceError, Step};
+use crate::session::{Now, SessionConfig, SessionError};
+use crate::statements;
+use crate::types::{Timestamp, View};
+
+/// The most keys that are compared with literals.
+const MAX_LITERALS: usize = 100;
+
+/// The memory for found rows if `buffer.memory` is smaller.
+const MIN_BYTES: usize = 8 << 20;
+
+/// The size of a bitmap that selects a range of buckets, and so the most ranges.
+const RANGE_BITMAP_BYTES: usize = 512;
+
+/// A key to look up, and its rows once they are found.
+#[derive(Default)]
+pub(super) struct Wanted {
+    pub(super) id: KeyId,
+    pub(super) key: Key,
+    /// That of the change that its row replaces.
+    pub(super) ordinal: Option<u32>,
+    pub(super) needs_letter: bool,
+    pub(super) needs_before: bool,
+    /// Whether it is known to have a row at the time of the lookup.
+    pub(super) remains: bool,
+    /// Its first row just before that time, in the object's column order.
+    pub(super) before: Option<OwnedRow>,
+    /// The same at that time.
+    pub(super) after: Option<OwnedRow>,
+}
+
+impl Wanted {
+    fn is_found(&self) -> bool {
+        self.after.is_some() || (self.before.is_some() && !self.remains)
+    }
+
+    /// Returns how many bytes that frees.
+    fn clear(&mut self) -> usize {
+        let rows = [self.before.take(), self.after.take()];
+        rows.iter().flatten().map(OwnedRow::memory_bytes).sum()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Idle,
+    ScanningBefore,
+    ScanningAfter,
+    Found,
+}
+
+/// Which rows a scan selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Filter {
+    Keys,
+    /// One of `count` ranges, which together have all buckets.
+    Range {
+        index: usize,
+        count: usize,
+    },
+}
+
+pub(super) struct Lookup {
+    pub(super) connection: Connection,
+    name: String,
+    relation: String,
+    view: View,
+    key_columns: KeyColumns,
+    width: usize,
+    max_bytes: usize,
+    state: State,
+    time: Timestamp,
+    filter: Filter,
+    wanted: Vec<Wanted>,
+    positions: HashMap<KeyId, usize>,
+    /// The keys that are being read or handed out. Those before them are done.
+    pass: Range<usize>,
+    max_keys: usize,
+    /// The size of the rows of this pass.
+    bytes: usize,
+}
+
+impl Lookup {
+    pub(super) fn new(
+        connection: usize,
+        object: &Object,
+        view: &View,
+        key_columns: KeyColumns,
+        memory_bytes: usize,
+    ) -> Self {
+        Self {
+            connection: Connection::new(connection),
+            name: object.name(),
+            relation: statements::by_id(&object.id, &object.full_name),
+            view: view.clone(),
+            key_columns,
+            width: object.columns.len(),
+            max_bytes: memory_bytes.max(MIN_BYTES),
+            state: State::Idle,
+            time: 0,
+            filter: Filter::Keys,
+            wanted: Vec::new(),
+            positions: HashMap::new(),
+            pass: 0..0,
+            max_keys: usize::MAX,
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.wanted.is_empty()
+    }
+
+    pub(super) fn is_scanning(&self) -> bool {
+        matches!(self.state, State::ScanningBefore | State::ScanningAfter)
+    }
+
+    pub(super) fn get_mut(&mut self, id: KeyId) -> Option<&mut Wanted> {
+        self.wanted.get_mut(*self.positions.get(&id)?)
+    }
+
+    pub(super) fn last_mut(&mut self) -> Option<&mut Wanted> {
+        self.wanted.last_mut()
+    }
+
+    /// Adds a key that is not wanted yet.
+    pub(super) fn add(&mut self, wanted: Wanted) {
+        self.positions.insert(wanted.id, self.wanted.len());
+        self.wanted.push(wanted);
+    }
+
+    /// Puts the keys in the order of their text, unless some were handed out.
+    pub(super) fn sort(&mut self) {
+        if self.pass.start == 0 {
+            self.wanted.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+            self.positions
+                .extend(self.wanted.iter().map(|it| it.id).zip(0..));
+        }
+    }
+
+    /// Starts to read the next keys at `time`.
+    pub(super) fn start(&mut self, time: Timestamp, out: &mut VecDeque<Command>) {
+        let end = self.pass.start.saturating_add(self.max_keys);
+        (self.time, self.pass.end) = (time, end.min(self.wanted.len()));
+        self.bytes = 0;
+        let mut state = State::ScanningAfter;
+        for wanted in &mut self.wanted[self.pass.clone()] {
+            wanted.clear();
+            if wanted.needs_before {
+                state = State::ScanningBefore;
+            }
+        }
+        self.begin_scan(state, out);
+    }
+
+    fn begin_scan(&mut self, state: State, out: &mut VecDeque<Command>) {
+        self.state = state;
+        if let Filter::Range { index, .. } = &mut self.filter {
+            *index = 0;
+        }
+        self.select(out);
+    }
+
+    fn select(&mut self, out: &mut VecDeque<Command>) {
+        let is_before = self.state == State::ScanningBefore;
+        let time = self.time.saturating_sub(is_before.into());
+        let wanted = self.wanted[self.pass.clone()].iter();
+        let wanted = wanted.filter(|it| it.needs_before || !is_before);
+        let keys: Vec<_> = wanted.map(|it| &it.key).collect();
+        let (relation, view) = (&self.relation, &self.view);
+        let has_exact_key = view.key.iter().all(|at| is_exact(&view.columns[*at].ty));
+        let sql = match self.filter {
+            Filter::Keys if has_exact_key && keys.len() <= MAX_LITERALS => {
+                let keys: Vec<_> = keys.into_iter().cloned().collect();
+                statements::rows_by_key(relation, &view.key_names(), &keys, time)
+            }
+            Filter::Keys => {
+                statements::rows_by_bucket(relation, view, &key_bitmap(view, &keys), time)
+            }
+            Filter::Range { index, count } => {
+                let (mut bitmap, width) = ([0; RANGE_BITMAP_BYTES], RANGE_BITMAP_BYTES / count);
+                bitmap[index * width..][..width].fill(u8::MAX);
+                statements::rows_by_bucket(relation, view, &bitmap, time)
+            }
+        };
+        self.connection.select(sql, out);
+    }
+
+    /// Takes a row of the running scan. A malformed one is ignored, so that its key is not found.
+    pub(super) fn push(&mut self, row: &(impl Fields + ?Sized)) {
+        if !self.connection.accepts_row(row) || row.len() < self.width {
+            return;
+        }
+        let position = self.positions.get(&self.key_columns.id(row));
+        let Some(&position) = position.filter(|it| self.pass.contains(it)) else {
+            return;
+        };
+        let wanted = &mut self.wanted[position];
+        let first = match self.state {
+            State::ScanningBefore if wanted.needs_before => &mut wanted.before,
+            State::ScanningAfter => &mut wanted.after,
+            _ => return,
+        };
+        let found = values(row, self.width);
+        if let Some(first) = first
+            && found.clone().ge(values(first, self.width))
+        {
+            return;
+        }
+        let found = OwnedRow::new(found);
+        self.bytes += found.memory_bytes();
+        self.bytes -= first.replace(found).map_or(0, |it| it.memory_bytes());
+        // The last keys are left to the next pass.
+        while self.bytes > self.max_bytes && self.pass.len() > 1 {
+            self.pass.end -= 1;
+            self.bytes -= self.wanted[self.pass.end].clear();
+            self.max_keys = self.pass.len();
+        }
+    }
+
+    /// Takes an event of the connection.
+    pub(super) fn handle(
+        &mut self,
+        now: Now,
+        event: SourceEvent,
+        config: &SessionConfig,
+        out: &mut VecDeque<Command>,
+    ) -> Result<(), SourceError> {
+        match self.connection.handle(now, event, config, out) {
+            Ok(Step::Selected) => self.finish_select(out),
+            Ok(_) => Ok(()),
+            Err(error) if super::is_too_large(&error) => self.narrow(out),
+            Err(error) => Err(redact(error)),
+        }
+    }
+
+    fn finish_select(&mut self, out: &mut VecDeque<Command>) -> Result<(), SourceError> {
+        if let Filter::Range { index, count } = &mut self.filter
+            && *index + 1 < *count
+        {
+            *index += 1;
+            self.select(out);
+        } else if self.state == State::ScanningBefore {
+            self.begin_scan(State::ScanningAfter, out);
+        } else if self.wanted[self.pass.clone()].iter().all(Wanted::is_found) {
+            self.state = State::Found;
+        } else if self.filter == Filter::Keys {
+            self.filter = Filter::Range { index: 0, count: 1 };
+            self.start(self.time, out);
+        } else {
+            let error = SessionError::DuplicateNotFound(self.name.clone());
+            return Err(SourceError::Temporary(error));
+        }
+        Ok(())
+    }
+
+    /// Repeats the pass with smaller results.
+    fn narrow(&mut self, out: &mut VecDeque<Command>) -> Result<(), SourceError> {
+        match &mut self.filter {
+            Filter::Keys if self.pass.len() > 1 => self.max_keys = self.pass.len().div_ceil(2),
+            Filter::Range { count, .. } if *count < RANGE_BITMAP_BYTES => *count *= 2,
+            _ => return Err(SessionError::TooManyDuplicates(self.name.clone()).into()),
+        }
+        self.start(self.time, out);
+        Ok(())
+    }
+
+    /// The next key with its rows. After `None`, [`Self::start`] reads any keys that are left.
+    pub(super) fn pop(&mut self) -> Option<Wanted> {
+        if self.state != State::Found {
+            return None;
+        }
+        let found = std::mem::take(&mut self.wanted[self.pass.next()?]);
+        if self.pass.is_empty() {
+            self.state = State::Idle;
+        }
+        if self.pass.start == self.wanted.len() {
+            (self.wanted, self.positions) = Default::default();
+            (self.pass, self.max_keys, self.filter) = (0..0, usize::MAX, Filter::Keys);
+        }
+        Some(found)
+    }
+}
+
+/// The server may quote the statement's literals, which are row values.
+fn redact(mut failure: SourceError) -> SourceError {
+    if let SourceError::Server(Phase::Declare, error) = &mut failure
+        && let Some(code) = &error.code
+        && classify(Phase::Declare, Some(code), &error.message) == ErrorClass::Fatal
+    {
+        error.message = format!("the query for the rows of duplicated keys failed with {code}");
+        error.detail = None;
+        error.hint = Some("`mz-wasm-sink resnapshot` reads the view again".into());
+    }
+    failure
+}

@@ -1,0 +1,88 @@
+//! Rows that outlive their block, and the identity of their keys.
+
+use std::ops::Range;
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::decode::Fields;
+use crate::duplicates::Key;
+
+/// A hash of a key as the server prints it, which is all that a target knows of it.
+pub(super) type KeyId = u128;
+
+pub(in crate::session) struct OwnedRow {
+    bytes: Vec<u8>,
+    /// `None` for NULL.
+    spans: Vec<Option<Range<u32>>>,
+}
+
+impl OwnedRow {
+    pub(super) fn new<'a>(values: impl Iterator<Item = Option<&'a [u8]>> + Clone) -> Self {
+        let mut row = Self {
+            bytes: Vec::with_capacity(values.clone().flatten().map(<[u8]>::len).sum()),
+            spans: Vec::with_capacity(values.size_hint().0),
+        };
+        for value in values {
+            let span = value.map(|value| row.append(value));
+            row.spans.push(span);
+        }
+        row
+    }
+
+    fn append(&mut self, value: &[u8]) -> Range<u32> {
+        let start = self.bytes.len() as u32;
+        self.bytes.extend_from_slice(value);
+        start..self.bytes.len() as u32
+    }
+
+    pub(super) fn set(&mut self, index: usize, value: &str) {
+        self.spans[index] = Some(self.append(value.as_bytes()));
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + size_of_val(self.spans.as_slice())
+    }
+}
+
+impl Fields for OwnedRow {
+    fn len(&self) -> usize {
+        self.spans.len()
+    }
+
+    fn get(&self, index: usize) -> Option<&[u8]> {
+        let span = self.spans.get(index)?.as_ref()?;
+        Some(&self.bytes[span.start as usize..span.end as usize])
+    }
+}
+
+/// The first `count` values of a row.
+pub(super) fn values<R: Fields + ?Sized>(
+    row: &R,
+    count: usize,
+) -> impl Iterator<Item = Option<&[u8]>> + Clone {
+    (0..count).map(move |at| row.get(at))
+}
+
+/// The positions of the key columns in some kind of row, in the order of the key.
+pub(super) struct KeyColumns(pub(super) Vec<usize>);
+
+impl KeyColumns {
+    /// Whether the row has all of them. The other methods require that.
+    pub(super) fn fit(&self, row: &(impl Fields + ?Sized)) -> bool {
+        self.0.iter().all(|at| *at < row.len())
+    }
+
+    pub(super) fn id(&self, row: &(impl Fields + ?Sized)) -> KeyId {
+        let mut encoded = Vec::with_capacity(64);
+        for value in self.0.iter().map(|at| row.get(*at)) {
+            encoded.extend(value.map_or(u64::MAX, |it| it.len() as u64).to_le_bytes());
+            encoded.extend_from_slice(value.unwrap_or_default());
+        }
+        xxh3_128(&encoded)
+    }
+
+    pub(super) fn key(&self, row: &(impl Fields + ?Sized)) -> Key {
+        let text = |at: &usize| Some(String::from_utf8_lossy(row.get(*at)?).into_owned());
+        self.0.iter().map(text).collect()
+    }
+}
