@@ -23,7 +23,7 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use buckets::{BucketCodec, BucketSums, Selection, Sum, SumRequest};
 pub(crate) use buckets::{bucket_count, key_bitmap};
@@ -65,6 +65,9 @@ pub struct Plan {
     pub sends_added_columns: bool,
     /// For each watched view in `snapshot_of`, the keys that must not be deleted.
     pub duplicates: BTreeMap<u32, DuplicateKeys>,
+    /// Whether the rows are what the target already holds, and only extend the digests of a valid ledger to
+    /// added columns. The sink gets none.
+    pub widens_digests: bool,
 }
 
 /// How a write relates to what the ledger holds.
@@ -102,6 +105,8 @@ pub enum Status {
 pub enum Report {
     /// Precedes a successful [`Event::SinkOpened`](crate::session::Event::SinkOpened).
     Opened(Status),
+    /// Follows `Opened`: the views whose digests do not cover all of their columns.
+    NarrowDigests(BTreeSet<u32>),
     /// Precedes the result of a write: what the sink got in place of the rows that were read.
     Prepared {
         /// Rows in the batch.

@@ -63,7 +63,11 @@ impl SinkTask {
         let event = self.events.recv().await;
         let is_interim = matches!(
             event,
-            Some(Event::Ledger(Report::Opened(_) | Report::Prepared { .. }) | Event::State(Ok(_)))
+            Some(
+                Event::Ledger(
+                    Report::Opened(_) | Report::NarrowDigests(_) | Report::Prepared { .. }
+                ) | Event::State(Ok(_))
+            )
         );
         self.pending = self.pending.saturating_sub(usize::from(!is_interim));
         event
@@ -124,6 +128,11 @@ async fn open(
     }
     if let Some(status) = writer.inspect_ledger(&mut stored).await? {
         report(Event::Ledger(Report::Opened(status)));
+    }
+    if let Some(ledger) = writer.ledger() {
+        report(Event::Ledger(Report::NarrowDigests(
+            ledger.narrow_digests(views),
+        )));
     }
     Ok(stored)
 }

@@ -194,6 +194,10 @@ impl<'a, S: Sink> Writer<'a, S> {
         Ok(Some(ledger.inspect(self.sink, stored).await?))
     }
 
+    pub(crate) fn ledger(&self) -> Option<&Ledger> {
+        self.ledger.as_ref()
+    }
+
     pub(crate) async fn sum_ledger(&mut self, request: &SumRequest) -> Result<BucketSums, String> {
         self.ledger
             .as_mut()

@@ -41,12 +41,25 @@ pub struct Table {
     pub layout: Layout,
     /// In any order.
     pub runs: Vec<Run>,
+    /// The layouts with fewer columns in which some of its rows were delivered, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<Layout>,
 }
 
 impl Table {
     /// Creates a table.
     pub fn new(layout: Layout, runs: Vec<Run>) -> Self {
-        Self { layout, runs }
+        let earlier = Vec::new();
+        Self {
+            layout,
+            runs,
+            earlier,
+        }
+    }
+
+    /// All layouts in which its rows were delivered, newest first.
+    pub fn layouts(&self) -> impl Iterator<Item = &Layout> {
+        [&self.layout].into_iter().chain(self.earlier.iter().rev())
     }
 
     /// The runs to merge next. Merging all of them whenever the table has doubled bounds its size,

@@ -39,7 +39,7 @@ impl Layout {
     }
 
     /// The layout of a view in a checkpoint.
-    pub(crate) fn recorded(view: &ViewIdentity) -> Self {
+    pub fn recorded(view: &ViewIdentity) -> Self {
         let column = |(name, ty): (String, String)| (name, text_form(&column_type(&ty, -1)));
         let columns = view.columns.iter().cloned().map(column);
         Self::new(columns.collect(), &view.key, view.envelope)
@@ -134,6 +134,15 @@ impl Layout {
     /// Whether a key of one layout identifies the same row in the other.
     pub fn has_key_of(&self, other: &Self) -> bool {
         self.key == other.key && self.has_whole_rows() == other.has_whole_rows()
+    }
+
+    /// Whether the only difference from `older` is that this layout has more columns.
+    pub fn adds_columns_to(&self, older: &Self) -> bool {
+        if !self.has_whole_rows() {
+            return self.extends(older) && self.digested != older.digested;
+        }
+        let is_kept = |(name, form)| self.key.get::<String>(name) == Some(form);
+        older.has_whole_rows() && self.key != older.key && older.key.iter().all(is_kept)
     }
 
     /// Whether digests in the `older` layout can be computed from rows in this one.

@@ -68,10 +68,11 @@ impl Session {
     pub(super) fn rebuild_if_due(&mut self) {
         if let Some(committed) = self.writer.committed()
             && self.writer.is_ready()
-            && self.writer.lacks_ledger()
+            && (self.writer.lacks_ledger() || self.writer.has_narrow_digests())
         {
+            let is_valid = !self.writer.lacks_ledger();
             self.reader
-                .rebuild_ledger(self.now, committed, &mut self.commands);
+                .rebuild_ledger(self.now, committed, is_valid, &mut self.commands);
         }
     }
 }

@@ -22,8 +22,10 @@ impl Ledger {
         let (view, seed) = (&request.view, self.log.manifest.seed);
         let layout = Layout::of(view, self.envelope);
         let runs = match self.log.manifest.tables.get(&view.name) {
-            Some(table) if table.layout == layout => table.runs.clone(),
-            Some(table) if table.layout.with_digests_of(&layout) == layout => {
+            Some(table) if table.layouts().eq([&layout]) => table.runs.clone(),
+            Some(table)
+                if table.earlier.is_empty() && table.layout.with_digests_of(&layout) == layout =>
+            {
                 return Err(Error::Outdated("its ledger is from an earlier release"));
             }
             _ => {
@@ -51,7 +53,7 @@ impl ViewRows<'_> {
         selection: &Selection,
         committed: Frontier,
     ) -> Result<Table, Error> {
-        if table.layout != self.layout {
+        if !table.layouts().eq([&self.layout]) {
             return Err(CHANGED);
         }
         let seed = self.log.manifest.seed;

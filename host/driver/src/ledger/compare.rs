@@ -52,7 +52,7 @@ impl ViewRows<'_> {
         tracing::warn!(view = %self.view.name, "a delivered key does not fit the new key type, so its delete is not sent");
     }
 
-    async fn next(&mut self) -> Result<Option<Arc<Chunk>>, Error> {
+    pub(super) async fn next(&mut self) -> Result<Option<Arc<Chunk>>, Error> {
         if !self.reader.is_in_view(self.index) {
             return Ok(None);
         }
@@ -110,12 +110,8 @@ impl ViewRows<'_> {
         time: Timestamp,
         spool: &mut Spool,
     ) -> Result<(Vec<Run>, Option<Vec<Run>>), Error> {
-        // If a column is gone or has another text form, no digest matches and every row is sent.
-        let is_extended = table.layout != self.layout && self.layout.extends(&table.layout);
-        let has_same_columns = self.layout.with_digests_of(&table.layout) == table.layout;
-        let mut old_codec = (is_extended && (has_same_columns || !plan.sends_added_columns))
-            .then(|| RowCodec::new(self.view, &table.layout, self.log.manifest.seed));
-        let mut all = (table.layout != self.layout).then(|| self.sorter());
+        let mut delivered_as = self.codecs_of(table, plan.sends_added_columns);
+        let mut all = (!table.layouts().eq([&self.layout])).then(|| self.sorter());
         let (mut codec, mut marks) = (self.codec(), self.sorter());
         let (mut open, mut key, mut ordinal) = (self.empty_chunk(), Vec::new(), 0_u32);
         self.doubt_duplicates(&mut marks).await?;
@@ -123,9 +119,7 @@ impl ViewRows<'_> {
             self.doubt_duplicates(all).await?;
         }
 
-        let entries: u64 = table.runs.iter().map(|run| run.entries).sum();
-        let passes = (entries * FINGERPRINT_BYTES).div_ceil(2 * self.memory.max(1) as u64);
-        let passes = passes.max(1);
+        let passes = self.passes(table);
         for pass in 0..passes {
             let is_in_pass = |key: &[u8]| Fingerprints::pass_of(key, passes) == pass;
             let mut delivered = self.fingerprints(table, is_in_pass).await?;
@@ -133,31 +127,28 @@ impl ViewRows<'_> {
             while let Some(chunk) = self.next().await? {
                 let mut differing = Vec::with_capacity(chunk.rows());
                 for row in 0..chunk.rows() {
-                    codec.key(&chunk, row, &mut key);
+                    // This marks a duplicated key, whose row the target keeps.
+                    let is_marked = self.duplicates.is_some() && chunk.op(row) == Op::Delete;
+                    // Otherwise only the comparison needs the key.
+                    if passes > 1 || is_marked || all.is_some() {
+                        codec.key(&chunk, row, &mut key);
+                    }
                     if !is_in_pass(&key) {
                         continue;
                     }
-                    // This marks a duplicated key, whose row the target keeps.
-                    if self.duplicates.is_some() && chunk.op(row) == Op::Delete {
+                    if is_marked {
                         let version = Version::new(time, State::Rejected);
                         for sorter in all.iter_mut().chain([&mut marks]) {
                             sorter.push(self.log, &key, version).await?;
                         }
                         continue;
                     }
-                    let version = codec.version(&chunk, row);
                     if let Some(all) = &mut all {
-                        all.push(self.log, &key, version).await?;
+                        all.push(self.log, &key, codec.version(&chunk, row)).await?;
                     }
-                    let old = old_codec.as_mut().map(|codec| codec.version(&chunk, row));
-                    let fingerprint = match old.unwrap_or(version).state {
-                        State::Present(digest) => Fingerprints::of(&key, digest),
-                        _ => Fingerprints::NONE,
-                    };
-                    differing.push((row, fingerprint));
+                    differing.push(row);
                 }
-                delivered.take_found(&mut differing);
-                for (row, _) in differing {
+                for row in undelivered(&chunk, differing, &mut delivered_as, &mut delivered) {
                     codec.key(&chunk, row, &mut key);
                     let version = codec.version(&chunk, row);
                     marks.push(self.log, &key, version).await?;
@@ -190,7 +181,25 @@ impl ViewRows<'_> {
         Ok((marks.finish(self.log).await?, all))
     }
 
-    async fn fingerprints(
+    /// The ways in which a row that has not changed may be digested in `table`. If a column is gone or has
+    /// another text form, there is none, and every row differs.
+    pub(super) fn codecs_of(&self, table: &Table, needs_all_columns: bool) -> Vec<RowCodec> {
+        let layouts = table.layouts().filter(|layout| {
+            self.layout.extends(layout)
+                && !(needs_all_columns && self.layout.adds_columns_to(layout))
+        });
+        let codec = |layout| RowCodec::new(self.view, layout, self.log.manifest.seed);
+        layouts.map(codec).collect()
+    }
+
+    /// In how many parts the fingerprints of a table fit into memory.
+    pub(super) fn passes(&self, table: &Table) -> u64 {
+        let entries: u64 = table.runs.iter().map(|run| run.entries).sum();
+        let passes = (entries * FINGERPRINT_BYTES).div_ceil(2 * self.memory.max(1) as u64);
+        passes.max(1)
+    }
+
+    pub(super) async fn fingerprints(
         &mut self,
         table: &Table,
         is_wanted: impl Fn(&[u8]) -> bool,
@@ -307,6 +316,29 @@ impl ViewRows<'_> {
         spool.take(&mut open)?;
         marks.finish(self.log).await
     }
+}
+
+/// Returns those of `rows` that `delivered` lacks under every codec, and marks the others as found.
+pub(super) fn undelivered(
+    chunk: &Chunk,
+    mut rows: Vec<usize>,
+    codecs: &mut [RowCodec],
+    delivered: &mut Fingerprints,
+) -> Vec<usize> {
+    let mut key = Vec::new();
+    for codec in codecs {
+        let fingerprint = |row: usize| {
+            codec.key(chunk, row, &mut key);
+            match codec.version(chunk, row).state {
+                State::Present(digest) => (row, Fingerprints::of(&key, digest)),
+                _ => (row, Fingerprints::NONE),
+            }
+        };
+        let mut candidates = rows.into_iter().map(fingerprint).collect();
+        delivered.take_found(&mut candidates);
+        rows = candidates.into_iter().map(|(row, _)| row).collect();
+    }
+    rows
 }
 
 /// Which keys of a table get a delete.

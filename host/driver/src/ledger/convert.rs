@@ -1,8 +1,10 @@
 //! Compares a view with a table that holds whole rows, or that was written in another layout. A sink
 //! with previous rows needs this, because its ledger is keyed by row and its receiver by key.
 
+use std::ops::Range;
+
 use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::ledger::{Layout, RowCodec, Run, State, Table, Version, last_presence};
+use mz_sink_core::ledger::{Corrupt, Layout, RowCodec, Run, State, Table, Version, last_presence};
 use mz_sink_core::types::{Frontier, Timestamp};
 
 use super::Error;
@@ -20,11 +22,26 @@ impl ViewRows<'_> {
         table: &Table,
         committed: Frontier,
     ) -> Result<Table, Error> {
+        let layout = self.layout.clone();
+        let convert = |key: &[u8], out: &mut Vec<u8>| table.layout.convert(key, &layout, out);
+        let runs = self.rewrite(table, committed, 0..0, convert).await?;
+        Ok(Table::new(layout, runs))
+    }
+
+    /// Stages the entries of `table` under other keys, except for those at the `dropped` times.
+    pub(super) async fn rewrite(
+        &mut self,
+        table: &Table,
+        committed: Frontier,
+        dropped: Range<Timestamp>,
+        convert: impl Fn(&[u8], &mut Vec<u8>) -> Result<(), Corrupt>,
+    ) -> Result<Vec<Run>, Error> {
         let (mut sorter, mut key, mut next_ordinal) = (self.sorter(), Vec::new(), 0_u32);
         let mut scan = Scan::open(self.log, &table.runs, Some(committed)).await?;
         while scan.advance(self.log).await? {
             key.clear();
-            table.layout.convert(&scan.key, &self.layout, &mut key)?;
+            convert(&scan.key, &mut key)?;
+            scan.versions.retain(|it| !dropped.contains(&it.time));
             for version in &mut scan.versions {
                 // Two rows can become equal, and equal entries would count once.
                 if let State::Counted { ordinal, .. } = &mut version.state
@@ -36,8 +53,10 @@ impl ViewRows<'_> {
                 sorter.push(self.log, &key, *version).await?;
             }
         }
-        let runs = sorter.finish(self.log).await?;
-        Ok(Table::new(self.layout.clone(), runs))
+        let mut runs = sorter.finish(self.log).await?;
+        // The scan has turned the entries of unconfirmed runs into doubts.
+        runs.iter_mut().for_each(|run| run.confirmed = true);
+        Ok(runs)
     }
 
     /// Spools a delete for each key that the receiver may have according to `old`, and that a snapshot

@@ -11,6 +11,7 @@ mod compare;
 mod convert;
 mod doubt;
 mod duplicates;
+mod evolve;
 mod log;
 mod memory;
 mod options;
@@ -21,6 +22,7 @@ mod spool;
 mod store;
 mod tee;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, Failure, SinkError};
@@ -84,6 +86,8 @@ pub(crate) struct Ledger {
     lacks_stamp: bool,
     /// The tag of the checkpoint that the sink was last opened with.
     inspected_tag: Option<String>,
+    /// The tables of the last valid ledger that it was opened with.
+    inspected_tables: BTreeMap<String, Table>,
     dead_letters: ReadDeadLetters,
     sink_id: String,
     envelope: Envelope,
@@ -111,6 +115,7 @@ impl Ledger {
             log,
             lacks_stamp: false,
             inspected_tag: None,
+            inspected_tables: BTreeMap::new(),
             dead_letters: options.dead_letters,
             sink_id: config.sink_id.clone(),
             envelope: config.envelope,
@@ -177,6 +182,7 @@ impl Ledger {
         if manifest.belongs_to(tag.as_deref()) {
             self.lacks_stamp = manifest.stamp != self.log.stamp;
             let latest = manifest.latest;
+            self.inspected_tables = manifest.tables;
             return Ok(Status::Valid { latest });
         }
         Ok(Status::Mismatched)

@@ -32,6 +32,8 @@ pub(super) struct Pending {
     spool: Spool,
     /// Whether the entries of some buckets are staged, which no run will list.
     has_selections: bool,
+    /// Whether a table was rewritten, so that its former pages are unused.
+    has_rewritten: bool,
 }
 
 impl Pending {
@@ -42,7 +44,7 @@ impl Pending {
         write: &Write,
         plan: &Plan,
     ) -> Result<(BatchReader, Report), Error> {
-        let is_rebuild = plan.mode == Mode::Rebuild;
+        let is_rebuild = plan.mode == Mode::Rebuild || plan.widens_digests;
         let is_replaced = |view: &u32| is_rebuild || plan.resync_of.contains(view);
         let mut segments = write.segments.clone();
         // The placeholders of streamed views determine the positions of those that follow them.
@@ -128,6 +130,7 @@ impl Ledger {
             replacements: BTreeMap::new(),
             teed: Vec::new(),
             has_selections: !plan.selections.is_empty(),
+            has_rewritten: false,
             spool: Spool::new(prepare.spill.clone(), self.memory / 4, self.spill / 2),
         };
         let mut reader = prepare.unpaired().batch(&rows_of(write))?;
@@ -192,6 +195,7 @@ impl Ledger {
             Mode::Append if !manifest.belongs_to(tag) => Err(Error::Outdated(
                 "the ledger no longer matches the checkpoint",
             )),
+            Mode::Append if plan.widens_digests => Ok(()),
             Mode::Append if is_versioned && write.info.upper <= manifest.latest + 1 => {
                 Err(Error::Outdated(
                     "the ledger has entries that are newer than the rows that were read",
@@ -242,7 +246,13 @@ impl Ledger {
     ) -> Result<Option<Table>, Error> {
         let view = &write.views[index as usize];
         let mut layout = Layout::of(view, self.envelope);
-        let stored = self.log.manifest.tables.get(&view.name).cloned();
+        let mut stored = self.log.manifest.tables.get(&view.name).cloned();
+        if let Some(table) = &mut stored {
+            pending.has_rewritten |= self.evolve(table, reader, write, plan, index).await?;
+        }
+        if plan.widens_digests {
+            return Ok(stored);
+        }
         let comparable = stored.clone().filter(|it| layout.has_key_of(&it.layout));
         if let Some(table) = &comparable {
             // Only a read of all rows can replace the digests of an earlier release. A resync stages a
@@ -319,9 +329,10 @@ impl Ledger {
             };
             (table, marks)
         } else if !write.info.snapshot_of.contains(&index) {
-            // Digests in an earlier layout match no row any more, so they count as doubts.
-            let table = comparable.ok_or(Corrupt)?;
-            (Table::new(layout, table.runs), rows.record().await?)
+            // Digests of other columns match no row any more, so they count as doubts.
+            let mut table = comparable.ok_or(Corrupt)?;
+            table.layout = layout;
+            (table, rows.record().await?)
         } else if deletes_in_snapshots {
             let marks;
             let mut table = Table::new(layout, Vec::new());
@@ -364,7 +375,8 @@ impl Ledger {
     pub(super) async fn confirm(&mut self, pending: Pending) -> Result<(), Error> {
         let collects = pending.has_selections
             || !pending.replacements.is_empty()
-            || !pending.spool.segments.is_empty();
+            || !pending.spool.segments.is_empty()
+            || pending.has_rewritten;
         let mut tables = self.log.manifest.tables.clone();
         for run in tables.values_mut().flat_map(|table| &mut table.runs) {
             run.confirmed |= pending.marks.contains(run);

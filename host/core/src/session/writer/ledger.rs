@@ -32,6 +32,8 @@ pub(super) struct LedgerState {
     status: Option<Status>,
     /// As of the last time that the sink was opened.
     opened: Option<Status>,
+    /// The views whose digests do not cover all of their columns.
+    narrow_digests: BTreeSet<u32>,
     /// The tag in the stored checkpoint.
     pub(super) stored_tag: Option<String>,
     /// Views whose resync may have begun. It is repeated until it commits.
@@ -55,6 +57,14 @@ impl Writer {
             self.ledger.status,
             Some(Status::Missing | Status::Mismatched)
         )
+    }
+
+    /// Whether a resync would miss changes of added columns, although the ledger is valid. A receiver that
+    /// stores rows is resynced instead, because it needs those columns.
+    pub(in crate::session) fn has_narrow_digests(&self) -> bool {
+        !self.ledger.narrow_digests.is_empty()
+            && self.ledger_latest().is_some()
+            && !self.spec.declares(Keyword::StoresState)
     }
 
     /// Whether the stored tag belongs to a ledger that this worker does not update. Writes without
@@ -128,11 +138,11 @@ impl Writer {
         let mode = match self.ledger.status.as_ref()? {
             Status::Unavailable(_) => return None,
             _ if info.rows == 0 && info.snapshot_of.is_empty() => return None,
-            _ if reload.is_rebuild => Mode::Rebuild,
             Status::Valid { .. } => {
                 self.advance_ledger(info.upper);
                 Mode::Append
             }
+            _ if reload.is_rebuild => Mode::Rebuild,
             _ if info.snapshot_of.len() == self.identities.len() => Mode::Reset,
             _ => return None,
         };
@@ -142,6 +152,7 @@ impl Writer {
             resync_of: reload.resync_of,
             selections: reload.selections,
             duplicates: reload.duplicates,
+            widens_digests: reload.is_rebuild && mode == Mode::Append,
             // A receiver that stores rows would otherwise lack the column until each row changes.
             sends_added_columns: self.spec.declares(Keyword::StoresState),
         })
@@ -180,7 +191,11 @@ impl Writer {
                 (plan.mode == Mode::Rebuild).then_some(Command::Tell(Notice::LedgerRebuilt)),
             );
         }
+        if in_flight.plan.as_ref().is_some_and(|it| it.widens_digests) {
+            out.push_back(Command::Tell(Notice::LedgerRebuilt));
+        }
         for view in &in_flight.info.snapshot_of {
+            self.ledger.narrow_digests.remove(view);
             self.ledger.resyncing.remove(&(*view as usize));
         }
         if let Some(prepared) = in_flight.prepared {
@@ -215,6 +230,7 @@ impl Writer {
     ) -> Outcome {
         match report {
             Report::Opened(status) => self.ledger.opened = Some(status),
+            Report::NarrowDigests(views) => self.ledger.narrow_digests = views,
             Report::Prepared {
                 rows,
                 bytes,

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod buckets;
+mod columns;
 mod dead_letters;
 mod diff_events;
 mod duplicates;

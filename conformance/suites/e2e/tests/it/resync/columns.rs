@@ -1,0 +1,142 @@
+//! An event sink continues with added columns, and its ledger still says what was delivered.
+
+use serde_json::Value;
+
+use super::dead_letters::terminate;
+use super::{FAST, Site, logged, until};
+
+const PAIRED: &str = "sink.event_format = 'before-after'";
+const IGNORE: &str = "source.on_new_columns = 'ignore'";
+const ADD: &str = "ALTER TABLE data.blue ADD COLUMN c text";
+
+impl Site {
+    /// A webhook for the table `data.blue`, which has delivered its snapshot.
+    async fn with_table(settings: &[&str]) -> Self {
+        let site = Self::with_stock_flags(false).await;
+        site.control.set_retention("data.blue", 3_600_000).unwrap();
+        site.configure_table(settings);
+        assert_eq!(site.events_of_a_run().await.len(), 5);
+        site
+    }
+
+    fn configure_table(&self, settings: &[&str]) {
+        let (url, settings) = (self.receiver.url(), settings.join("\n"));
+        let text = format!(
+            "version = 2\nsink_id = 's'\ncomponent.file = 'builtin:webhook'\n\
+             checkpoint.store = 'file:s.checkpoint'\nsource.object = 'data.blue'\nsource.key = ['k']\n\
+             grants.http = ['{url}']\nsink.url = '{url}/hook'\n{settings}\n{FAST}"
+        );
+        std::fs::write(self.directory.join("mz-wasm-sink.toml"), text).unwrap();
+    }
+
+    /// Runs the sink until it has caught up. Returns `OP KEY V C` for each event, sorted.
+    async fn events_of_a_run(&self) -> Vec<String> {
+        let output = self.command("run --once", 0).await;
+        assert!(
+            !output.contains("damaged") && !output.contains("corrupt"),
+            "{output}"
+        );
+        self.take_lines()
+    }
+
+    fn take_lines(&self) -> Vec<String> {
+        let line = |body: &[u8]| {
+            let event: Value = serde_json::from_slice(body).unwrap();
+            let (op, row) = (event["op"].as_str().unwrap(), &event["row"]);
+            let text = |name: &str| row[name].as_str().filter(|_| op == "put").unwrap_or("-");
+            format!("{op} {} {} {}", row["k"], text("v"), text("c"))
+        };
+        let received = self.receiver.take_received();
+        let mut lines: Vec<_> = received.iter().map(|it| line(&it.body)).collect();
+        lines.sort();
+        lines
+    }
+
+    /// Runs statements, and deletes the history that shows them.
+    async fn in_a_gap(&self, statements: &[&str]) {
+        self.sql(statements).await;
+        self.control.set_retention("data.blue", 1).unwrap();
+        self.world.lose_history("data.blue").await.unwrap();
+        self.control.set_retention("data.blue", 3_600_000).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_resync_after_an_added_column_sends_only_the_difference() {
+    for format in ["", PAIRED] {
+        let site = Site::with_table(&[format]).await;
+        let mut host = site.start("run");
+        logged(&mut host, "claimed the sink", 1).await;
+        site.sql(&[ADD]).await;
+        logged(&mut host, "claimed the sink", 2).await;
+        site.sql(&["UPDATE data.blue SET c = 'x' WHERE k = 1"])
+            .await;
+        until(&mut host, async |_| !site.receiver.received().is_empty()).await;
+        terminate(host).await;
+        assert_eq!(site.take_lines(), ["put 1 a x"]);
+
+        site.in_a_gap(&[
+            "UPDATE data.blue SET c = 'y' WHERE k = 2",
+            "DELETE FROM data.blue WHERE k = 3",
+        ])
+        .await;
+        assert_eq!(site.events_of_a_run().await, ["delete 3 - -", "put 2 b y"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_column_that_was_ignored_has_values_that_were_never_delivered() {
+    // Previous rows show that a receiver lacks the column.
+    for (format, resynced) in [
+        ("", &["put 2 b y"][..]),
+        (PAIRED, &["put 2 b y", "put 3 c x"]),
+    ] {
+        let site = Site::with_table(&[format, IGNORE]).await;
+        site.sql(&[ADD, "UPDATE data.blue SET c = 'x' WHERE k <= 3"])
+            .await;
+        site.events_of_a_run().await;
+        site.configure_table(&[format, "source.key_check = 'trust'"]);
+        site.sql(&["UPDATE data.blue SET v = 'new' WHERE k = 1"])
+            .await;
+        assert_eq!(site.events_of_a_run().await, ["put 1 new x"]);
+
+        site.in_a_gap(&["UPDATE data.blue SET c = 'y' WHERE k = 2"])
+            .await;
+        assert_eq!(site.events_of_a_run().await, resynced);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_delete_arrives_after_the_receiver_has_refused_the_new_column() {
+    for resnapshots in [false, true] {
+        let site = Site::with_table(&[PAIRED]).await;
+        let has_column = |body: &[u8]| String::from_utf8_lossy(body).contains(r#""c":"#);
+        site.receiver
+            .refuse(move |request| has_column(&request.body).then_some(401));
+        site.sql(&[ADD, "UPDATE data.blue SET c = 'x' WHERE k = 1"])
+            .await;
+        site.command("run --once --set retry.attempts=1", 1).await;
+
+        site.receiver.refuse(|_| None);
+        site.in_a_gap(&["DELETE FROM data.blue WHERE k = 2"]).await;
+        if resnapshots {
+            site.command("resnapshot --yes", 0).await;
+        }
+        let events = site.events_of_a_run().await;
+        assert_eq!(events[..2], ["delete 2 - -", "put 1 a x"]);
+        assert_eq!(events.len(), if resnapshots { 5 } else { 2 });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_plain_diff_sink_resyncs_after_it_has_followed_an_added_column() {
+    let site = Site::with_table(&["source.envelope = 'diff'"]).await;
+    site.sql(&[ADD]).await;
+    assert!(site.events_of_a_run().await.is_empty());
+    site.in_a_gap(&["DELETE FROM data.blue WHERE k = 2"]).await;
+    assert_eq!(site.events_of_a_run().await, ["delete 2 - -"]);
+}

@@ -1,0 +1,187 @@
+//! Keeps a table true to what was delivered when an event sink continues with added columns.
+//!
+//! The table remembers its [earlier layouts](Table::earlier). Each step here replaces it in the update that
+//! records a batch, and describes the same receiver whether or not that batch commits.
+//!
+//! | entries | the rows that were delivered without the new columns |
+//! | --- | --- |
+//! | digests | are compared in their own layout, until one read of the view extends their digests |
+//! | whole rows | have NULL in them, and a retraction that matches no row is one of theirs |
+
+use std::collections::BTreeSet;
+
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::ledger::{Fingerprints, Layout, Plan, State, Table, Version};
+use mz_sink_core::session::Write;
+use mz_sink_core::types::{Envelope, View};
+
+use super::compare::{ViewRows, undelivered};
+use super::scan::Scan;
+use super::{Error, Ledger};
+use crate::batch::BatchReader;
+
+impl Ledger {
+    /// The views whose digests lacked columns when the sink was opened. Keyed sinks take a snapshot anyway.
+    pub(crate) fn narrow_digests(&self, views: &[View]) -> BTreeSet<u32> {
+        let is_narrow = |view: &View| {
+            let (layout, table) = (
+                Layout::of(view, self.envelope),
+                self.inspected_tables.get(&view.name),
+            );
+            table.is_some_and(|table| table.layouts().any(|it| layout.adds_columns_to(it)))
+        };
+        let applies = self.sends_events && self.envelope == Envelope::Upsert;
+        let views = views.iter().zip(0..);
+        views
+            .filter(|(view, _)| applies && is_narrow(view))
+            .map(|(_, index)| index)
+            .collect()
+    }
+
+    /// Prepares the stored table of a view for a batch. Returns whether it has rewritten its entries.
+    pub(super) async fn evolve(
+        &mut self,
+        table: &mut Table,
+        reader: &mut BatchReader,
+        write: &Write,
+        plan: &Plan,
+        index: u32,
+    ) -> Result<bool, Error> {
+        let view = &write.views[index as usize];
+        let layout = Layout::of(view, self.envelope);
+        let is_whole = write.info.snapshot_of.contains(&index);
+        // After a swap, the checkpoint keeps the former columns until the view is read whole.
+        let is_widened = layout.adds_columns_to(&table.layout)
+            && (!is_whole || self.committed_layout(write, view).as_ref() == Some(&layout));
+        let (latest, committed) = (self.log.manifest.latest, write.info.committed.unwrap_or(0));
+        let mut rows = ViewRows {
+            log: &mut self.log,
+            reader,
+            index,
+            view,
+            layout: layout.clone(),
+            memory: self.memory,
+            duplicates: None,
+        };
+        if plan.widens_digests {
+            return rows.widen_digests(table).await;
+        }
+        let mut has_rewritten = false;
+        if layout.has_whole_rows() {
+            // A change that was in flight comes again with more columns and another ordinal, so its entries
+            // would count twice.
+            let segments = write
+                .segments
+                .iter()
+                .filter(|it| it.view == index && !is_whole);
+            let times = segments.map(|it| it.min..it.max.saturating_add(1));
+            let repeated = times
+                .reduce(|all, next| all.start..next.end)
+                .unwrap_or(0..0);
+            let may_repeat = !repeated.is_empty() && latest >= repeated.start;
+            has_rewritten = is_widened || (may_repeat && !table.earlier.is_empty());
+            if has_rewritten {
+                let convert =
+                    |key: &[u8], out: &mut Vec<u8>| table.layout.convert(key, &layout, out);
+                table.runs = rows.rewrite(table, committed, repeated, convert).await?;
+            }
+        }
+        if is_widened {
+            let layout = layout.with_digests_of(&table.layout);
+            table
+                .earlier
+                .push(std::mem::replace(&mut table.layout, layout));
+        }
+        if is_whole && table.layout.has_whole_rows() {
+            rows.match_retractions(table).await?;
+        }
+        Ok(has_rewritten)
+    }
+
+    fn committed_layout(&self, write: &Write, view: &View) -> Option<Layout> {
+        let stored = Checkpoint::parse(write.expected.as_deref()?, &self.sink_id).ok()?;
+        let identity = stored.views.iter().find(|it| it.name == view.name)?;
+        Some(Layout::recorded(identity))
+    }
+}
+
+impl ViewRows<'_> {
+    /// Digests all columns of the rows that `table` has as delivered. The rows are those of the last commit,
+    /// and every other entry stays as it is. Returns whether it has staged anything.
+    async fn widen_digests(&mut self, table: &mut Table) -> Result<bool, Error> {
+        if !table.layouts().any(|it| self.layout.adds_columns_to(it)) {
+            return Ok(false);
+        }
+        match self.stage_wider_digests(table).await {
+            Ok(wider) => *table = wider,
+            Err(error @ Error::Full(_)) => tracing::warn!(
+                view = %self.view.name,
+                "the next resync will not compare the added columns: {error}"
+            ),
+            Err(error) => return Err(error),
+        }
+        Ok(true)
+    }
+
+    async fn stage_wider_digests(&mut self, table: &Table) -> Result<Table, Error> {
+        let (mut delivered_as, passes) = (self.codecs_of(table, false), self.passes(table));
+        let (mut codec, mut wider, mut key) = (self.codec(), self.sorter(), Vec::new());
+        for pass in 0..passes {
+            let is_in_pass = |key: &[u8]| Fingerprints::pass_of(key, passes) == pass;
+            let mut delivered = self.fingerprints(table, is_in_pass).await?;
+            self.reader.seek_view(self.index);
+            while let Some(chunk) = self.next().await? {
+                let all = (0..chunk.rows()).collect();
+                let others = undelivered(&chunk, all, &mut delivered_as, &mut delivered);
+                for row in (0..chunk.rows()).filter(|row| others.binary_search(row).is_err()) {
+                    codec.key(&chunk, row, &mut key);
+                    wider
+                        .push(self.log, &key, codec.version(&chunk, row))
+                        .await?;
+                }
+            }
+            let missing = delivered.into_missing();
+            let is_left = |key: &[u8], versions: &[Version]| {
+                Ok(match versions.first().map(|it| it.state) {
+                    Some(State::Present(digest)) => missing.contains(Fingerprints::of(key, digest)),
+                    _ => is_in_pass(key),
+                })
+            };
+            let left = self.log.merge(&table.runs, None, is_left).await?;
+            wider.runs.extend((left.entries > 0).then_some(left));
+        }
+        let mut runs = wider.finish(self.log).await?;
+        runs.iter_mut().for_each(|run| run.confirmed = true);
+        Ok(Table::new(self.layout.clone(), runs))
+    }
+
+    /// Moves each retraction that has no row to the same row without the added columns.
+    async fn match_retractions(&mut self, table: &mut Table) -> Result<(), Error> {
+        let (mut narrow, mut padded, mut ordinal) = (Vec::new(), Vec::new(), 0_u32);
+        while let Some(earlier) = table.earlier.pop() {
+            let mut corrections = self.sorter();
+            let mut scan = Scan::open(self.log, &table.runs, None).await?;
+            while scan.advance(self.log).await? {
+                let count = scan.versions.iter().fold(0_i64, |sum, it| match it.state {
+                    State::Counted { diff, .. } => sum.saturating_add(diff),
+                    _ => sum,
+                });
+                if count >= 0 {
+                    continue;
+                }
+                narrow.clear();
+                padded.clear();
+                table.layout.convert(&scan.key, &earlier, &mut narrow)?;
+                earlier.convert(&narrow, &table.layout, &mut padded)?;
+                for (key, diff) in [(&scan.key, count.saturating_neg()), (&padded, count)] {
+                    // An entry at time 0 is never repeated as an event. Equal entries would count once.
+                    ordinal = ordinal.wrapping_add(1);
+                    let version = Version::new(0, State::Counted { diff, ordinal });
+                    corrections.push(self.log, key, version).await?;
+                }
+            }
+            table.runs.extend(corrections.finish(self.log).await?);
+        }
+        Ok(())
+    }
+}
