@@ -31,7 +31,7 @@ pub use entry::{Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
 pub use manifest::{Manifest, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};
-pub use rows::{Layout, RowCodec};
+pub use rows::{KeyRespeller, Layout, RowCodec};
 
 use crate::checkpoint::Checkpoint;
 pub use crate::checkpoint::annotations::Gap;

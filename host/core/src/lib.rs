@@ -54,6 +54,8 @@ pub mod scan;
 pub mod server_error;
 pub mod session;
 pub mod slice;
+#[doc(hidden)]
+pub mod spelling;
 pub mod statements;
 pub mod steer;
 pub mod text;

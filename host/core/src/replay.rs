@@ -25,6 +25,7 @@ use crate::types::{Envelope, Frontier, Timestamp, View};
 use crate::verify::PageError;
 use crate::verify::typed::normal_key;
 
+mod aliases;
 mod counted;
 mod event_form;
 #[doc(hidden)]
@@ -34,6 +35,7 @@ mod outcome;
 #[cfg(test)]
 mod tests;
 
+use aliases::Aliases;
 pub use counted::CountedReplay;
 pub use kept::wrong_row;
 pub use outcome::{Refusal, Replayed};
@@ -274,6 +276,7 @@ pub struct ViewReplay {
     wanted: BTreeMap<String, bool>,
     /// Indexes into `entries` by normal key, for repairs whose key may lack array bounds or a JSON null.
     inexact: BTreeMap<Vec<Option<String>>, usize>,
+    aliases: Aliases,
     /// Keys that a watch found duplicated at the last committed time. The stream shows that as an update.
     just_duplicated: BTreeSet<String>,
     rows: Chunk,
@@ -317,6 +320,7 @@ impl ViewReplay {
             missing: wanted.keys().cloned().collect(),
             wanted,
             inexact,
+            aliases: Aliases::new(view, &entries),
             rows: Chunk::new(index, view.columns.iter().map(|c| &c.ty)),
             view: view.clone(),
             entries,
@@ -368,6 +372,7 @@ impl ViewReplay {
         }
         let at = self.rows.rows() - 1;
         let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, at);
+        self.resolve_aliases(&key, at);
         self.resolve_inexact(&key, at);
         let Some(refused_last) = self.wanted.get(&key).filter(|_| time <= self.last) else {
             self.rows.pop();
@@ -428,7 +433,9 @@ impl ViewReplay {
                 vec![self.rows]
             }
         };
-        Ok(Replayed::new(self.index, entries, chunks, self.stays))
+        let mut replayed = Replayed::new(self.index, entries, chunks, self.stays);
+        replayed.add_aliases(self.aliases.found);
+        Ok(replayed)
     }
 
     /// The last row of each key that does not stay, at the last committed time.
@@ -462,6 +469,8 @@ impl ViewReplay {
                 // The view has another key now, so the row that this would delete was never looked for.
                 self.rows.pop();
                 self.stays.insert(key, Stays::OtherColumns);
+            } else {
+                self.delete_old_spelling(entry);
             }
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::error::SqlError;
 use crate::ledger::Updates;
-use crate::print::print;
+use crate::print::Printer;
 use crate::record::{RecordFormat, md5};
 use crate::row::{Row, SharedChange, consolidate};
 use crate::types::{Column, FLOAT8, INT4, INT8, NUMERIC, TEXT};
@@ -84,7 +84,9 @@ impl Scalar {
             // The text is copied unchanged, whatever its type is.
             Self::Column(at) => Ok(row[*at].clone()),
             Self::Round(at) => Ok(row[*at].as_deref().map(round)),
-            Self::ToText(at, oid) => Ok(row[*at].as_deref().map(|it| print(*oid, it).into())),
+            Self::ToText(at, oid) => Ok(row[*at]
+                .as_deref()
+                .map(|it| Printer::default().print(*oid, it).into())),
             Self::Digest(format) => Ok(Some(md5(&format.text(row)))),
             computed => match computed.integer(row)? {
                 Some(number) if !fits(number, oid) => Err("integer out of range".to_owned()),

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use crate::error::{SqlError, quoted};
 use crate::filter::value_order;
 use crate::object::{Content, Object};
-use crate::print::print_rows;
+use crate::print::Printer;
 use crate::record::RecordFormat;
 use crate::row::Row;
 use crate::select::read_time;
@@ -21,6 +21,9 @@ use crate::wire::Stop;
 const INTEGRAL: i32 = 2_555_908;
 
 pub(crate) type Values<'a> = [Option<&'a [u8]>];
+
+/// What a query reads, at which time, and how its values are printed.
+type Input<'a> = (&'a Object, u64, Printer);
 
 /// `get_bit(bits, (seahash(ROW(columns)::text) % modulus)::int) = 1`.
 #[derive(Debug, Clone)]
@@ -95,12 +98,13 @@ impl HashQuery {
     /// Calls `each` with the values, the remainder and the size of each copy of a row.
     fn scan(
         &self,
-        (object, time): (&Object, u64),
+        (object, time, printer): Input<'_>,
         needed: &[usize],
         mut each: impl FnMut(&Values<'_>, u64, u64),
     ) -> Result<(), SqlError> {
         let key = positions(&self.key, &object.columns)?;
-        let (format, mut text) = (RecordFormat::new(&object.columns), Vec::new());
+        let (mut format, mut text) = (RecordFormat::new(&object.columns), Vec::new());
+        format.printer = printer;
         let mut visit = |values: &Values<'_>, size| {
             text.clear();
             format.write(key.iter().copied(), |at| values[at], &mut text);
@@ -123,12 +127,13 @@ impl HashQuery {
 
     fn sums(
         &self,
-        input: (&Object, u64),
+        input: Input<'_>,
         salt: &str,
         columns: &[String],
     ) -> Result<(Vec<Column>, Vec<Row>), SqlError> {
         let columns = positions(columns, &input.0.columns)?;
-        let (format, mut text) = (RecordFormat::new(&input.0.columns), Vec::from(salt));
+        let (mut format, mut text) = (RecordFormat::new(&input.0.columns), Vec::from(salt));
+        format.printer = input.2;
         let mut buckets = HashMap::<u64, (u128, u128)>::new();
         self.scan(input, &columns, |values, bucket, _| {
             text.truncate(salt.len());
@@ -152,7 +157,7 @@ impl HashQuery {
 
     fn sample(
         &self,
-        input: (&Object, u64),
+        input: Input<'_>,
         column: &str,
         by_size: bool,
     ) -> Result<(Vec<Column>, Vec<Row>), SqlError> {
@@ -175,7 +180,7 @@ impl HashQuery {
 
     fn rows(
         &self,
-        input: (&Object, u64),
+        input: Input<'_>,
         bitmap: &Bitmap<String>,
     ) -> Result<(Vec<Column>, Vec<Row>), SqlError> {
         let columns = &input.0.columns;
@@ -200,13 +205,14 @@ impl Session {
         let as_of = self
             .readable_at(std::slice::from_ref(&object), query.as_of)
             .await?;
-        let input = (&*object, read_time(&object, as_of));
+        let printer = self.world.inner().printer;
+        let input = (&*object, read_time(&object, as_of), printer);
         let (columns, mut rows) = match &query.output {
             HashOutput::Sums { salt, columns } => query.sums(input, salt, columns)?,
             HashOutput::Sample { column, by_size } => query.sample(input, column, *by_size)?,
             HashOutput::Rows(bitmap) => query.rows(input, bitmap)?,
         };
-        print_rows(&mut rows, &columns);
+        printer.print_rows(&mut rows, &columns);
         self.wire.describe(&columns);
         self.send_result(&rows).await
     }

@@ -2,7 +2,7 @@
 
 use crate::datarow;
 use crate::error::{SqlError, quoted};
-use crate::print::print;
+use crate::print::Printer;
 use crate::row::{SharedChange, ValueKey, sort_rows};
 use crate::types::{BOOL, Column, INT8, NUMERIC, TEXT};
 
@@ -17,6 +17,7 @@ pub(crate) struct Shape {
     pub(crate) order: Vec<usize>,
     /// The types of the object's columns.
     pub(crate) oids: Vec<u32>,
+    pub(crate) printer: Printer,
 }
 
 /// One row to send, without its timestamp.
@@ -49,6 +50,7 @@ impl Shape {
                 key: None,
                 order: (0..columns.len()).collect(),
                 oids,
+                printer: Printer::default(),
             });
         };
         let key = names
@@ -66,6 +68,7 @@ impl Shape {
             key: Some(key),
             order,
             oids,
+            printer: Printer::default(),
         })
     }
 
@@ -153,7 +156,7 @@ impl Shape {
     pub(crate) fn data_row(&self, out: &mut Vec<u8>, time: &[u8], row: &OutputRow<'_>) {
         let at = self.start_row(out, time, row.state);
         for (value, column) in row.values.iter().zip(&self.order) {
-            let printed = value.map(|stored| print(self.oids[*column], stored));
+            let printed = value.map(|stored| self.printer.print(self.oids[*column], stored));
             datarow::value(out, printed.as_deref().map(str::as_bytes));
         }
         datarow::finish(out, at);

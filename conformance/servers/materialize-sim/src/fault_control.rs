@@ -47,6 +47,12 @@ impl Control {
         self.world.inner().specific_sqlstates = enabled;
     }
 
+    /// Prints intervals and arrays as v26.40 does, instead of v26.23, in new statements and subscriptions.
+    #[doc(hidden)]
+    pub fn set_new_spellings(&self, enabled: bool) {
+        self.world.inner().printer.has_new_spellings = enabled;
+    }
+
     /// Fails the next change of rows outside a transaction, after it has committed or before.
     #[doc(hidden)]
     pub fn fail_next_write(&self, failure: Failure, commits: bool) {

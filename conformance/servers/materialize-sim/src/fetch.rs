@@ -63,12 +63,16 @@ impl Session {
             Target::Names(..) => self.world.inner().names.relation.clone(),
         };
         let mut columns = object.columns.clone();
-        let slice = subscribe
+        let mut slice = subscribe
             .slice
             .as_ref()
             .map(|slice| slice.resolve(&mut columns))
             .transpose()?;
-        let shape = Shape::new(subscribe.progress, subscribe.key.as_deref(), &columns)?;
+        let mut shape = Shape::new(subscribe.progress, subscribe.key.as_deref(), &columns)?;
+        shape.printer = self.world.inner().printer;
+        if let Some(slice) = &mut slice {
+            slice.format.printer = shape.printer;
+        }
         let columns = shape.columns(&columns);
         let cluster = match subscribe.target {
             Target::Names(..) => CATALOG_CLUSTER,

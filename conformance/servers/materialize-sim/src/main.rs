@@ -36,6 +36,9 @@ struct Arguments {
     /// Give each error of a SELECT its own SQLSTATE, as releases after v26.40 do.
     #[arg(long)]
     specific_sqlstates: bool,
+    /// Print intervals and arrays as v26.40 does, instead of v26.23.
+    #[arg(long)]
+    new_spellings: bool,
     /// Require this password.
     #[arg(long, env = "MZ_SIM_PASSWORD", hide_env_values = true)]
     password: Option<String>,
@@ -53,6 +56,7 @@ async fn main() -> anyhow::Result<()> {
     let server = Server::start(options).await?;
     let control = server.control();
     control.set_specific_sqlstates(arguments.specific_sqlstates);
+    control.set_new_spellings(arguments.new_spellings);
     for file in &arguments.replay {
         let options = ReplayOptions {
             speed: arguments.speed,

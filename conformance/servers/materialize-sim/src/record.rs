@@ -1,6 +1,6 @@
 //! The text form of a row, `r::text`, and its digest, as in the recording `row_digests`.
 
-use crate::print::{may_differ, print};
+use crate::print::Printer;
 use crate::types::{Column, LIST, MAP, is_array};
 
 const QUOTES: u8 = 1;
@@ -25,6 +25,7 @@ static NEEDS: [u8; 256] = {
 pub(crate) struct RecordFormat {
     /// For each column, its type and whether it is never quoted. PostgreSQL would quote arrays.
     columns: Box<[(u32, bool)]>,
+    pub(crate) printer: Printer,
 }
 
 impl RecordFormat {
@@ -34,6 +35,7 @@ impl RecordFormat {
             |column: &Column| matches!(column.oid, LIST | MAP) || is_array(column.oid);
         Self {
             columns: columns.iter().map(|it| (it.oid, is_verbatim(it))).collect(),
+            printer: Printer::default(),
         }
     }
 
@@ -59,8 +61,13 @@ impl RecordFormat {
             out.extend((nth > 0).then_some(b','));
             let Some(text) = value(at) else { continue };
             let (oid, is_verbatim) = self.columns[at];
-            let stored = may_differ(oid, text.len()).then(|| String::from_utf8_lossy(text));
-            let printed = stored.as_deref().map(|stored| print(oid, stored));
+            let stored = self
+                .printer
+                .may_change(oid, text.len())
+                .then(|| String::from_utf8_lossy(text));
+            let printed = stored
+                .as_deref()
+                .map(|stored| self.printer.print(oid, stored));
             let text = printed.as_deref().map_or(text, str::as_bytes);
             let needs = text
                 .iter()

@@ -13,7 +13,6 @@ use crate::lexer::{Kind, Token};
 use crate::literal::round_floats;
 use crate::lock;
 use crate::object::{Content, Object};
-use crate::print::print_rows;
 use crate::relations::{Answer, Input, View, input_table, render, select, series};
 use crate::row::Row;
 use crate::session::Session;
@@ -101,7 +100,8 @@ impl Session {
                 round_floats(row, &oids, digits);
             }
         }
-        print_rows(&mut answer.rows, &answer.columns);
+        let printer = self.world.inner().printer;
+        printer.print_rows(&mut answer.rows, &answer.columns);
         self.wire.describe(&answer.columns);
         self.send_result(&answer.rows).await
     }

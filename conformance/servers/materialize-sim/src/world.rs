@@ -109,6 +109,7 @@ pub(crate) struct Inner {
     pub(crate) write_failure: Option<(Failure, bool)>,
     /// Whether the errors of a SELECT have their own SQLSTATEs.
     pub(crate) specific_sqlstates: bool,
+    pub(crate) printer: crate::print::Printer,
     /// The next connection is cut after this many bytes.
     pub(crate) cut_next_after: Option<u64>,
     next_id: u64,
@@ -180,6 +181,7 @@ impl World {
                 sent_row_bytes: 0,
                 write_failure: None,
                 specific_sqlstates: false,
+                printer: Default::default(),
                 cut_next_after: None,
                 next_id: first_id,
                 next_subscription: 1,

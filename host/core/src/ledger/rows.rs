@@ -11,6 +11,7 @@ use super::page::{Corrupt, append};
 use super::record::RecordHasher;
 use crate::catalog::column_type;
 use crate::chunk::{Chunk, Value};
+use crate::spelling::{Spelling, has_spellings};
 use crate::text;
 use crate::types::{ColumnType, Envelope, Op, Timestamp, View};
 use crate::view_identity::ViewIdentity;
@@ -131,6 +132,19 @@ impl Layout {
         Ok(())
     }
 
+    /// `None` if no key in this layout has two spellings.
+    pub fn respeller(&self) -> Option<KeyRespeller> {
+        let types: Vec<_> = self
+            .key
+            .values()
+            .map(|form| column_type(form, -1))
+            .collect();
+        types
+            .iter()
+            .any(has_spellings)
+            .then_some(KeyRespeller(types))
+    }
+
     /// Whether a key of one layout identifies the same row in the other.
     pub fn has_key_of(&self, other: &Self) -> bool {
         self.key == other.key && self.has_whole_rows() == other.has_whole_rows()
@@ -149,6 +163,42 @@ impl Layout {
     pub fn extends(&self, older: &Self) -> bool {
         let mut columns = older.digested.iter();
         self.has_key_of(older) && columns.all(|(name, form)| self.digested.get(name) == Some(form))
+    }
+}
+
+/// Converts the keys of one layout between [spellings](crate::spelling).
+#[derive(Debug)]
+pub struct KeyRespeller(Vec<ColumnType>);
+
+impl KeyRespeller {
+    /// The spelling of a key; `None` if it has only one.
+    ///
+    /// # Errors
+    /// Returns an error if `key` is not a key in this layout.
+    pub fn spelling(&self, mut key: &[u8]) -> Result<Option<Spelling>, Corrupt> {
+        for ty in &self.0 {
+            let value: Option<&[u8]>;
+            (value, key) = postcard::take_from_bytes(key).map_err(|_| Corrupt)?;
+            if let Some(spelling) = value.and_then(|text| Spelling::of(ty, text)) {
+                return Ok(Some(spelling));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Appends a key in the new spelling.
+    ///
+    /// # Errors
+    /// As [`Self::spelling`].
+    pub fn upgrade(&self, mut key: &[u8], out: &mut Vec<u8>) -> Result<(), Corrupt> {
+        for ty in &self.0 {
+            let value: Option<&[u8]>;
+            (value, key) = postcard::take_from_bytes(key).map_err(|_| Corrupt)?;
+            let new = value.and_then(|text| Spelling::New.apply(ty, text));
+            let value = new.as_deref().map(str::as_bytes).or(value);
+            append(&value.map(serde_bytes::Bytes::new), out);
+        }
+        Ok(())
     }
 }
 
@@ -186,6 +236,8 @@ pub struct RowCodec {
     /// Depends on the layout, so that digests in different layouts never match.
     seed: u64,
     record: Option<RecordHasher>,
+    /// The columns that are digested in their old spelling.
+    respelled: Vec<usize>,
     scratch: Vec<u8>,
 }
 
@@ -206,8 +258,19 @@ impl RowCodec {
             record: layout
                 .has_record_digests
                 .then(|| RecordHasher::new(&layout.salt(seed))),
+            respelled: Vec::new(),
             scratch,
         }
+    }
+
+    /// Digests values as an older server printed them. `None` if that makes no difference.
+    ///
+    /// Keys are left out, so that a row whose key has a new spelling is sent once. Its entry may be
+    /// outdated, because a later delete was recorded under the other spelling.
+    pub fn with_old_spellings(mut self) -> Option<Self> {
+        let is_respelled = |at: &&usize| has_spellings(&self.types[**at]) && !self.key.contains(at);
+        self.respelled = self.digested.iter().filter(is_respelled).copied().collect();
+        (!self.respelled.is_empty()).then_some(self)
     }
 
     /// Replaces `key` with the key of a row: its values in Materialize's text form.
@@ -242,16 +305,25 @@ impl RowCodec {
     }
 
     fn digest(&mut self, chunk: &Chunk, row: usize) -> [u8; 8] {
+        let respell = |column: &usize| match chunk.columns[*column].get(row) {
+            Value::Text(text) => Some((*column, Spelling::Old.apply(&self.types[*column], text)?)),
+            _ => None,
+        };
+        let respelled: Vec<_> = self.respelled.iter().filter_map(respell).collect();
+        let value_of = |column: usize| match respelled.iter().find(|it| it.0 == column) {
+            Some((_, text)) => Value::Text(text.as_bytes()),
+            None => chunk.columns[column].get(row),
+        };
         if let Some(record) = &mut self.record {
             for column in &self.digested {
-                record.push(chunk.columns[*column].get(row), &self.types[*column]);
+                record.push(value_of(*column), &self.types[*column]);
             }
             return record.finish().to_le_bytes();
         }
         let out = &mut self.scratch;
         out.clear();
         for column in &self.digested {
-            let (kind, number, bytes) = match chunk.columns[*column].get(row) {
+            let (kind, number, bytes) = match value_of(*column) {
                 Value::Null => (0, 0, &[][..]),
                 Value::Boolean(value) => (1, u64::from(value), &[][..]),
                 Value::Int(value) => (1 + u8::from(value < 0), value.unsigned_abs(), &[][..]),

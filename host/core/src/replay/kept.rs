@@ -46,12 +46,14 @@ pub fn wrong_row(
 /// The normal form of the key of a [`wrong_row`] that is marked as a put, because the view has it.
 pub(super) fn inexact_key(view: &View, entry: &Entry) -> Option<Vec<Option<String>>> {
     let is_put = entry.category == WRONG && entry.change.op == "put";
-    let text = entry.text.as_ref().filter(|_| is_put)?;
-    let key = view
-        .key
-        .iter()
-        .map(|it| text.get(&view.columns[*it].name).cloned());
-    normal_key(view, key.collect::<Option<_>>()?)
+    normal_key(view, key(view, entry).filter(|_| is_put)?)
+}
+
+/// The values of a dead letter's key; `None` if it lacks some.
+pub(super) fn key(view: &View, entry: &Entry) -> Option<Vec<Option<String>>> {
+    let text = entry.text.as_ref()?;
+    let value = |at: &usize| text.get(&view.columns[*at].name).cloned();
+    view.key.iter().map(value).collect()
 }
 
 /// Adds the change of a dead letter as it was.

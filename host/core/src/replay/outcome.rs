@@ -1,6 +1,6 @@
 //! Which dead letters a replay has settled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Stays;
@@ -76,6 +76,17 @@ impl Replayed {
             unrepeatable: None,
             view,
             refused: 0,
+        }
+    }
+
+    /// Gives the dead letters with these other keys the outcome of each key's row.
+    pub(super) fn add_aliases(&mut self, aliases: BTreeMap<String, BTreeSet<String>>) {
+        for (key, names) in aliases {
+            if let Some(stays) = self.stays.get(&key).copied() {
+                self.stays
+                    .extend(names.iter().map(|name| (name.clone(), stays)));
+            }
+            self.stands_for.entry(key).or_default().extend(names);
         }
     }
 

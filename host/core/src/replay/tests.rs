@@ -83,6 +83,48 @@ fn what_the_object_holds_now_is_written_and_not_what_was_kept() {
 }
 
 #[test]
+fn a_key_in_its_other_spelling_is_found_and_not_deleted() {
+    let view = view([ColumnType::Interval, ColumnType::Text]);
+    let [k, v] = [0, 1].map(|at| view.columns[at].name.as_str());
+    let names = ["mz_timestamp", "mz_progressed", "mz_state", k, v].map(String::from);
+    let decoder = Decoder::new(&view, Envelope::Upsert, &names).unwrap();
+    let (old, new) = ("2 months", "2 mons");
+    for (kept, printed, state, expected) in [
+        (old, new, "upsert", &[(Op::Put, new)][..]),
+        (new, old, "upsert", &[(Op::Put, old)]),
+        (old, new, "key_violation", &[]),
+        (
+            new,
+            "1 mon",
+            "upsert",
+            &[(Op::Delete, new), (Op::Delete, old)],
+        ),
+    ] {
+        let entry = wrong_row("s", &view, [(k.into(), Some(kept.into()))].into()).unwrap();
+        let entries = vec![entry.clone()];
+        let mut replay = ViewReplay::new("s", 0, &view, Envelope::Upsert, 100, entries).unwrap();
+        for row in [["98", "t", "", "", ""], ["98", "f", state, printed, "v"]] {
+            let row = row.map(|it| Some(it.as_bytes()));
+            replay.accept(&decoder, &row[..]).unwrap();
+        }
+        let replayed = replay.finish().unwrap();
+        let rows = replayed
+            .rows
+            .iter()
+            .flat_map(|it| (0..it.rows()).map(move |row| (it, row)));
+        let rows: Vec<_> = rows
+            .map(|(it, row)| (it.op(row), it.columns[0].get(row)))
+            .collect();
+        let expected: Vec<_> = expected
+            .iter()
+            .map(|(op, key)| (*op, Value::Text(key.as_bytes())))
+            .collect();
+        assert!(rows == expected, "{kept} as {printed}");
+        assert_eq!(replayed.stays(&entry).is_some(), state == "key_violation");
+    }
+}
+
+#[test]
 fn a_repair_finds_a_key_whose_typed_form_is_lossy() {
     let other = |sql: &str| ColumnType::Other(sql.into());
     for (ty, exact, compared, unrelated) in [

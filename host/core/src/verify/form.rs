@@ -10,6 +10,7 @@ use super::normalize::{Normalization, float_array};
 use super::page::{self, PageError, PageRow};
 use super::typed;
 use crate::chunk::{Chunk, ColumnData, Value};
+use crate::spelling::Spelling;
 use crate::text;
 use crate::typed::{Type, ValueForm};
 use crate::types::{Column, ColumnType, Envelope, View};
@@ -271,7 +272,14 @@ impl Form {
             let nested = self.types[place]
                 .as_ref()
                 .filter(|ty| ty.is_container() || **ty == Type::Json);
-            let len = match (write(place, *index, column, out), nested) {
+            let has_value = write(place, *index, column, out);
+            if matches!(column.ty, ColumnType::Interval | ColumnType::Other(_))
+                && let Some(respelled) = Spelling::New.apply(&column.ty, &out[at + 4..])
+            {
+                out.truncate(at + 4);
+                out.extend_from_slice(respelled.as_bytes());
+            }
+            let len = match (has_value, nested) {
                 (true, Some(ty)) => {
                     let declared = self
                         .normalizations

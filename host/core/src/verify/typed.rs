@@ -5,6 +5,7 @@ use mz_sink_text::{parse_base64, parse_iso_date, parse_iso_timestamp};
 
 use super::normalize::{Normalization, float, plain_decimal, plain_json};
 use crate::chunk::Value;
+use crate::spelling::Spelling;
 use crate::text;
 use crate::typed::{Type, map_elements, to_text, unquote};
 use crate::types::{ColumnType, View};
@@ -86,8 +87,8 @@ pub(super) fn normalize(ty: &Type, text: &str, declared: &[Normalization]) -> Op
 }
 
 /// A key as it is compared with typed values. `None` if the view's keys lose nothing in that form.
-pub(crate) fn normal_key(view: &View, mut key: Vec<Option<String>>) -> Option<Vec<Option<String>>> {
-    let mut is_lossy = false;
+pub(crate) fn normal_key(view: &View, key: Vec<Option<String>>) -> Option<Vec<Option<String>>> {
+    let (mut key, mut is_lossy) = (Spelling::New.of_key(view, key), false);
     for (column, value) in view.key.iter().zip(&mut key) {
         let ty = view.columns[*column].ty.value_type();
         if ty.is_container() || ty == Type::Json {

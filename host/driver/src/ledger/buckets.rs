@@ -3,6 +3,7 @@
 use mz_sink_core::ledger::{
     BucketCodec, BucketSums, Layout, Selection, Sum, SumRequest, Table, Version,
 };
+use mz_sink_core::spelling::Spelling;
 use mz_sink_core::types::Frontier;
 
 use super::compare::ViewRows;
@@ -36,8 +37,17 @@ impl Ledger {
         };
         let mut codec = BucketCodec::new(view, &layout, seed, request.buckets);
         let mut sums = BucketSums::new(layout.salt(seed), request.buckets);
+        let respeller = layout
+            .respeller()
+            .filter(|_| self.compares_keys_by_meaning());
         let mut scan = Scan::open(&mut self.log, &runs, None).await?;
         while scan.advance(&mut self.log).await? {
+            // Its row may be in another bucket now.
+            if let Some(respeller) = &respeller
+                && respeller.spelling(&scan.key)? == Some(Spelling::Old)
+            {
+                return Err(Error::Outdated("some of its keys have two spellings"));
+            }
             let (bucket, sum) = codec.sum(&scan.key, &scan.versions, request.committed)?;
             sums.buckets[bucket] += sum;
         }

@@ -188,8 +188,9 @@ impl ViewRows<'_> {
             self.layout.extends(layout)
                 && !(needs_all_columns && self.layout.adds_columns_to(layout))
         });
-        let codec = |layout| RowCodec::new(self.view, layout, self.log.manifest.seed);
-        layouts.map(codec).collect()
+        let codec = |layout: &Layout| RowCodec::new(self.view, layout, self.log.manifest.seed);
+        let codecs = layouts.flat_map(|it| [Some(codec(it)), codec(it).with_old_spellings()]);
+        codecs.flatten().collect()
     }
 
     /// In how many parts the fingerprints of a table fit into memory.

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::ledger::{Fingerprints, Layout, Plan, State, Table, Version};
+use mz_sink_core::ledger::{Fingerprints, Layout, Mode, Plan, State, Table, Version};
 use mz_sink_core::session::Write;
 use mz_sink_core::types::{Envelope, View};
 
@@ -51,9 +51,16 @@ impl Ledger {
         let layout = Layout::of(view, self.envelope);
         let is_whole = write.info.snapshot_of.contains(&index);
         // After a swap, the checkpoint keeps the former columns until the view is read whole.
-        let is_widened = layout.adds_columns_to(&table.layout)
+        // A worker that looked the view up just before the change may still continue with fewer columns.
+        let is_narrowed = layout.has_whole_rows() && table.layout.adds_columns_to(&layout);
+        let is_altered = (is_narrowed || layout.adds_columns_to(&table.layout))
             && (!is_whole || self.committed_layout(write, view).as_ref() == Some(&layout));
-        let (latest, committed) = (self.log.manifest.latest, write.info.committed.unwrap_or(0));
+        // In a ledger that does not match the checkpoint, no change is known to be committed.
+        let committed = write.info.committed.filter(|_| plan.mode == Mode::Append);
+        let (latest, committed) = (self.log.manifest.latest, committed.unwrap_or(0));
+        let is_compared = plan.resync_of.contains(&index) || (is_whole && self.sends_events);
+        let may_respell =
+            is_compared && self.compares_keys_by_meaning() && !plan.selections.contains_key(&index);
         let mut rows = ViewRows {
             log: &mut self.log,
             reader,
@@ -79,18 +86,21 @@ impl Ledger {
                 .reduce(|all, next| all.start..next.end)
                 .unwrap_or(0..0);
             let may_repeat = !repeated.is_empty() && latest >= repeated.start;
-            has_rewritten = is_widened || (may_repeat && !table.earlier.is_empty());
+            has_rewritten = is_altered || (may_repeat && !table.earlier.is_empty());
             if has_rewritten {
                 let convert =
                     |key: &[u8], out: &mut Vec<u8>| table.layout.convert(key, &layout, out);
                 table.runs = rows.rewrite(table, committed, repeated, convert).await?;
             }
         }
-        if is_widened {
+        if is_altered {
             let layout = layout.with_digests_of(&table.layout);
             table
                 .earlier
                 .push(std::mem::replace(&mut table.layout, layout));
+        }
+        if may_respell {
+            has_rewritten |= rows.respell(table, committed).await?;
         }
         if is_whole && table.layout.has_whole_rows() {
             rows.match_retractions(table).await?;

@@ -17,6 +17,7 @@ mod memory;
 mod options;
 mod record;
 mod rejections;
+mod respell;
 mod scan;
 mod spool;
 mod store;

@@ -57,3 +57,27 @@ async fn a_time_keeps_nanoseconds_and_prints_microseconds() {
     let by_text = "SELECT k FROM t WHERE k = '01:02:03.123457'";
     assert!(rows(&client, by_text).await.unwrap().is_empty());
 }
+
+#[tokio::test]
+async fn intervals_and_arrays_have_the_spellings_of_either_release() {
+    let server = server().await;
+    let setup = [
+        "CREATE TABLE t (i interval, a text[])",
+        r#"INSERT INTO t VALUES ('1 month -1 days', '{"null","Null","NULL",NULL}')"#,
+    ];
+    let client = prepared(&server, &setup).await;
+    for (is_new, expected) in [
+        (
+            false,
+            ["1", "1 month -1 days", r#"{null,Null,"NULL",NULL}"#],
+        ),
+        (
+            true,
+            ["1", "1 mon -1 days", r#"{"null","Null","NULL",NULL}"#],
+        ),
+    ] {
+        server.control().set_new_spellings(is_new);
+        let fetch = "BEGIN; DECLARE c CURSOR FOR SUBSCRIBE t WITH (PROGRESS); FETCH 2 c; ROLLBACK";
+        assert_eq!(data(&rows(&client, fetch).await.unwrap()), [expected]);
+    }
+}

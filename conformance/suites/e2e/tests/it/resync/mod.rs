@@ -15,6 +15,7 @@ mod ledger;
 mod once;
 mod previous_rows;
 mod queries;
+mod spellings;
 mod state;
 
 use std::ffi::OsStr;

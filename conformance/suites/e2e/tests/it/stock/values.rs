@@ -110,3 +110,17 @@ async fn session_defaults_neither_hide_a_new_table_nor_round_floats() {
     s.sql("CREATE TABLE $a.f (id int NOT NULL, x float8); INSERT INTO $a.f VALUES (1, 0.30000000000000004)").await;
     s.run("f", "(1,0.30000000000000004)").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn values_verify_in_whichever_way_the_server_spells_them() {
+    let s = Scenario::start().await;
+    s.sql(
+        r#"CREATE TABLE $a.s (id int NOT NULL, i interval, a text[]);
+        INSERT INTO $a.s VALUES (1, '2 months', '{"null"}')"#,
+    )
+    .await;
+    s.configure(&["source = { object = '$a.s', key = ['id'] }"]);
+    let _host = s.run("s", r#"(1,"2 mons","{""null""}")"#).await;
+    s.command("verify", 0).await;
+}

@@ -1,0 +1,116 @@
+//! Materialize is upgraded under a running sink, and then prints intervals and arrays in another way.
+
+use e2e::Host;
+use serde_json::Value;
+
+use super::dead_letters::terminate;
+use super::{FAST, ORDERS, Site, logged, until};
+
+impl Site {
+    /// `orders` has one key with two spellings, one other value with two, and a row without any.
+    async fn with_spellings(key_type: &str, [respelled, plain, other]: [&str; 3]) -> Self {
+        let site = Self::new().await;
+        site.sql(&[
+            &format!("CREATE TABLE data.s (k {key_type} NOT NULL, v text, i interval, a text[])"),
+            &format!(
+                "INSERT INTO data.s VALUES ('{respelled}', 'key', NULL, NULL), \
+                 ('{plain}', 'values', '1 year 2 months', '{{\"Null\"}}'), ('{other}', 'gone', NULL, NULL)"
+            ),
+        ])
+        .await;
+        site.recreate("AS SELECT * FROM data.s").await;
+        site
+    }
+
+    async fn with_interval_key() -> Self {
+        Self::with_spellings("interval", ["2 months", "1 day", "2 days"]).await
+    }
+
+    /// Restarts the server as v26.40 without its history or the row `gone`, and waits for the sink.
+    async fn upgrade(&self, host: &mut Host) {
+        self.committed(host).await;
+        drop(self.receiver.take_received());
+        self.control.stop();
+        self.control.set_new_spellings(true);
+        self.world.lose_history(ORDERS).await.unwrap();
+        let time = self.control.frontier("data.s").unwrap().unwrap() - 1;
+        let rows = self.control.fold("data.s", time).unwrap().into_keys();
+        let gone = rows.filter(|row| row[1].as_deref() == Some("gone"));
+        let deletes = gone.map(|row| (row, -1)).collect();
+        self.control.apply("data.s", deletes).unwrap();
+        self.control.start();
+        logged(host, "during the gap", 1).await;
+        self.committed(host).await;
+    }
+
+    /// `OP KEY` for each new event, sorted.
+    fn take_operations(&self) -> Vec<String> {
+        let line = |body: &[u8]| {
+            let event: Value = serde_json::from_slice(body).unwrap();
+            let [op, key] = [&event["op"], &event["row"]["k"]].map(|it| it.as_str().unwrap());
+            format!("{op} {key}")
+        };
+        let received = self.receiver.take_received();
+        let mut lines: Vec<_> = received.iter().map(|it| line(&it.body)).collect();
+        lines.sort();
+        lines
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn an_event_sink_gets_no_delete_for_a_live_row() {
+    for (format, expected) in [
+        ("plain", &["delete 2 days", "put 2 mons"][..]),
+        ("before-after", &["delete 2 days"]),
+    ] {
+        let site = Site::with_interval_key().await;
+        site.init(&site.webhook(), "").await;
+        site.edit("[sink]", &format!("[sink]\nevent_format = '{format}'"));
+        let mut host = site.start("run");
+        site.upgrade(&mut host).await;
+        assert_eq!(site.take_operations(), expected);
+
+        terminate(host).await;
+        site.sql(&["DELETE FROM data.s WHERE v = 'key'"]).await;
+        site.world.lose_history(ORDERS).await.unwrap();
+        site.run_once().await;
+        assert_eq!(site.take_operations(), ["delete 2 mons"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_document_moves_to_the_id_of_its_new_spelling() {
+    let site = Site::with_interval_key().await;
+    site.init_turbopuffer().await;
+    let mut host = site.start("run");
+    site.upgrade(&mut host).await;
+    assert_eq!(site.documents().await.len(), 2);
+    let output = site.command("verify", 0).await;
+    assert!(output.contains("2 rows are equal"), "{output}");
+    site.sql(&["DELETE FROM data.s WHERE v = 'key'"]).await;
+    until(&mut host, async |_| site.documents().await.len() == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn postgres_keeps_its_rows_and_verifies_in_both_releases() {
+    for settings in ["", "\non_history_loss = 'resync'"] {
+        let site = Site::with_spellings("text[]", ["{\"null\"}", "{a}", "{b}"]).await;
+        let database = postgres_server::database().await.unwrap();
+        let config = format!(
+            "version = 2\nsink_id = 's'\ncomponent.file = 'builtin:postgres'\n{FAST}\n\
+             [postgres.main]\nurl = '{}'\n[source]\nobject = '{ORDERS}'\nkey = 'k'{settings}\n",
+            database.url()
+        );
+        std::fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
+        let mut host = site.start("run");
+        site.committed(&mut host).await;
+        let output = site.command("verify", 0).await;
+        assert!(output.contains("3 rows are equal"), "{output}");
+        site.upgrade(&mut host).await;
+        let output = site.command("verify", 0).await;
+        assert!(output.contains("2 rows are equal"), "{output}");
+    }
+}

@@ -1,0 +1,64 @@
+//! Keeps a resync from deleting a live row under the old [spelling](mz_sink_core::spelling) of its key.
+//!
+//! A table or a receiver may take both spellings for one key. Convergent targets derive their ids from the
+//! text instead, so a resync has to move such a row to its new id.
+
+use mz_sink_core::ledger::{KeyRespeller, Table};
+use mz_sink_core::spelling::Spelling;
+use mz_sink_core::types::Frontier;
+
+use super::compare::ViewRows;
+use super::scan::Scan;
+use super::{Error, Ledger};
+
+impl Ledger {
+    pub(super) fn compares_keys_by_meaning(&self) -> bool {
+        self.sends_events || self.is_transactional
+    }
+}
+
+impl ViewRows<'_> {
+    /// Gives the keys of `table` the new spelling if the server has been upgraded, so that they can be
+    /// compared with the whole view. Returns whether it has rewritten them.
+    pub(super) async fn respell(
+        &mut self,
+        table: &mut Table,
+        committed: Frontier,
+    ) -> Result<bool, Error> {
+        let Some(respeller) = table.layout.respeller() else {
+            return Ok(false);
+        };
+        if !self.is_outdated(table, &respeller).await? {
+            return Ok(false);
+        }
+        let upgrade = |key: &[u8], out: &mut Vec<u8>| respeller.upgrade(key, out);
+        table.runs = self.rewrite(table, committed, 0..0, upgrade).await?;
+        Ok(true)
+    }
+
+    /// Whether the table has old spellings, and it or the view shows that the server prints new ones. If
+    /// neither does, no live row can have a new one.
+    async fn is_outdated(
+        &mut self,
+        table: &Table,
+        respeller: &KeyRespeller,
+    ) -> Result<bool, Error> {
+        let (mut has_old, mut has_new) = (false, false);
+        let mut scan = Scan::open(self.log, &table.runs, None).await?;
+        while !(has_old && has_new) && scan.advance(self.log).await? {
+            let spelling = respeller.spelling(&scan.key)?;
+            has_old |= spelling == Some(Spelling::Old);
+            has_new |= spelling == Some(Spelling::New);
+        }
+        if !has_old || has_new {
+            return Ok(has_old);
+        }
+        self.reader.seek_view(self.index);
+        while let Some(chunk) = self.next().await? {
+            if let Some(spelling) = Spelling::of_chunk(self.view, &chunk) {
+                return Ok(spelling == Spelling::New);
+            }
+        }
+        Ok(false)
+    }
+}
