@@ -78,6 +78,8 @@ enum Command {
     Resync(resync::Arguments),
     /// Measure a view far above the result limit, into PostgreSQL while it changes.
     Scale(postgres::scale::Arguments),
+    /// Measure a reload that duplicates every key, into PostgreSQL.
+    Reload(postgres::reload::Arguments),
     /// Measure the sink for OpenSearch beside the bulk helper of the official client.
     Opensearch(opensearch::Arguments),
     /// Measure the webhook sink beside a loop in Rust and one in Python.
@@ -149,6 +151,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Turbopuffer(arguments) => turbopuffer::measure(&arguments).await,
         Command::Postgres(arguments) => postgres::measure(&arguments).await,
         Command::Scale(arguments) => postgres::scale::measure(&arguments).await,
+        Command::Reload(arguments) => postgres::reload::measure(&arguments).await,
         Command::Opensearch(arguments) => opensearch::measure(&arguments).await,
         Command::Webhook(arguments) => webhook::measure(&arguments).await,
         Command::Queues(arguments) => queues::measure(&arguments).await,

@@ -49,6 +49,9 @@ const VERIFY: &str = "verify";
 /// With this one, a view far above the result limit is loaded into PostgreSQL.
 const SCALE: &str = "scale";
 
+/// With this one, a table is reloaded while the PostgreSQL sink watches its key.
+const RELOAD: &str = "reload";
+
 /// With this one, good sinks run beside components that compute without an end.
 const NEIGHBOURS: &str = "neighbours";
 
@@ -70,7 +73,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     toolchain::ready()?;
     if matches!(
         arguments.first().map(String::as_str),
-        Some(POSTGRES | REDIS | VERIFY | SCALE | DISTANCE)
+        Some(POSTGRES | REDIS | VERIFY | SCALE | RELOAD | DISTANCE)
     ) {
         crate::setup::servers()?;
     }
@@ -98,7 +101,9 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         Some((first, others)) if first == QUEUES || first == SUBSCRIBE => {
             with_python(first, others)?
         }
-        Some((first, others)) if first == SCALE => alone(SCALE, POSTGRES, others)?,
+        Some((first, others)) if first == SCALE || first == RELOAD => {
+            alone(first, POSTGRES, others)?
+        }
         Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,
         Some((first, others)) if first == VERIFY => verify(others)?,
         Some((first, others)) if first == NEIGHBOURS => neighbours(others)?,

@@ -13,6 +13,7 @@
 
 mod changes;
 mod latency;
+pub mod reload;
 pub mod scale;
 mod snapshot;
 pub mod source;

@@ -84,7 +84,8 @@ impl Source {
     }
 }
 
-fn row(id: u64, version: u64) -> Row {
+/// A row after so many updates.
+pub fn row(id: u64, version: u64) -> Row {
     let mixed = (id ^ (version << 40)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let values = [
         id.to_string(),

@@ -43,7 +43,7 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         "dead-letter" | "spill" => has(Mark::LettersFull),
         "key-violation" => {
             let stalls = state.profile.on_key_violation == OnKeyViolation::Stall;
-            stalls && has(Mark::KeyViolation)
+            (stalls && has(Mark::KeyViolation)) || has(Mark::TooLarge)
         }
         "object-dropped" => has(Mark::ObjectDropped) || has(Mark::SawNoObject),
         "unknown-object" => has(Mark::SawNoObject),

@@ -13,9 +13,11 @@ use mz_sink_core::types::Envelope;
 use crate::dice::Dice;
 
 mod faults;
+mod keys;
 mod ledger;
 
 pub(crate) use faults::{Blow, Fault, Faults, Strike};
+pub(crate) use keys::Duplicates;
 
 /// The kind of a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +88,12 @@ pub(crate) struct Profile {
     pub(crate) pairs_rows: bool,
     /// Whether no fault can cost the first worker its holds, so that it must always resume.
     pub(crate) keeps_holds: bool,
+    /// Whether transactions sometimes duplicate all keys, or remove all duplicates.
+    pub(crate) reloads: bool,
+    /// Whether some queries for the rows of duplicated keys take more than a minute.
+    pub(crate) has_slow_lookups: bool,
+    /// Whether objects gain a column.
+    pub(crate) adds_columns: bool,
     /// The most rows that the server sends between two progress rows.
     pub(crate) result_limit: Option<u64>,
 }
@@ -120,6 +128,8 @@ impl Profile {
             // Ranges need several slices of several rows each.
             (profile.keys, profile.result_limit) = (100, Some(32));
         }
+        profile.draw_duplicates(&mut dice);
+        profile.draw_added_columns(&mut dice);
         profile
     }
 
@@ -223,6 +233,9 @@ impl Profile {
             shares_catalog: false,
             pairs_rows: false,
             keeps_holds: false,
+            reloads: false,
+            has_slow_lookups: false,
+            adds_columns: false,
             result_limit: None,
         }
         .with_settings(&mut dice)

@@ -213,6 +213,10 @@ impl ModelSink {
             let is_snapshot = info.snapshot_of.contains(&at);
             let is_event_resync =
                 resync_of.contains(&at) && sim.state().profile.kind == Kind::AtLeastOnce;
+            // An event sink resumes when the same object gains a column.
+            let is_altered =
+                then.shard == now.shard && sim.state().profile.kind == Kind::AtLeastOnce;
+            let may_change = is_snapshot || is_event_resync || is_altered;
             let is_opened = view
                 .columns
                 .iter()
@@ -222,7 +226,7 @@ impl ModelSink {
                 "a snapshot was not announced"
             } else if !is_snapshot && then.needs_snapshot && !now.needs_snapshot {
                 "an announced snapshot was forgotten"
-            } else if !is_snapshot && !is_event_resync && then.columns != now.columns {
+            } else if !may_change && then.columns != now.columns {
                 "the columns changed without a snapshot"
             } else if (is_snapshot || info.rows > 0) && !is_opened {
                 "the sink was opened with other columns"

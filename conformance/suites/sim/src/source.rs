@@ -27,6 +27,8 @@ pub(crate) struct ModelSource {
     deadline: Option<Instant>,
     /// The response to a query that was sent like a FETCH.
     response: Option<Table>,
+    /// How long the server computes it.
+    delay: Duration,
 }
 
 impl ModelSource {
@@ -38,6 +40,7 @@ impl ModelSource {
             session: None,
             deadline: None,
             response: None,
+            delay: Duration::ZERO,
         }
     }
 
@@ -170,7 +173,11 @@ impl ModelSource {
             );
         }
         if sql.starts_with("SELECT * ") && !table.rows.is_empty() {
-            self.sim.state().count("a row restored");
+            self.sim.state().count(if sql.contains("get_bit") {
+                "rows restored by bucket"
+            } else {
+                "a row restored"
+            });
         }
         if sql.contains("mz_indexes") && table.rows.iter().any(|row| row[0].is_some()) {
             self.sim.state().workers[self.worker].mark(Mark::SawIndex);
@@ -187,6 +194,12 @@ impl ModelSource {
         self.response = None;
         if !sql.starts_with("FETCH") {
             self.response = Some(self.try_run(sql).await?);
+            let mut state = self.sim.state();
+            let may_be_slow = state.profile.has_slow_lookups && !state.calm;
+            if may_be_slow && sql.starts_with("SELECT * ") && self.dice.chance(100) {
+                state.count("a slow lookup");
+                self.delay = Duration::from_secs(65);
+            }
             return Ok(());
         }
         point(&self.sim, self.worker, "fetch").await;
@@ -248,6 +261,14 @@ impl ModelSource {
         silence: Duration,
     ) -> Result<BlockEnd, ServerError> {
         if let Some(table) = self.response.take() {
+            let delay = std::mem::take(&mut self.delay);
+            if !delay.is_zero() {
+                tokio::time::sleep(delay.min(silence)).await;
+                if delay > silence {
+                    self.sim.broken("a slow query was given up".into());
+                }
+                self.alive()?;
+            }
             let text = |row: Vec<Option<String>>| {
                 row.into_iter().map(|value| value.map(Into::into)).collect()
             };

@@ -13,6 +13,7 @@ use crate::{launch, ledger};
 pub(crate) fn cause(sim: &Shared) {
     let now = sim.millis();
     mend(&mut sim.state());
+    add_column(sim);
     let (fault, done, mut dice) = {
         let mut state = sim.state();
         let state = &mut *state;
@@ -30,6 +31,26 @@ pub(crate) fn cause(sim: &Shared) {
         sim.state().count(fault.name());
         sim.note(format_args!("{done}"));
     }
+}
+
+/// Sometimes adds a column to a view. The connections close too, so that workers notice at once.
+fn add_column(sim: &Shared) {
+    let view = {
+        let state = &mut *sim.state();
+        if !state.profile.adds_columns || !state.dice.chance(40) {
+            return;
+        }
+        let view = view_name(state.dice.index(state.profile.views));
+        if state.world.add_column(&view).is_none() {
+            return;
+        }
+        let world = &mut state.world;
+        let holds = &world.holds;
+        world.connections.retain(|id| holds.contains_key(id));
+        state.count("a column added");
+        view
+    };
+    sim.note(format_args!("{view} has another column"));
 }
 
 /// Where rows revert, a gap often follows the last write of a fenced worker, before its successor has

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::profile::Duplicates;
 use crate::world::{Bag, Key, Shard, Text, Upsert, add, upserts};
 
 /// The contents by key, each with the timestamp of its last change.
@@ -25,7 +26,7 @@ pub(crate) struct Expected {
     pub(crate) keyed: Keyed,
     pub(crate) bag: Bag,
     upsert: bool,
-    is_watched: bool,
+    duplicates: Duplicates,
 }
 
 impl Expected {
@@ -36,7 +37,7 @@ impl Expected {
         shard: &Shard,
         snapshot: u64,
         upsert: bool,
-        is_watched: bool,
+        duplicates: Duplicates,
     ) -> (Self, Left) {
         let bag = shard.at(snapshot);
         let mut new = Self {
@@ -47,7 +48,7 @@ impl Expected {
             keyed: Keyed::new(),
             bag: Bag::new(),
             upsert,
-            is_watched,
+            duplicates,
         };
         let mut left = Left::new();
         new.change(shard, snapshot, &bag, &mut left);
@@ -83,10 +84,15 @@ impl Expected {
             }
             return;
         }
+        let mut reported = upserts(changes.iter().map(|(row, diff)| (row, *diff)));
+        if self.duplicates != Duplicates::Unwatched {
+            let mut actual = shard.keyed_at(time);
+            actual.retain(|key, _| reported.contains_key(key));
+            reported = actual;
+        }
+        reported.retain(|_, upsert| *upsert == Upsert::Violation);
+        left.extend(reported.into_keys().map(|key| (time, key)));
         for (key, upsert) in self.upserts(shard, time, changes) {
-            if upsert == Upsert::Violation {
-                left.push((time, key.clone()));
-            }
             match upsert {
                 Upsert::Put(value) => self.keyed.insert(key, (time, value)),
                 Upsert::Delete | Upsert::Violation => self.keyed.remove(&key),
@@ -97,11 +103,25 @@ impl Expected {
     /// What the sink must get for the keys that `changes` touch at `time`.
     fn upserts(&self, shard: &Shard, time: u64, changes: &Bag) -> BTreeMap<Key, Upsert> {
         let mut reported = upserts(changes.iter().map(|(row, diff)| (row, *diff)));
-        if self.is_watched {
-            let mut actual = shard.keyed_at(time);
-            for (key, upsert) in &mut reported {
-                *upsert = actual.remove(key).unwrap_or(Upsert::Delete);
-            }
+        if self.duplicates == Duplicates::Unwatched {
+            return reported;
+        }
+        let mut actual = rows_at(shard, time, self.duplicates);
+        if time > self.snapshot && self.duplicates == Duplicates::Replaced {
+            let (before, after) = (shard.keyed_at(time - 1), shard.keyed_at(time));
+            reported.retain(|key, change| {
+                let is_second = matches!(
+                    (&*change, before.get(key)),
+                    (Upsert::Put(_), Some(Upsert::Put(_)))
+                );
+                !is_second || after.get(key) != Some(&Upsert::Violation)
+            });
+        } else if time > self.snapshot && self.duplicates == Duplicates::First {
+            let before = rows_at(shard, time - 1, self.duplicates);
+            reported.retain(|key, _| before.get(key) != actual.get(key));
+        }
+        for (key, upsert) in &mut reported {
+            *upsert = actual.remove(key).unwrap_or(Upsert::Delete);
         }
         reported
     }
@@ -109,10 +129,22 @@ impl Expected {
     /// What the sink must get for `key` at `time`; `None` when there is no change.
     pub(crate) fn truth(&self, shard: &Shard, key: &Key, time: u64) -> Option<Upsert> {
         if time == self.snapshot {
-            shard.keyed_at(time).remove(key)
+            rows_at(shard, time, self.duplicates).remove(key)
         } else {
             self.upserts(shard, time, shard.history.get(&time)?)
                 .remove(key)
         }
     }
+}
+
+/// What a snapshot at `time` has for each key.
+pub(super) fn rows_at(shard: &Shard, time: u64, duplicates: Duplicates) -> BTreeMap<Key, Upsert> {
+    if matches!(duplicates, Duplicates::Unwatched | Duplicates::Deleted) {
+        return shard.keyed_at(time);
+    }
+    let mut first = BTreeMap::new();
+    for row in shard.at(time).into_keys() {
+        first.entry(row.key).or_insert(Upsert::Put(row.value));
+    }
+    first
 }

@@ -105,7 +105,7 @@ impl Target {
                 &world.shards[shard],
                 time,
                 self.upsert,
-                self.is_watched,
+                self.duplicates,
             );
             if let Some(before) = self.expected[view].as_ref().filter(|_| is_resync) {
                 expected.last_snapshot = before.last_snapshot;
@@ -213,7 +213,10 @@ impl Target {
         if let Some(doc) = doc
             && (doc.time >= expected.upto)
         {
-            if self.has_ledger && !strictly && resync::is_some_state(world, key, doc) {
+            if self.has_ledger
+                && !strictly
+                && resync::is_some_state(world, self.duplicates, key, doc)
+            {
                 return Ok(());
             }
             let shard = &world.shards[expected.shard];

@@ -2,18 +2,19 @@
 
 use super::documents::Doc;
 use super::effects::Effects;
-use super::expected::Expected;
+use super::expected::{Expected, rows_at};
+use crate::profile::Duplicates;
 use crate::world::{Bag, Key, Upsert, World, add};
 
 /// Whether a document ahead of the frontier shows some object at its time. It may come from a resync
 /// that has not committed, which also deletes keys that did not change then.
-pub(super) fn is_some_state(world: &World, key: &Key, doc: &Doc) -> bool {
+pub(super) fn is_some_state(world: &World, duplicates: Duplicates, key: &Key, doc: &Doc) -> bool {
     let Some(value) = &doc.value else {
         return true;
     };
     let row = Upsert::Put(value.clone());
     let mut shards = world.shards.iter();
-    shards.any(|shard| shard.keyed_at(doc.time).get(key) == Some(&row))
+    shards.any(|shard| rows_at(shard, doc.time, duplicates).get(key) == Some(&row))
 }
 
 /// A receiver that ignores repeated idempotency keys and adds up the rest must have the view's rows.

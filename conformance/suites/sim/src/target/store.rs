@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mz_sink_core::session::KeyCheck;
 use mz_sink_core::types::Envelope;
 use mz_sink_driver::ledger::MemoryLedger;
 
@@ -12,7 +11,7 @@ use super::effects::Effects;
 use super::expected::Expected;
 use super::tables::Tables;
 use crate::ids::{TargetId, WorkerId};
-use crate::profile::{Kind, Profile};
+use crate::profile::{Duplicates, Kind, Profile};
 
 /// The contents of a target. They depend on its kind.
 #[derive(Clone, Debug)]
@@ -55,7 +54,7 @@ pub(crate) struct Target {
     pub(super) has_ledger: bool,
     pub(super) upsert: bool,
     /// Whether workers watch keys for duplicates.
-    pub(super) is_watched: bool,
+    pub(super) duplicates: Duplicates,
 }
 
 impl Target {
@@ -87,7 +86,7 @@ impl Target {
             backup: None,
             has_ledger: profile.ledgers.is_some(),
             upsert,
-            is_watched: profile.settings.key_check == KeyCheck::Watch,
+            duplicates: profile.duplicates(),
         }
     }
 }

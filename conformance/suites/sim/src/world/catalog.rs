@@ -1,5 +1,7 @@
 //! Answers the statements of a session: settings, look-ups, transactions and cursors.
 
+use std::collections::BTreeSet;
+
 use mz_sink_core::catalog::Table;
 use mz_sink_core::server_error::ServerError;
 
@@ -65,6 +67,8 @@ impl World {
                 || "1GB".into(),
                 |rows| format!("{}B", rows * ROW_BYTES),
             )])]
+        } else if sql.starts_with("SELECT * ") {
+            self.rows_by_key(sql)?
         } else if sql.contains("seahash") {
             self.hash_query(sql)?
         } else if sql.starts_with("EXPLAIN FILTER PUSHDOWN") {
@@ -81,8 +85,6 @@ impl World {
             vec![row([CLUSTER.into()])]
         } else if sql.contains("mz_catalog.") || sql.contains("mz_internal.") {
             self.look_up(sql)?
-        } else if sql.starts_with("SELECT * ") {
-            self.rows_by_key(sql)?
         } else if sql.starts_with("EXPLAIN") {
             vec![row([
                 "Explained Query:\n  ReadStorage v // { arity: 2, keys: \"()\" }\n".into(),
@@ -274,7 +276,7 @@ impl World {
         }
     }
 
-    /// Runs [`mz_sink_core::statements::rows_by_key`].
+    /// Runs [`mz_sink_core::statements::rows_by_key`], or the same for buckets.
     fn rows_by_key(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, ServerError> {
         let object = object_ids(sql).first().and_then(|id| self.by_id(*id));
         let object = object.ok_or_else(|| server_error("XX000", "invalid id"))?;
@@ -287,16 +289,28 @@ impl World {
         })?;
         let shard = &self.shards[object.shard];
         shard.check_healthy(time..time + 1)?;
-        let mut rows = Vec::new();
-        for (row, count) in shard.at(time) {
+        let (mut rows, mut keys) = (Vec::new(), BTreeSet::new());
+        for (row, count) in shard.at(time).into_iter().rev() {
             let value = |name: &str| value_of(name, &row, false).map(|value| value.to_string());
             let equals =
                 |name: &&str| format!("\"{name}\" = '{}'", value(name).unwrap_or_default());
             let terms: Vec<_> = object.layout.key().iter().map(equals).collect();
-            if sql.contains(&format!("({})", terms.join(" AND "))) {
+            let is_in_bucket = sql.contains("get_bit") && predicates::matches(sql, &row);
+            if is_in_bucket || sql.contains(&format!("({})", terms.join(" AND "))) {
+                keys.insert(row.key.clone());
                 let values = object.layout.columns().iter().map(|(name, ..)| value(name));
                 rows.extend(std::iter::repeat_n(values.collect(), count as usize));
             }
+        }
+        // As in a subscription, the rows of a key count as one.
+        if self
+            .result_limit
+            .is_some_and(|limit| keys.len() as u64 > limit)
+        {
+            return Err(server_error(
+                "XX000",
+                "total result exceeds max size of 1.0 MiB",
+            ));
         }
         Ok(rows)
     }

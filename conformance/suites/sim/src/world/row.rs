@@ -65,6 +65,23 @@ impl Layout {
                 ("value", "text", true),
                 ("id", "bigint", false),
             ],
+            6 => &[
+                ("id", "bigint", false),
+                ("value", "text", true),
+                ("copy", "text", true),
+            ],
+            7 => &[
+                ("value", "text", true),
+                ("id", "bigint", false),
+                ("tag", "text", false),
+                ("copy", "text", true),
+            ],
+            8 => &[
+                ("id", "bigint", false),
+                ("tag", "text", false),
+                ("value", "text", true),
+                ("copy", "text", true),
+            ],
             _ => &[
                 ("id", "bigint", false),
                 ("tag", "text", false),
@@ -84,6 +101,11 @@ impl Layout {
 
     pub(crate) fn has_tag(self) -> bool {
         self.key().len() > 1
+    }
+
+    /// The same with a column at the end, unless it has that already.
+    pub(crate) fn widened(self) -> Option<Self> {
+        (self.0 < 3).then_some(Self(self.0 + 6))
     }
 
     /// The other layout with the same key: its columns are reordered, and one is added or dropped.

@@ -16,6 +16,8 @@ pub(crate) struct Traffic {
     pub(crate) refused: bool,
     /// Whether there are only two values.
     pub(crate) reverts: bool,
+    /// Whether all keys are sometimes duplicated or made unique at once.
+    pub(crate) reloads: bool,
 }
 
 impl Traffic {
@@ -25,6 +27,7 @@ impl Traffic {
             unique: !profile.faults.has(Fault::KeyViolation),
             refused: profile.faults.has(Fault::Rejects),
             reverts: profile.reverts,
+            reloads: profile.reloads && profile.faults.has(Fault::KeyViolation),
         }
     }
 }
@@ -67,6 +70,9 @@ impl World {
                 if index != first && !(several && dice.chance(700)) {
                     continue;
                 }
+                if traffic.reloads && dice.chance(60) {
+                    self.reload(index, time, traffic, dice);
+                }
                 // If values are large, some timestamps have several segments.
                 let changes = match self.fat_value > 0 && dice.chance(100) {
                     true => 30,
@@ -76,6 +82,30 @@ impl World {
                     self.change(index, time, traffic, dice);
                 }
             }
+        }
+    }
+
+    /// Takes one step of a reload: adds a row for each id, or leaves only one row of each key.
+    fn reload(&mut self, index: usize, time: u64, traffic: Traffic, dice: &mut Dice) {
+        let (layout, shard) = (self.objects[index].layout, self.objects[index].shard);
+        if self.shards[shard].constant {
+            return;
+        }
+        let rows: Vec<_> = self.shards[shard].now.clone().into_iter().collect();
+        let keys: Vec<_> = rows.chunk_by(|a, b| a.0.key == b.0.key).collect();
+        if 2 * (rows.len() - keys.len()) as u64 >= traffic.keys {
+            for of_key in keys {
+                let kept = dice.index(of_key.len());
+                for (at, (row, count)) in of_key.iter().enumerate() {
+                    self.shards[shard].change(time, row, i64::from(at == kept) - count);
+                }
+            }
+            return;
+        }
+        for id in 0..traffic.keys as i64 {
+            let tag = layout.has_tag().then(|| Text::from("a"));
+            let (key, value) = (Key { id, tag }, self.value(traffic, dice));
+            self.shards[shard].change(time, &Row { key, value }, 1);
         }
     }
 

@@ -53,6 +53,14 @@ impl World {
         Some(self.object(name)?.id)
     }
 
+    /// Does an `ADD COLUMN`. Unlike on a real server, the existing rows have values in it, as they do when a
+    /// sink stops ignoring a column.
+    pub(crate) fn add_column(&mut self, name: &str) -> Option<()> {
+        let object = self.object_mut(name)?;
+        object.layout = object.layout.widened()?;
+        Some(())
+    }
+
     /// Creates a new object with the name of a view.
     pub(crate) fn recreate(&mut self, name: &str, history: Option<u64>) {
         if let Some(layout) = Self::layout_of(name) {
