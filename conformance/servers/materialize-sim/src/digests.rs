@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use crate::error::{SqlError, quoted};
 use crate::filter::value_order;
 use crate::object::{Content, Object};
+use crate::print::Printer;
 use crate::record::RecordFormat;
 use crate::row::Row;
 use crate::select::read_time;
@@ -20,6 +21,9 @@ use crate::wire::Stop;
 const INTEGRAL: i32 = 2_555_908;
 
 pub(crate) type Values<'a> = [Option<&'a [u8]>];
+
+/// What a query reads, at which time, and how its values are printed.
+type Input<'a> = (&'a Object, u64, Printer);
 
 /// `get_bit(bits, (seahash(ROW(columns)::text) % modulus)::int) = 1`.
 #[derive(Debug, Clone)]
@@ -46,8 +50,11 @@ impl Bitmap<String> {
 
 impl Bitmap<usize> {
     pub(crate) fn contains(&self, record: &[u8]) -> bool {
-        let bit = (seahash::hash(record) % self.modulus) as usize;
-        (self.bits[bit / 8] >> (bit % 8)) & 1 == 1
+        self.has_bit(seahash::hash(record) % self.modulus)
+    }
+
+    fn has_bit(&self, bit: u64) -> bool {
+        (self.bits[bit as usize / 8] >> (bit % 8)) & 1 == 1
     }
 
     pub(crate) fn share(&self, rows: u64) -> u64 {
@@ -73,6 +80,8 @@ pub(crate) enum HashOutput {
     /// A column in order, of the rows whose remainder is 0. With `by_size`, of those whose remainder is
     /// below their size, which is a second output.
     Sample { column: String, by_size: bool },
+    /// The rows whose remainder is in the bitmap.
+    Rows(Bitmap<String>),
 }
 
 pub(crate) fn positions(names: &[String], columns: &[Column]) -> Result<Vec<usize>, SqlError> {
@@ -89,12 +98,13 @@ impl HashQuery {
     /// Calls `each` with the values, the remainder and the size of each copy of a row.
     fn scan(
         &self,
-        (object, time): (&Object, u64),
+        (object, time, printer): Input<'_>,
         needed: &[usize],
         mut each: impl FnMut(&Values<'_>, u64, u64),
     ) -> Result<(), SqlError> {
         let key = positions(&self.key, &object.columns)?;
-        let (format, mut text) = (RecordFormat::new(&object.columns), Vec::new());
+        let (mut format, mut text) = (RecordFormat::new(&object.columns), Vec::new());
+        format.printer = printer;
         let mut visit = |values: &Values<'_>, size| {
             text.clear();
             format.write(key.iter().copied(), |at| values[at], &mut text);
@@ -117,12 +127,13 @@ impl HashQuery {
 
     fn sums(
         &self,
-        input: (&Object, u64),
+        input: Input<'_>,
         salt: &str,
         columns: &[String],
     ) -> Result<(Vec<Column>, Vec<Row>), SqlError> {
         let columns = positions(columns, &input.0.columns)?;
-        let (format, mut text) = (RecordFormat::new(&input.0.columns), Vec::from(salt));
+        let (mut format, mut text) = (RecordFormat::new(&input.0.columns), Vec::from(salt));
+        format.printer = input.2;
         let mut buckets = HashMap::<u64, (u128, u128)>::new();
         self.scan(input, &columns, |values, bucket, _| {
             text.truncate(salt.len());
@@ -146,7 +157,7 @@ impl HashQuery {
 
     fn sample(
         &self,
-        input: (&Object, u64),
+        input: Input<'_>,
         column: &str,
         by_size: bool,
     ) -> Result<(Vec<Column>, Vec<Row>), SqlError> {
@@ -166,6 +177,25 @@ impl HashQuery {
         });
         Ok((outputs, rows))
     }
+
+    fn rows(
+        &self,
+        input: Input<'_>,
+        bitmap: &Bitmap<String>,
+    ) -> Result<(Vec<Column>, Vec<Row>), SqlError> {
+        let columns = &input.0.columns;
+        let (bitmap, mut rows) = (bitmap.resolve(columns)?, Vec::<Row>::new());
+        let all: Vec<_> = (0..columns.len()).collect();
+        self.scan(input, &all, |values, remainder, _| {
+            if bitmap.has_bit(remainder) {
+                let text = |it: &Option<&[u8]>| Some(String::from_utf8_lossy((*it)?).into_owned());
+                rows.push(values.iter().map(text).collect());
+            }
+        })?;
+        // The server promises no order, so a client must not rely on the sorted one.
+        rows.reverse();
+        Ok((columns.clone(), rows))
+    }
 }
 
 impl Session {
@@ -175,11 +205,14 @@ impl Session {
         let as_of = self
             .readable_at(std::slice::from_ref(&object), query.as_of)
             .await?;
-        let input = (&*object, read_time(&object, as_of));
-        let (columns, rows) = match &query.output {
+        let printer = self.world.inner().printer;
+        let input = (&*object, read_time(&object, as_of), printer);
+        let (columns, mut rows) = match &query.output {
             HashOutput::Sums { salt, columns } => query.sums(input, salt, columns)?,
             HashOutput::Sample { column, by_size } => query.sample(input, column, *by_size)?,
+            HashOutput::Rows(bitmap) => query.rows(input, bitmap)?,
         };
+        printer.print_rows(&mut rows, &columns);
         self.wire.describe(&columns);
         self.send_result(&rows).await
     }

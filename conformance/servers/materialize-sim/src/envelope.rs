@@ -2,6 +2,7 @@
 
 use crate::datarow;
 use crate::error::{SqlError, quoted};
+use crate::print::Printer;
 use crate::row::{SharedChange, ValueKey, sort_rows};
 use crate::types::{BOOL, Column, INT8, NUMERIC, TEXT};
 
@@ -16,6 +17,7 @@ pub(crate) struct Shape {
     pub(crate) order: Vec<usize>,
     /// The types of the object's columns.
     pub(crate) oids: Vec<u32>,
+    pub(crate) printer: Printer,
 }
 
 /// One row to send, without its timestamp.
@@ -48,6 +50,7 @@ impl Shape {
                 key: None,
                 order: (0..columns.len()).collect(),
                 oids,
+                printer: Printer::default(),
             });
         };
         let key = names
@@ -65,6 +68,7 @@ impl Shape {
             key: Some(key),
             order,
             oids,
+            printer: Printer::default(),
         })
     }
 
@@ -151,8 +155,9 @@ impl Shape {
     /// Writes the whole message of a data row.
     pub(crate) fn data_row(&self, out: &mut Vec<u8>, time: &[u8], row: &OutputRow<'_>) {
         let at = self.start_row(out, time, row.state);
-        for value in &row.values {
-            datarow::value(out, value.map(str::as_bytes));
+        for (value, column) in row.values.iter().zip(&self.order) {
+            let printed = value.map(|stored| self.printer.print(self.oids[*column], stored));
+            datarow::value(out, printed.as_deref().map(str::as_bytes));
         }
         datarow::finish(out, at);
     }

@@ -37,6 +37,9 @@ struct Arguments {
     /// Give each error of a SELECT its own SQLSTATE, as releases after v26.40 do.
     #[arg(long)]
     specific_sqlstates: bool,
+    /// Print intervals and arrays as v26.40 does, instead of v26.23.
+    #[arg(long)]
+    new_spellings: bool,
     /// Require this password.
     #[arg(long, env = "MZ_SIM_PASSWORD", hide_env_values = true)]
     password: Option<String>,
@@ -60,6 +63,7 @@ async fn main() -> anyhow::Result<()> {
     if let Some(iterations) = arguments.scram_iterations {
         control.use_scram(iterations);
     }
+    control.set_new_spellings(arguments.new_spellings);
     for file in &arguments.replay {
         let options = ReplayOptions {
             speed: arguments.speed,

@@ -100,6 +100,8 @@ impl Session {
                 round_floats(row, &oids, digits);
             }
         }
+        let printer = self.world.inner().printer;
+        printer.print_rows(&mut answer.rows, &answer.columns);
         self.wire.describe(&answer.columns);
         self.send_result(&answer.rows).await
     }

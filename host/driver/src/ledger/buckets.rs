@@ -3,6 +3,7 @@
 use mz_sink_core::ledger::{
     BucketCodec, BucketSums, Layout, Selection, Sum, SumRequest, Table, Version,
 };
+use mz_sink_core::spelling::Spelling;
 use mz_sink_core::types::Frontier;
 
 use super::compare::ViewRows;
@@ -22,8 +23,10 @@ impl Ledger {
         let (view, seed) = (&request.view, self.log.manifest.seed);
         let layout = Layout::of(view, self.envelope);
         let runs = match self.log.manifest.tables.get(&view.name) {
-            Some(table) if table.layout == layout => table.runs.clone(),
-            Some(table) if table.layout.with_digests_of(&layout) == layout => {
+            Some(table) if table.layouts().eq([&layout]) => table.runs.clone(),
+            Some(table)
+                if table.earlier.is_empty() && table.layout.with_digests_of(&layout) == layout =>
+            {
                 return Err(Error::Outdated("its ledger is from an earlier release"));
             }
             _ => {
@@ -34,8 +37,17 @@ impl Ledger {
         };
         let mut codec = BucketCodec::new(view, &layout, seed, request.buckets);
         let mut sums = BucketSums::new(layout.salt(seed), request.buckets);
+        let respeller = layout
+            .respeller()
+            .filter(|_| self.compares_keys_by_meaning());
         let mut scan = Scan::open(&mut self.log, &runs, None).await?;
         while scan.advance(&mut self.log).await? {
+            // Its row may be in another bucket now.
+            if let Some(respeller) = &respeller
+                && respeller.spelling(&scan.key)? == Some(Spelling::Old)
+            {
+                return Err(Error::Outdated("some of its keys have two spellings"));
+            }
             let (bucket, sum) = codec.sum(&scan.key, &scan.versions, request.committed)?;
             sums.buckets[bucket] += sum;
         }
@@ -51,7 +63,7 @@ impl ViewRows<'_> {
         selection: &Selection,
         committed: Frontier,
     ) -> Result<Table, Error> {
-        if table.layout != self.layout {
+        if !table.layouts().eq([&self.layout]) {
             return Err(CHANGED);
         }
         let seed = self.log.manifest.seed;

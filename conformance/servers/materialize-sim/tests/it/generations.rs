@@ -43,3 +43,41 @@ async fn floats_are_rounded_without_extra_digits() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_time_keeps_nanoseconds_and_prints_microseconds() {
+    let server = server().await;
+    let setup = [
+        "CREATE TABLE t (k time)",
+        "INSERT INTO t VALUES ('01:02:03.123456789')",
+    ];
+    let client = prepared(&server, &setup).await;
+    let printed = [[Some("01:02:03.123457".to_owned())]];
+    assert_eq!(rows(&client, "SELECT k FROM t").await.unwrap(), printed);
+    let by_text = "SELECT k FROM t WHERE k = '01:02:03.123457'";
+    assert!(rows(&client, by_text).await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn intervals_and_arrays_have_the_spellings_of_either_release() {
+    let server = server().await;
+    let setup = [
+        "CREATE TABLE t (i interval, a text[])",
+        r#"INSERT INTO t VALUES ('1 month -1 days', '{"null","Null","NULL",NULL}')"#,
+    ];
+    let client = prepared(&server, &setup).await;
+    for (is_new, expected) in [
+        (
+            false,
+            ["1", "1 month -1 days", r#"{null,Null,"NULL",NULL}"#],
+        ),
+        (
+            true,
+            ["1", "1 mon -1 days", r#"{"null","Null","NULL",NULL}"#],
+        ),
+    ] {
+        server.control().set_new_spellings(is_new);
+        let fetch = "BEGIN; DECLARE c CURSOR FOR SUBSCRIBE t WITH (PROGRESS); FETCH 2 c; ROLLBACK";
+        assert_eq!(data(&rows(&client, fetch).await.unwrap()), [expected]);
+    }
+}

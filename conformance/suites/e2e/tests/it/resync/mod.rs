@@ -3,6 +3,7 @@
 
 mod binding;
 mod buckets;
+mod columns;
 mod dead_letters;
 mod diff_events;
 mod duplicates;
@@ -17,6 +18,7 @@ mod once;
 mod previous_rows;
 mod queries;
 mod removed_views;
+mod spellings;
 mod state;
 
 use std::ffi::OsStr;
