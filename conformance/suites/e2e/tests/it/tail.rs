@@ -99,6 +99,19 @@ async fn insert(world: &World, table: &Table, key: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_configuration_overrides_the_variable_but_not_the_flag() {
+    let world = World::start().await.unwrap();
+    let table = table(&world).await;
+    let config = world.config_file(&world.config(&table).unwrap()).unwrap();
+    let arguments = [&table.name, "--config", config.to_str().unwrap()];
+    let snapshot = Tail::start(&world, &arguments).next().unwrap();
+    assert_eq!(snapshot["rows"].as_array().unwrap().len(), 2);
+    let both = [&arguments[..], &["--url", "postgres://localhost/other"]].concat();
+    let (code, said) = Tail::start(&world, &both).end(None);
+    assert!(code == Some(2) && said.contains("--url"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_object_is_shown_with_its_snapshot_and_then_its_changes() {
     let world = World::start().await.unwrap();
     let table = table(&world).await;
