@@ -121,7 +121,9 @@ impl Checker<'_> {
             .env("CARGO_PKG_VERSION", &package.version)
             .env("CARGO_PKG_RUST_VERSION", "")
             .env("CARGO_PKG_DESCRIPTION", "")
-            .env("CARGO_TARGET_TMPDIR", "");
+            .env("CARGO_TARGET_TMPDIR", "")
+            .env("CARGO", "")
+            .env("MZ_WASM_SINK_VERSION", "");
         for program in package.targets.iter().filter(|it| it.is(&["bin"])) {
             rustc.env(format!("CARGO_BIN_EXE_{}", program.name), "");
         }

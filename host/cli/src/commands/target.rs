@@ -254,7 +254,7 @@ impl Target {
     ///
     /// # Errors
     /// Returns the error that a replay or a discard would have.
-    pub async fn admit_update(&self) -> Result<(), Failure> {
+    pub async fn admit_update(&mut self) -> Result<(), Failure> {
         match self {
             Self::Local(executor) => executor.admit_update().await,
             Self::Remote(_) => Ok(()),

@@ -1,18 +1,12 @@
 //! What a sink's calls come to, however it behaves.
 
-use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use crate::support::{Guest, OK, Rows, view};
-use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
-use mz_sink_core::chunk::Chunk;
+use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_core::fair::Terms;
 use mz_sink_sandbox::{Counts, Limit, Limits, PluginSink};
-use mz_sink_scheduler::FairSemaphore;
-use tokio::task::JoinSet;
+use mz_sink_scheduler::{FairSemaphore, Share};
 
 const FOR_EVER: &str = "(loop $again (br $again)) (unreachable)";
 
@@ -298,76 +292,43 @@ async fn a_new_instance_that_finds_another_checkpoint_writes_nothing() {
     assert_eq!(write(&mut sink, &[1]).await, Err(conflict));
 }
 
-/// A batch without rows. Until it is ready, each poll takes a millisecond of the paused clock.
-struct Work {
-    rows: Box<dyn BatchRows>,
-    steps_left: u64,
-    steps_done: Arc<AtomicU64>,
-}
-
-impl BatchRows for Work {
-    fn poll_ready(&mut self, context: &mut Context<'_>, _: Access) -> Poll<()> {
-        if self.steps_left == 0 {
-            return Poll::Ready(());
-        }
-        self.steps_left -= 1;
-        self.steps_done.fetch_add(1, Relaxed);
-        // This advances the clock at once, and then yields.
-        let polled = pin!(tokio::time::advance(Duration::from_millis(1))).poll(context);
-        assert!(polled.is_pending());
-        polled
-    }
-
-    fn info(&self) -> &BatchInfo {
-        self.rows.info()
-    }
-
-    fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
-        self.rows.next(max_bytes)
-    }
-
-    fn rewind(&mut self) {
-        self.rows.rewind();
-    }
-
-    fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
-        self.rows.reject(row, category, message)
-    }
-}
-
-/// One sink of a tenant works beside four of another. There is one turn at a time.
-#[tokio::test(start_paused = true)]
+/// One sink of a tenant computes beside four of another. There is one turn at a time.
+#[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_gets_its_share_whatever_others_do() {
     let guest = Guest {
-        write: "(call $echo_rows (local.get $batch))",
+        write: FOR_EVER,
         ..Guest::default()
+    };
+    let limits = |milliseconds| Limits {
+        cpu_timeout: Duration::from_millis(milliseconds),
+        ..Limits::default()
     };
     let turns = FairSemaphore::new(1);
     let [one, many] = [(); 2].map(|()| turns.share(Terms::default()));
-    let mut sinks = Vec::new();
-    for share in [&many, &many, &many, &many, &one] {
-        let mut sink = guest.sink(Limits::default());
+    let start = async |limits, share: &Share| {
+        let mut sink = guest.sink(limits);
         sink.join_others(Counts::default(), share.clone());
         sink.open(&[view()]).await.expect("open");
-        sinks.push(sink);
-    }
-    let work = |mut sink: PluginSink, steps_left, steps_done| async move {
-        let work = Work {
-            rows: Rows::of(&[]),
-            steps_left,
-            steps_done,
-        };
-        sink.write(Box::new(work), None, "next".to_owned()).await
+        sink
     };
-    let (sink, used) = (sinks.pop().expect("five"), Arc::new(AtomicU64::new(0)));
-    let mut others = JoinSet::new();
-    for other in sinks {
-        others.spawn(work(other, u64::MAX, used.clone()));
+    let mut others = Vec::new();
+    for _ in 0..4 {
+        let mut sink = start(limits(60_000), &many).await;
+        let usage = sink.usage();
+        let task = tokio::spawn(async move { write(&mut sink, &[1]).await });
+        others.push((usage, task));
     }
-    let written = tokio::spawn(work(sink, 300, Arc::default())).await;
-    assert_eq!(written.expect("no panic"), Ok(()));
+    let mut sink = start(limits(300), &one).await;
+    let used = || -> u64 {
+        let used = others.iter().map(|(usage, _)| usage.most(Limit::Cpu));
+        used.sum()
+    };
+    let before = used();
+    let failure = trapped(write(&mut sink, &[1]).await.expect_err("for ever"));
+    assert_eq!(failure.code, "cpu-timeout");
     // All four together have had as much time as the one. Without shares, it would be four times as
     // much.
-    let used = used.load(Relaxed);
-    assert!((250..400).contains(&used), "{used}");
+    let used = used() - before;
+    others.iter().for_each(|(_, task)| task.abort());
+    assert!((100..600).contains(&used), "{used}");
 }

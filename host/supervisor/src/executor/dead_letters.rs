@@ -93,11 +93,8 @@ impl Executor {
     ///
     /// # Errors
     /// Returns the error that a replay or a discard would have.
-    pub async fn admit_update(&self) -> Result<(), Failure> {
-        if let Subject::Sink(sink) = &self.subject {
-            dead_letters::locate(sink.component(), sink.config.clone(), true).await?;
-        }
-        Ok(())
+    pub async fn admit_update(&mut self) -> Result<(), Failure> {
+        self.open(Access::Update).await.map(drop)
     }
 
     /// `ids` may be prefixes. None select all.
