@@ -11,7 +11,7 @@ use crate::error::ConnectError;
 pub(crate) struct Deadline(pub Duration);
 
 impl Deadline {
-    pub async fn wait<T, E: Into<ConnectError>>(
+    pub(crate) async fn wait<T, E: Into<ConnectError>>(
         &mut self,
         step: impl Future<Output = Result<T, E>>,
     ) -> Result<T, ConnectError> {

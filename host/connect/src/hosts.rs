@@ -10,15 +10,15 @@ use tokio_postgres::config::{Host, LoadBalanceHosts};
 /// One entry of the lists `host`, `hostaddr` and `port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Server {
-    pub host: Host,
+    pub(crate) host: Host,
     /// Used instead of resolving `host`, which then only names the certificate.
-    pub address: Option<IpAddr>,
-    pub port: u16,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) port: u16,
 }
 
 impl Server {
     /// The entry at `index`, if there is such a host.
-    pub fn at(config: &Config, index: usize) -> Option<Self> {
+    pub(crate) fn at(config: &Config, index: usize) -> Option<Self> {
         let ports = config.get_ports();
         let port = ports.get(index).or(ports.first());
         Some(Self {

@@ -35,16 +35,16 @@ pub(crate) enum Peer {
 
 /// A connection on which the startup message is next.
 pub(crate) struct Transport {
-    pub stream: Box<dyn Stream>,
-    pub peer: Peer,
+    pub(crate) stream: Box<dyn Stream>,
+    pub(crate) peer: Peer,
     /// The TCP socket inside `stream`.
-    pub socket: Option<RawFd>,
+    pub(crate) socket: Option<RawFd>,
     /// The `tls-server-end-point` channel binding.
-    pub binding: Option<Vec<u8>>,
+    pub(crate) binding: Option<Vec<u8>>,
 }
 
 impl Transport {
-    pub async fn open(peer: Peer, options: &ConnectOptions) -> Result<Self, ConnectError> {
+    pub(crate) async fn open(peer: Peer, options: &ConnectOptions) -> Result<Self, ConnectError> {
         match peer {
             Peer::Tcp(host, address) => {
                 let socket = TcpStream::connect(address).await?;
@@ -59,7 +59,7 @@ impl Transport {
         }
     }
 
-    pub async fn over_tcp(
+    pub(crate) async fn over_tcp(
         mut socket: TcpStream,
         host: Host,
         address: SocketAddr,

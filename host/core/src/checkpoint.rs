@@ -6,7 +6,8 @@
 //! `conformance/fixtures/vectors/checkpoint.json`.
 
 pub(crate) mod annotations;
-pub(crate) mod binding;
+#[doc(hidden)]
+pub mod binding;
 mod component;
 pub(crate) mod settings;
 

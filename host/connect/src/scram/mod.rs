@@ -50,7 +50,10 @@ pub(crate) enum Binding {
 
 impl Binding {
     /// `mechanisms` is the server's list of null-terminated names.
-    pub fn choose(mechanisms: &[u8], end_point: Option<Vec<u8>>) -> Result<Self, ScramError> {
+    pub(crate) fn choose(
+        mechanisms: &[u8],
+        end_point: Option<Vec<u8>>,
+    ) -> Result<Self, ScramError> {
         let offers = |name: &str| (mechanisms.split(|&b| b == 0)).any(|it| it == name.as_bytes());
         match end_point {
             Some(digest) if offers(MECHANISM_PLUS) => Ok(Self::EndPoint(digest)),
@@ -60,7 +63,7 @@ impl Binding {
         }
     }
 
-    pub fn mechanism(&self) -> &'static str {
+    pub(crate) fn mechanism(&self) -> &'static str {
         match self {
             Self::EndPoint(_) => MECHANISM_PLUS,
             Self::Unsupported | Self::NotOffered => MECHANISM,
@@ -85,7 +88,7 @@ pub(crate) struct ClientFirst {
 }
 
 impl ClientFirst {
-    pub fn new(binding: Binding) -> Result<Self, ScramError> {
+    pub(crate) fn new(binding: Binding) -> Result<Self, ScramError> {
         let mut nonce = [0; 18];
         let generated = SystemRandom::new().fill(&mut nonce);
         generated.map_err(|_| ScramError::System)?;
@@ -96,7 +99,7 @@ impl ClientFirst {
         })
     }
 
-    pub fn message(&self) -> String {
+    pub(crate) fn message(&self) -> String {
         format!("{}{}", self.binding.header_and_data().0, self.bare())
     }
 
@@ -105,7 +108,7 @@ impl ClientFirst {
     }
 
     /// Computes the proof for the server's first message.
-    pub async fn respond(
+    pub(crate) async fn respond(
         self,
         challenge: &[u8],
         password: &[u8],
@@ -143,12 +146,12 @@ pub(crate) struct ClientFinal {
 }
 
 impl ClientFinal {
-    pub fn message(&self) -> &str {
+    pub(crate) fn message(&self) -> &str {
         &self.message
     }
 
     /// Checks the signature in the server's final message.
-    pub fn verify(self, outcome: &[u8]) -> Result<(), ScramError> {
+    pub(crate) fn verify(self, outcome: &[u8]) -> Result<(), ScramError> {
         let signature = match outcome.split(|&byte| byte == b',').next() {
             Some([b'v', b'=', signature @ ..]) => BASE64.decode(signature),
             Some([b'e', b'=', ..]) => return Err(ScramError::Refused),

@@ -142,6 +142,7 @@ impl SinkSpec {
     }
 
     /// Whether a replaced worker's rows can reach the target although its commit fails.
+    #[doc(hidden)]
     pub fn writes_before_commit(&self) -> bool {
         self.guarantee != Guarantee::Transactional
     }
