@@ -9,6 +9,8 @@ use std::process::Command;
 use mz_sink_connect::{ConnectOptions, Names, connect};
 use postgres_server::{Cluster, Options, PASSWORD};
 
+const CERTIFICATES: &str = include_str!("certificates.sh");
+
 /// What a server stores for the password `fine`.
 const SECRET: &str = "SCRAM-SHA-256$600000:MDEyMzQ1Njc4OWFiY2RlZg==$Ky56okSGOX/wni94iHuBUFZBZ8QkSdyiHFc+nLmV6Ng=:WnAJMon4qsvw0OGWZwbIHr6vHMRGD5Iei+F7q8NqXOM=";
 
@@ -19,15 +21,14 @@ struct Fixture {
 
 impl Fixture {
     async fn start(access: &[&'static str]) -> Self {
-        Self::start_with(access, "").await
+        Self::start_with(access, CERTIFICATES).await
     }
 
-    /// `more` is shell code that creates further certificates.
-    async fn start_with(access: &[&'static str], more: &str) -> Self {
+    /// `script` creates the certificates.
+    async fn start_with(access: &[&'static str], script: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let script = [include_str!("certificates.sh"), more].concat();
         let made = Command::new("sh")
-            .args(["-c", &script])
+            .args(["-c", script])
             .current_dir(&folder)
             .output()
             .unwrap();
@@ -150,7 +151,8 @@ async fn server_certificates_are_judged_as_psql_judges_them() {
 async fn an_issuer_needs_the_right_to_sign() {
     // Other logins would derive a SCRAM key for each connection.
     let access = ["host all all 127.0.0.1/32 trust"];
-    let mut fixture = Fixture::start_with(&access, include_str!("issuers.sh")).await;
+    let script = [CERTIFICATES, include_str!("issuers.sh")].concat();
+    let mut fixture = Fixture::start_with(&access, &script).await;
     // A file of roots also has the issuers of its certificate.
     for (issuer, root, refusal) in [
         ("usage-only", "usage-only", None),
@@ -244,7 +246,7 @@ async fn an_issuer_needs_the_right_to_sign() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn scram_works_with_the_iterations_of_materialize() {
-    let mut fixture = Fixture::start(&[]).await;
+    let fixture = Fixture::start_with(&[], "").await;
     let admin = fixture.cluster.connect().await.unwrap();
     // SASLprep maps the ligature to "fi". Before version 16 the count is fixed, except in a given secret.
     let create = "DO $$ BEGIN IF current_setting('server_version_num')::int >= 160000 THEN \
@@ -260,7 +262,6 @@ async fn scram_works_with_the_iterations_of_materialize() {
     let stored = "SELECT rolpassword FROM pg_authid WHERE rolname = 'slow'";
     let stored: String = admin.query_one(stored, &[]).await.unwrap().get(0);
     assert!(stored.starts_with("SCRAM-SHA-256$600000:"));
-    fixture.serve("v1").await;
     for (password, query, connects) in [
         ("fine", "sslmode=disable", true),
         (
