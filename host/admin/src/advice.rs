@@ -1,26 +1,10 @@
 //! Chooses the one problem that a sink's status shows, and the next step that fits its state.
 
+use mz_sink_core::message::{Audience, Form, Message, Part};
 use mz_sink_health::{Activity, StuckReason};
 
 use crate::diagnostic::Diagnostic;
 use crate::status::Status;
-
-/// Errors are worded for `run`, which exits. This advice is wrong for a sink that restarts by itself.
-const MANUAL_RESTARTS: [&str; 2] = ["fix the cause, and restart", "start the sink again"];
-
-/// The commands that advice mentions, and that take the name of a supervised sink.
-const SINK_COMMANDS: [&str; 10] = [
-    "check",
-    "checkpoint accept-component",
-    "checkpoint export",
-    "checkpoint import",
-    "checkpoint reset",
-    "dlq discard",
-    "dlq list",
-    "pause",
-    "resnapshot",
-    "retire",
-];
 
 const WHILE_RETRYING: &str = "wait for the next retry, and fix the cause if the error persists";
 
@@ -34,11 +18,29 @@ impl Status {
             && working.map(Activity::name).contains(&&*self.state)
     }
 
-    /// Why the sink is stuck, or else its last error.
+    /// Why the sink is stuck, or else its last error, from their text alone.
     #[doc(hidden)]
     pub fn diagnostic(&self) -> Option<Diagnostic> {
         let error = self.last_error.as_ref();
-        let error = error.map(|error| Diagnostic::parse(&error.code, &error.text));
+        let message = error.map(|error| Message::parse_error(&error.code, &error.text));
+        let name = format!("{}/{}", self.tenant, self.sink);
+        self.diagnose(message.as_ref(), Audience::of_named(Form::File, &name))
+    }
+
+    /// Why the sink is stuck, or else its last error, whose message is `last`.
+    pub(crate) fn diagnose(
+        &self,
+        last: Option<&Message>,
+        mut audience: Audience,
+    ) -> Option<Diagnostic> {
+        let is_stuck_for = |reason: StuckReason| {
+            self.stuck
+                .as_ref()
+                .is_some_and(|it| it.code == reason.code())
+        };
+        audience.restarts = is_stuck_for(StuckReason::Failing);
+        let error = self.last_error.as_ref().zip(last);
+        let error = error.map(|(error, message)| Diagnostic::new(&error.code, message, &audience));
         let Some(stuck) = &self.stuck else {
             let mut error = error?;
             if self.is_retrying() {
@@ -49,61 +51,22 @@ impl Status {
         let reason = Diagnostic::parse(&stuck.code, &stuck.text);
         // For the other reasons, the last error is about something that is over.
         let is_cause = |error: &Diagnostic| {
-            self.state == Activity::Failed.name()
-                || stuck.code == StuckReason::Failing.code()
-                || stuck.code == error.code
+            self.state == Activity::Failed.name() || audience.restarts || stuck.code == error.code
         };
         let Some(mut error) = error.filter(is_cause) else {
             return Some(reason);
         };
-        let help = error.help.take();
-        let help = help.map(|help| self.adapt(&help, &stuck.code));
-        error.help = help.filter(|help| !help.is_empty()).or(reason.help);
+        let mut remedy = last.into_iter().flat_map(Message::remedy);
+        if let Some(help) = &mut error.help
+            && is_stuck_for(StuckReason::Failed)
+            && !remedy.any(|part| matches!(part, Part::Restart(_)))
+        {
+            *help = format!(
+                "{}. If the sink then stays failed, restart it",
+                help.trim_end_matches('.')
+            );
+        }
+        error.help = error.help.or(reason.help);
         Some(error)
-    }
-
-    /// Adapts an error's advice to a supervised sink that is stuck for `reason`.
-    fn adapt(&self, help: &str, reason: &str) -> String {
-        let mut help = with_sink_name(help, &format!("{}/{}", self.tenant, self.sink));
-        if reason == StuckReason::Failing.code() {
-            let wrong = MANUAL_RESTARTS.iter().filter_map(|it| help.find(it)).min();
-            let kept = &help[..wrong.unwrap_or(help.len())];
-            return kept.trim_end_matches([' ', ':', ';', '.']).into();
-        }
-        if reason == StuckReason::Failed.code() && !help.contains("start") {
-            help = help.trim_end_matches('.').to_owned();
-            help += ". If the sink then stays failed, restart it";
-        }
-        help
-    }
-}
-
-fn with_sink_name(help: &str, name: &str) -> String {
-    let mut help = help.to_owned();
-    for command in SINK_COMMANDS {
-        let start = format!("`mz-wasm-sink {command}");
-        for rest in ["`", " --"] {
-            help = help.replace(&format!("{start}{rest}"), &format!("{start} {name}{rest}"));
-        }
-    }
-    help
-}
-
-#[cfg(test)]
-mod tests {
-    use super::with_sink_name;
-
-    #[test]
-    fn suggested_commands_name_the_sink_once() {
-        for (command, named) in [
-            ("checkpoint reset", "checkpoint reset acme/a"),
-            ("retire", "retire acme/a"),
-            ("resnapshot --view v", "resnapshot acme/a --view v"),
-            ("resnapshot acme/a", "resnapshot acme/a"),
-            ("sinks", "sinks"),
-        ] {
-            let help = with_sink_name(&format!("run `mz-wasm-sink {command}`"), "acme/a");
-            assert_eq!(help, format!("run `mz-wasm-sink {named}`"));
-        }
     }
 }

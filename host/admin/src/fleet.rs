@@ -1,18 +1,30 @@
 //! All sinks of a process.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+
+use mz_sink_core::message::Form;
 
 use crate::access::Scope;
 use crate::record::{Name, Record};
 
 /// All sinks of a process. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Fleet(Arc<RwLock<BTreeMap<Name, Arc<Record>>>>);
+pub struct Fleet(
+    Arc<RwLock<BTreeMap<Name, Arc<Record>>>>,
+    Arc<OnceLock<Form>>,
+);
 
 impl Fleet {
+    /// Says how the sinks that are added from now on are configured. Internal.
+    #[doc(hidden)]
+    pub fn set_form(&self, form: Form) {
+        self.1.get_or_init(|| form);
+    }
+
     /// Adds a sink, in place of an earlier one of this name.
     pub fn add(&self, record: Arc<Record>) {
+        record.set_form(self.1.get().copied().unwrap_or_default());
         let mut sinks = self.0.write().unwrap_or_else(PoisonError::into_inner);
         sinks.insert(record.name.clone(), record);
     }

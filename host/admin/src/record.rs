@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use mz_sink_core::message::{Audience, Form};
 use mz_sink_driver::Progress;
 use mz_sink_health::Activity;
 use mz_sink_sandbox::Usage;
@@ -103,6 +104,7 @@ struct RecordState {
     configured: Option<Result<u64, String>>,
     /// The last failure of a configuration while it was the one in the files.
     refused: Option<(u64, Problem)>,
+    form: Form,
 }
 
 /// One sink.
@@ -139,8 +141,19 @@ impl Record {
                 paused_version: None,
                 configured: None,
                 refused: None,
+                form: Form::File,
             }),
         })
+    }
+
+    /// The reader of its errors.
+    #[doc(hidden)]
+    pub fn audience(&self) -> Audience {
+        Audience::of_named(self.state().form, &self.name.to_string())
+    }
+
+    pub(crate) fn set_form(&self, form: Form) {
+        self.state().form = form;
     }
 
     /// What operators wish, from now on.

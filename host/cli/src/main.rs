@@ -26,6 +26,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use mz_sink_config as config;
 use mz_sink_runtime::Failure;
 
+use crate::commands::advice::Invocation;
 use crate::telemetry::LogFormat;
 
 /// Run sandboxed WebAssembly sinks on Materialize change streams.
@@ -179,7 +180,9 @@ fn main() -> ExitCode {
         Command::Rollback(arguments) => commands::remote::rollback(&arguments),
         Command::Remove(arguments) => commands::remote::remove(&arguments),
         Command::Inspect(arguments) => commands::inspect::run(&arguments),
-        Command::Check(arguments) => commands::check::run(&arguments),
+        Command::Check(arguments) => {
+            commands::check::run(&arguments, Invocation::new(&matches).audience())
+        }
         Command::Tail(arguments) => commands::tail::run(&arguments),
         Command::Verify(arguments) => commands::verify::run(&arguments),
         Command::Sinks(arguments) => commands::remote::list(&arguments),
@@ -218,9 +221,11 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
+            let invocation = Invocation::new(&matches);
+            let error = error.for_audience(&invocation.audience());
             report(&error, format);
             if format == LogFormat::Text {
-                for note in commands::advice::notes(&matches, &error) {
+                for note in invocation.notes(&error) {
                     // Without a reader only the exit code is left.
                     drop(output::tell(&format!("  note: {note}")));
                 }

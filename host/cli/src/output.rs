@@ -9,6 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use indicatif::ProgressBar;
+use mz_sink_admin::Diagnostic;
 use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
 use mz_sink_runtime::Failure;
 pub use mz_sink_runtime::escape::{json, one_line};
@@ -65,7 +66,8 @@ pub fn error(error: &Failure) {
 }
 
 fn error_lines(error: &Failure) -> Vec<String> {
-    mz_sink_admin::Diagnostic::parse(error.code(), &one_line(error.text())).lines()
+    let diagnostic = Diagnostic::new(error.code(), error.message(), &error.audience());
+    Vec::from_iter(diagnostic.lines().iter().map(|line| one_line(line)))
 }
 
 /// Where log lines go: standard error. A reader that has gone stops the log, not the program.

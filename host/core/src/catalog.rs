@@ -3,6 +3,7 @@
 mod details;
 mod element_types;
 mod error;
+mod error_message;
 mod fitness;
 mod identity;
 mod inputs;

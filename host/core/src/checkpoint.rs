@@ -14,7 +14,8 @@ pub(crate) mod settings;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize};
 
-pub use crate::view_identity::ViewIdentity;
+pub use crate::message::{Message, command};
+use crate::view_identity::ViewIdentity;
 pub(crate) use annotations::Annotations;
 pub(crate) use component::Component;
 
@@ -107,40 +108,57 @@ impl Serialize for Canonical<'_, ViewIdentity> {
 
 /// Why a stored checkpoint cannot be used. Never contains the text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.message())]
 #[non_exhaustive]
 pub enum CheckpointError {
     /// Larger than a checkpoint can be.
-    #[error(
-        "the checkpoint takes {0} bytes, but the limit is {MAX_BYTES}; it names every view and column, \
-         so split the views over several sinks, or read views with fewer columns"
-    )]
     TooLong(usize),
     /// Cut, edited by hand, or written by something else.
-    #[error(
-        "the stored checkpoint cannot be read ({0}); restore it with `mz-wasm-sink checkpoint \
-         import`, or start over from a snapshot with `mz-wasm-sink checkpoint reset`"
-    )]
     Unreadable(String),
     /// Written by a later version.
-    #[error(
-        "the stored checkpoint has format {found}, but this version reads only up to {FORMAT}; \
-         run the version that wrote it, or a newer one"
-    )]
     NewerFormat {
         /// In the text.
         found: u32,
     },
     /// Two deployments share one place.
-    #[error(
-        "the stored checkpoint belongs to sink id {found:?}, not {expected:?}; give this \
-         deployment its own location in the target, or restore its previous sink id"
-    )]
     OtherSink {
         /// In the text.
         found: String,
         /// Configured.
         expected: String,
     },
+}
+
+impl CheckpointError {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::TooLong(bytes) => Message::new(format!(
+                "the checkpoint takes {bytes} bytes, but the limit is {MAX_BYTES}"
+            ))
+            .advise(
+                "it names every view and column, so split the views over several sinks, or read views \
+                 with fewer columns",
+            ),
+            Self::Unreadable(why) => {
+                Message::new(format!("the stored checkpoint cannot be read ({why})")).advise_with(
+                    "restore it with {}, or start over from a snapshot with {}",
+                    [command("checkpoint import"), command("checkpoint reset")],
+                )
+            }
+            Self::NewerFormat { found } => Message::new(format!(
+                "the stored checkpoint has format {found}, but this version reads only up to {FORMAT}"
+            ))
+            .advise("run the version that wrote it, or a newer one"),
+            Self::OtherSink { found, expected } => Message::new(format!(
+                "the stored checkpoint belongs to sink id {found:?}, not {expected:?}"
+            ))
+            .advise(
+                "give this deployment its own location in the target, or restore its previous sink id",
+            ),
+        }
+    }
 }
 
 /// Refuses views that alone exceed a checkpoint. One that was added is not in the checkpoint until its

@@ -39,6 +39,8 @@ pub mod keys;
 #[doc(hidden)]
 pub mod ledger;
 pub mod live;
+#[doc(hidden)]
+pub mod message;
 pub mod netting;
 mod ordinals;
 #[doc(hidden)]

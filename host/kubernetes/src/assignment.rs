@@ -10,7 +10,7 @@ use std::time::Duration;
 use mz_sink_config::tenants::{Documents, Listing, Serve, SinkName, TenantSink};
 use mz_sink_config::{Config, ConfigError};
 use mz_sink_runtime::Failure;
-use mz_sink_supervisor::{DesiredStateSource, SinkCatalog};
+use mz_sink_supervisor::{DesiredStateSource, Form, SinkCatalog};
 use tokio::sync::watch;
 
 use crate::catalog::Catalog;
@@ -155,13 +155,8 @@ impl Assignment {
         let tenant = format!("SinkTenant {}: ", name.tenant);
         let message = replace_location(message, &sink_path(&self.root, name), "");
         let message = replace_location(&message, &tenant_path(&self.root, &name.tenant), &tenant);
-        let message = message
-            .replace(&format!("{}/secrets/", self.root.display()), "the Secret ")
-            .replace("the configuration: [grants]", "the SinkTenant: [grants]")
-            .replace(
-                "`mz-wasm-sink resnapshot",
-                &format!("`mz-wasm-sink resnapshot {name}"),
-            );
+        let secrets = format!("{}/secrets/", self.root.display());
+        let message = message.replace(&secrets, "the Secret ");
         without_field_list(&message)
     }
 }
@@ -195,6 +190,10 @@ impl DesiredStateSource for AssignmentSource {
         };
         let listing = tokio::task::spawn_blocking(move || assignment.listing()).await;
         listing.map_err(|error| Failure::failed("runtime", error))
+    }
+
+    fn form(&self) -> Form {
+        Form::Resource
     }
 
     fn catalog(&self) -> Option<Arc<dyn SinkCatalog>> {
@@ -255,10 +254,6 @@ mod tests {
             (
                 "failed: /m/tenants/acme.toml: url",
                 "failed: SinkTenant acme: url",
-            ),
-            (
-                "run `mz-wasm-sink resnapshot`",
-                "run `mz-wasm-sink resnapshot acme/a`",
             ),
         ] {
             assert_eq!(assignment.without_paths(&name, message), expected);

@@ -344,8 +344,7 @@ pub(crate) fn without_field_list(message: &str) -> String {
 pub(crate) fn invalid_spec(error: &ConfigError) -> Rejection {
     let message = match error {
         ConfigError::Field { field, message, .. } => {
-            let message = message.replace("the tenant's file", "the SinkTenant");
-            format!("spec.{field}: {}", without_field_list(&message))
+            format!("spec.{field}: {}", without_field_list(message))
         }
         ConfigError::Syntax { message, .. } | ConfigError::Refused { message, .. } => {
             message.clone()

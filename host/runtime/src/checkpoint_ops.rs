@@ -153,11 +153,7 @@ pub fn operator() -> Operator {
 
 /// Converts a session error, keeping its code.
 pub fn session_failure(error: &SessionError) -> Failure {
-    if error.needs_operator() {
-        Failure::needs_operator(error.code(), error)
-    } else {
-        Failure::failed(error.code(), error)
-    }
+    Failure::of_session(error)
 }
 
 /// Converts the error of a command's write.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::{Entry, Selection};
+use mz_sink_core::message::{Message, command, setting};
 use mz_sink_core::recovery::Runner;
 use mz_sink_core::replay::Replayed;
 use mz_sink_core::session::SessionError;
@@ -68,7 +69,8 @@ pub async fn locate(
         return Err(error);
     }
     if for_update && (presumed.is_doubtful || state::is_stamped_by_unknown(&config).await) {
-        return Err(Failure::failed(error.code(), format!("{DOUBT}: {error}")));
+        let message = error.message().clone().after(format!("{DOUBT}: "));
+        return Err(Failure::failed_with(error.code(), message));
     }
     if presumed.is_doubtful || is_conflict {
         tracing::warn!("{DOUBT}: {error}");
@@ -106,11 +108,15 @@ pub fn admit_removal(state: &State, has_checkpoint: bool) -> Result<(), Failure>
     let Some(place) = state.original_checkpoint().filter(|_| !has_checkpoint) else {
         return Ok(());
     };
-    let text = format!(
-        "this sink's checkpoint is in {place}, so nothing was removed; point checkpoint.store at it, \
-         or run this command in its directory. If it is gone, run `mz-wasm-sink checkpoint reset` first"
-    );
-    Err(Failure::needs_operator("foreign-state", text))
+    let problem = format!("this sink's checkpoint is in {place}, so nothing was removed");
+    Err(
+        Failure::needs_operator("foreign-state", problem).map_message(|message| {
+            message.advise_with(
+                "point {} at it, or run this command in its directory. If it is gone, run {} first",
+                [setting("checkpoint.store"), command("checkpoint reset")],
+            )
+        }),
+    )
 }
 
 /// The file that a configuration names.
@@ -298,15 +304,15 @@ pub fn replay_failure(error: ReplayFailure) -> Failure {
                 class: ErrorClass::HistoryLost,
                 ..
             },
-        ) => Failure::failed(
+        ) => Failure::failed_with(
             cause.code(),
-            "the object can no longer be read as of the committed frontier; run the sink until it \
-             has committed more, pause it with `mz-wasm-sink pause`, and try again",
+            Message::new("the object can no longer be read as of the committed frontier")
+                .advise_with(
+                    "run the sink until it has committed more, pause it with {}, and try again",
+                    [command("pause")],
+                ),
         ),
-        ReplayFailure::Session(cause) if cause.needs_operator() => {
-            Failure::needs_operator(cause.code(), cause)
-        }
-        ReplayFailure::Session(cause) => Failure::failed(cause.code(), cause),
+        ReplayFailure::Session(cause) => Failure::of_session(cause),
         ReplayFailure::Write(cause) => write_failure(cause),
         _ => Failure::failed("dead-letter", error),
     }

@@ -4,6 +4,8 @@
 use std::process::ExitCode;
 
 use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
+use mz_sink_core::message::{Audience, Message};
+use mz_sink_core::session::SessionError;
 
 /// Codes of exhausted retries. The outage may still end by itself.
 const TRANSIENT: [&str; 5] = [
@@ -28,11 +30,15 @@ const PERSISTENT: [&str; 8] = [
 
 /// An error with a stable code, a message and an exit code.
 #[derive(Debug, thiserror::Error)]
-#[error("{message}")]
+#[error("{text}")]
 pub struct Failure {
     kind: Kind,
     code: String,
-    message: String,
+    /// The message, rendered for the audience.
+    text: String,
+    message: Box<Message>,
+    /// Set if the error is about another sink than the arguments of the process select.
+    audience: Option<Box<Audience>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,11 +71,70 @@ impl Failure {
     }
 
     fn new(kind: Kind, code: &str, message: impl ToString) -> Self {
+        let text = excerpt(&message.to_string(), MAX_MESSAGE).into_owned();
         Self {
             kind,
             code: code.into(),
-            message: excerpt(&message.to_string(), MAX_MESSAGE).into(),
+            message: Message::parse_error(code, &text).into(),
+            text,
+            audience: None,
         }
+    }
+
+    /// Keeps the code and the remedy of a session's error. Internal.
+    #[doc(hidden)]
+    pub fn of_session(error: &SessionError) -> Self {
+        let kind = if error.needs_operator() {
+            Kind::NeedsOperator
+        } else {
+            Kind::Failed
+        };
+        Self::new(kind, error.code(), "").map_message(|_| error.message())
+    }
+
+    /// As [`Self::failed`], with a typed remedy. Internal.
+    #[doc(hidden)]
+    pub fn failed_with(code: &str, message: Message) -> Self {
+        Self::failed(code, "").map_message(|_| message)
+    }
+
+    /// Adds a remedy that names no setting or command of a sink. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn advise(self, remedy: impl ToString) -> Self {
+        self.map_message(|message| message.advise(remedy))
+    }
+
+    /// Edits the message. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn map_message(self, edit: impl FnOnce(Message) -> Message) -> Self {
+        let message = edit(*self.message).bounded(MAX_MESSAGE);
+        Self {
+            text: message.text(self.audience.as_deref().unwrap_or(&Audience::default())),
+            message: message.into(),
+            ..self
+        }
+    }
+
+    /// Words the error for `audience`, unless it has one. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_audience(mut self, audience: &Audience) -> Self {
+        self.audience.get_or_insert_with(|| audience.clone().into());
+        self.map_message(|message| message)
+    }
+
+    /// The reader that [`Self::text`] is worded for. Internal.
+    #[doc(hidden)]
+    pub fn audience(&self) -> Audience {
+        self.audience.as_deref().cloned().unwrap_or_default()
+    }
+
+    /// The problem and the remedy as data. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> &Message {
+        &self.message
     }
 
     /// Whether a later restart may succeed without intervention.
@@ -93,7 +158,7 @@ impl Failure {
 
     /// The message for the user.
     pub fn text(&self) -> &str {
-        &self.message
+        &self.text
     }
 
     /// Stable and machine-readable.

@@ -38,6 +38,26 @@ pub fn config(component: &ComponentPlace, given: Option<&Path>) -> Result<Config
     Config::load(&path, |name| std::env::var(name).ok()).map_err(|e| Failure::usage("config", e))
 }
 
+/// What to do about a target that no capability reaches.
+pub(crate) const OTHER_PROTOCOLS: &str = "A sink reaches HTTP, PostgreSQL and Redis: for another \
+    protocol, write to an HTTP gateway with `webhook` or with a sink from `mz-wasm-sink new`, or read the \
+    changes in your own program with subscribe() or `mz-wasm-sink tail`";
+
+/// Whether `path` looks like the name of a built-in sink, but is none.
+pub(crate) fn is_unknown(path: &Path) -> bool {
+    path.extension().is_none() && Builtin::resolve(path).is_none() && !path.exists()
+}
+
+pub(crate) fn unknown_sink(code: &str, path: &Path) -> Failure {
+    let problem = format!("there is no file or built-in sink `{}`", path.display());
+    Failure::usage(code, problem)
+        .advise(format!(
+            "use one of the built-in sinks {}",
+            Builtin::names()
+        ))
+        .advise(OTHER_PROTOCOLS)
+}
+
 /// Loads the component. If the configuration pins a digest, the component must have it.
 pub fn component(
     path: &Path,
@@ -99,14 +119,7 @@ fn load(
         None => SinkComponent::load_pinned(&engine, path, pinned),
     };
     loaded.map_err(|error| match &error {
-        LoadError::Read { .. } if path.extension().is_none() && !path.exists() => {
-            let text = format!(
-                "there is no file or built-in sink `{}`; use one of the built-in sinks {}",
-                path.display(),
-                Builtin::names()
-            );
-            Failure::usage(error.code(), text)
-        }
+        LoadError::Read { .. } if is_unknown(path) => unknown_sink(error.code(), path),
         LoadError::Digest { pinned, found, .. } => {
             let message = format!(
                 "pins {pinned}, but {} is {found}; update the pin if you trust it",

@@ -12,6 +12,7 @@ mod catalog;
 mod declaration;
 mod draft;
 mod grants;
+mod key_flag;
 mod missing;
 mod names;
 mod overrides;
@@ -33,6 +34,7 @@ use toml::{Table, Value};
 use crate::dead_letters::keep_by_default;
 use crate::escape::one_line;
 use crate::failure::Failure;
+use crate::load;
 use declaration::Declaration;
 use source::View;
 
@@ -40,6 +42,7 @@ pub use source::SourceObject;
 #[doc(hidden)]
 pub use {
     draft::{Configured, load_with},
+    key_flag::split_key,
     missing::missing_settings,
     overrides::Overrides,
     request::Request,
@@ -149,7 +152,14 @@ impl Scaffold {
     ) -> Result<Self, Failure> {
         let protocol = Protocol::of(target);
         let preset = protocol.preset(target, &|name| variable(name).is_some());
-        let mut preset = preset.map_err(|error| bad_target(&error, protocol.example()))?;
+        let mut preset = preset.map_err(|error| {
+            let failure = bad_target(&error, protocol.example());
+            if protocol == Protocol::Http && target.contains("://") && !target.starts_with("http") {
+                failure.advise(load::OTHER_PROTOCOLS)
+            } else {
+                failure
+            }
+        })?;
         let (value, location) = if protocol == Protocol::Http {
             grants::check_url("--to", &preset.grant)?;
             (target, address(target))

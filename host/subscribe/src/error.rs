@@ -2,6 +2,7 @@
 
 use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::checkpoint::{CheckpointError, MAX_BYTES};
+use mz_sink_core::message::Audience;
 use mz_sink_core::session::SessionError;
 
 /// Why a subscription has ended, or a row cannot be deserialized.
@@ -45,7 +46,7 @@ impl Error {
     }
 }
 
-/// The session's own messages refer to the settings and commands of a sink.
+/// These errors have other remedies for a subscription than for a sink.
 fn describe(error: &SessionError) -> String {
     match error {
         SessionError::Unreachable(error) => format!("Materialize is unreachable: {error}"),
@@ -80,17 +81,6 @@ fn describe(error: &SessionError) -> String {
         }) => {
             format!("{object} has no key column {column:?}; choose from {columns}")
         }
-        other => [
-            ("source.object: ", ""),
-            ("materialize.cluster: ", ""),
-            ("materialize.password_file: ", ""),
-            ("materialize.url", "the URL"),
-            ("source.query", "the query"),
-            ("source.up_to", "the end"),
-        ]
-        .iter()
-        .fold(other.cause(), |message, (from, to)| {
-            message.replace(from, to)
-        }),
+        other => other.cause_message().text(&Audience::library()),
     }
 }

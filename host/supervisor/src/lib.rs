@@ -52,6 +52,8 @@ mod watcher;
 pub use admin::tokens as admin_tokens;
 pub use directory::{DirectorySource, read_directory};
 pub use launches::Launch;
+#[doc(hidden)]
+pub use mz_sink_core::message::Form;
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
 pub use shard::Shard;
 pub use single::run_single;

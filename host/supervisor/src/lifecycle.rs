@@ -481,12 +481,14 @@ impl SinkSupervisor {
 
     fn note_failed(&self, sink: &TenantSink, failure: &Failure) {
         let record = &self.launcher.record;
-        record.rollout_failed(sink.content, failure.code(), &one_line(failure.text()));
+        let text = one_line(&failure.message().text(&record.audience()));
+        record.rollout_failed(sink.content, failure.code(), &text);
     }
 
     fn report(&self, failure: &Failure, what: &str) {
-        let (code, text) = (failure.code(), one_line(failure.text()));
-        self.launcher.record.progress.mention(code, &text);
+        let (record, code, message) = (&self.launcher.record, failure.code(), failure.message());
+        record.progress.mention_message(code, message.clone());
+        let text = one_line(&message.text(&record.audience()));
         tracing::error!(sink = %self.launcher.name, %code, "{what}: {text}");
     }
 }

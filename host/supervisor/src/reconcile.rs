@@ -69,6 +69,7 @@ pub async fn supervise(
         .writable()
         .map(|directory| Deployer::new(directory, resources.clone(), fleet.clone(), options.shard));
     let catalog = source.catalog();
+    fleet.set_form(source.form());
     let admin = AdminServer::start(
         &settings,
         &fleet,

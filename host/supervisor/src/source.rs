@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mz_sink_config::tenants::{Listing, Serve, SinkName, TenantSink};
+use mz_sink_core::message::Form;
 use mz_sink_runtime::Failure;
 use tokio::sync::Notify;
 
@@ -33,6 +34,12 @@ pub trait DesiredStateSource: Display {
     /// Where uploaded sinks are written. Without it, the admin API refuses them.
     fn writable(&self) -> Option<WritableDirectory> {
         None
+    }
+
+    /// How its sinks are configured, for the advice in their errors. Internal.
+    #[doc(hidden)]
+    fn form(&self) -> Form {
+        Form::Tenant
     }
 
     /// The sinks that other processes run, and that this one can recover. Internal.

@@ -1,6 +1,10 @@
-//! Translates an error's advice, which is written for a sink with a file, into flags.
+//! Words an error's remedy for the arguments that the program was started with.
 
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use mz_sink_core::message::{Audience, Form, Part, shell_word};
 use mz_sink_runtime::Failure;
+use reqwest::Url;
 
 /// The errors of a second sink that has the id of the first.
 const SHARED_ID: [&str; 5] = [
@@ -11,172 +15,291 @@ const SHARED_ID: [&str; 5] = [
     "settings-changed",
 ];
 
-/// The notes to print below an error.
-pub fn notes(matches: &clap::ArgMatches, error: &Failure) -> Vec<String> {
-    let has = |flag: &str| matches.ids().any(|id| id == flag);
-    match matches.subcommand() {
-        // Other errors come after it has written the file.
-        Some(("init", _)) if error.code() != "config" => Vec::new(),
-        Some((_, inner)) => notes(inner, error),
-        // These already name their flags.
-        None if error.code() == "arguments" => Vec::new(),
-        None => {
-            let mut notes = if has("to") {
-                notes_for(error.text())
+/// The commands whose arguments select a sink as those of advised commands do.
+const SELECTING: [&str; 9] = [
+    "check",
+    "checkpoint",
+    "dlq",
+    "inspect",
+    "resnapshot",
+    "retire",
+    "run",
+    "status",
+    "verify",
+];
+
+const FILES: [&str; 3] = ["config", "config_dir", "sink"];
+const ENDPOINTS: [&str; 5] = ["from", "query", "name", "to", "key"];
+const OVERRIDES: [&str; 4] = ["set", "secret", "allow", "sink_id"];
+
+/// Stands for a value that may be secret, because errors end up in logs.
+const HIDDEN: &str = "HIDDEN";
+
+/// A longer segment of a URL's path may be a token, as in Slack's webhooks.
+const MAX_PLAIN_SEGMENT: usize = 19;
+
+/// The command that is running, and its arguments.
+pub struct Invocation<'a> {
+    command: &'a str,
+    matches: &'a ArgMatches,
+}
+
+impl<'a> Invocation<'a> {
+    pub fn new(mut matches: &'a ArgMatches) -> Self {
+        let command = matches.subcommand_name().unwrap_or_default();
+        while let Some((_, inner)) = matches.subcommand() {
+            matches = inner;
+        }
+        Self { command, matches }
+    }
+
+    fn has(&self, id: &str) -> bool {
+        self.matches.ids().any(|it| it == id)
+            && self.matches.value_source(id) == Some(ValueSource::CommandLine)
+    }
+
+    fn values(&self, id: &str) -> Vec<String> {
+        let raw = self.has(id).then(|| self.matches.get_raw(id)).flatten();
+        Vec::from_iter(
+            raw.into_iter()
+                .flatten()
+                .map(|it| it.to_string_lossy().into_owned()),
+        )
+    }
+
+    fn options(&self, ids: &[&str]) -> String {
+        let mut options = String::new();
+        for id in ids {
+            for value in self.values(id) {
+                let value = shell_word(&without_secrets(id, value));
+                options += &format!(" --{} {value}", id.replace('_', "-"));
+            }
+        }
+        options
+    }
+
+    /// The reader of the errors.
+    pub fn audience(&self) -> Audience {
+        let has_endpoints = self.has("to");
+        let mut audience = Audience {
+            form: if has_endpoints {
+                Form::Flags
             } else {
-                Vec::new()
-            };
-            // A sink that finds a checkpoint but not its table advises a resnapshot.
-            let may_share_id = SHARED_ID.contains(&error.code())
-                || (error.is_permanent() && error.text().contains("resnapshot"));
-            if (has("to") || has("set")) && may_share_id {
-                notes
-                    .push("if this is meant to be a second sink, give it its own --sink-id".into());
-            }
-            if has("sink_id") && error.code() == "checkpoint-unusable" {
-                notes.push(
-                    "a checkpoint file belongs to one id; add --set checkpoint.store=file:PATH"
-                        .into(),
-                );
-            }
-            notes
-        }
-    }
-}
-
-fn is_host_setting(path: &str) -> bool {
-    let start = format!("{} = ", path.rsplit('.').next().unwrap_or(path));
-    let mut lines = crate::config::EXAMPLE.lines();
-    lines.any(|line| line.trim_start_matches("# ").starts_with(&start))
-}
-
-fn notes_for(message: &str) -> Vec<String> {
-    const SECTIONS: &str = "admin buffer capabilities checkpoint commit component dead_letter grants ledger \
-        limits materialize postgres registries retry secrets signing sink source";
-    const FLAGS: [(&str, &str); 7] = [
-        ("sink_id", "--sink-id"),
-        ("source.query", "--query"),
-        ("source.object", "--from"),
-        ("source.key", "--key"),
-        ("materialize.url", "MATERIALIZE_URL"),
-        ("postgres.main.url", "--to"),
-        ("capabilities.redis.main.url", "--to"),
-    ];
-    if message.contains("password_secret") {
-        let variable = if message.contains("postgres.") {
-            "PGPASSWORD"
-        } else {
-            "REDISCLI_AUTH"
+                Form::File
+            },
+            ..Audience::default()
         };
-        return vec![format!(
-            "with --from, put the password in --to or in {variable}"
-        )];
-    }
-    let mut notes = Vec::new();
-    let mentions = |command| {
-        ["`", "`mz-wasm-sink "]
-            .iter()
-            .any(|it| message.contains(&format!("{it}{command}")))
-    };
-    if ["check", "dlq", "resnapshot", "retire", "status", "verify"]
-        .into_iter()
-        .any(mentions)
-    {
-        notes.push("give that command the same sink and flags".into());
-    }
-    let words = message.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '.');
-    let words: Vec<_> = words.map(|word| word.trim_end_matches('.')).collect();
-    let flags = FLAGS.iter().filter(|(setting, _)| words.contains(setting));
-    notes.extend(flags.map(|(setting, flag)| format!("on the command line, {setting} is {flag}")));
-    let is_setting = |word: &&str| {
-        let (section, name) = word.split_once('.').unwrap_or_default();
-        SECTIONS.split(' ').any(|it| it == section)
-// The names of files and objects can also begin with that of a section.
-&& if section == "sink" { !["checkpoint", "toml", "wasm"].contains(&name) } else {
-    (section != "materialize" || !name.contains('.')) && is_host_setting(name)
-}
-            && FLAGS.iter().all(|(setting, _)| setting != word)
-    };
-    let mut flags = Vec::new();
-    for setting in words.into_iter().filter(is_setting) {
-        let advised = message.split_once(&format!("{setting} = "));
-        let value = advised.and_then(|(_, rest)| rest.split([' ', ',', ';']).next());
-        let flag = format!("--set {setting}={}", value.unwrap_or("VALUE"));
-        if !flags.contains(&flag) {
-            flags.push(flag);
+        if !SELECTING.contains(&self.command) {
+            return audience;
         }
+        // The first argument of `dlq replay` may be an id.
+        let mut first = self.values("first");
+        first.retain(|it| !it.chars().all(|c| c.is_ascii_hexdigit()));
+        let mut positional = self.values("component").into_iter().chain(first);
+        let component = positional.next().map(|it| format!(" {}", shell_word(&it)));
+        let component = component.unwrap_or_default();
+        audience.sink = component.clone() + &self.options(&FILES);
+        if has_endpoints {
+            audience.sink += &self.options(&ENDPOINTS);
+        } else if self.has("config") {
+            audience.running = self.options(&["config"]);
+        } else {
+            let named = self.values("sink").pop();
+            audience.running = named.map_or(component, |it| format!(" {}", shell_word(&it)));
+        }
+        audience.sink += &self.options(&OVERRIDES);
+        if self.has("typed_values") {
+            audience.sink += " --typed-values";
+        }
+        audience
     }
-    if message.contains("headers = [") {
-        notes.push("to grant a header, pass --set 'grants.http[0].headers=[\"NAME\"]'".into());
-    } else if message.contains("[grants]") || message.contains("denied: ") {
-        notes.push("to grant a URL with all methods, pass --allow URL".into());
-    } else if message.contains("[secrets") {
-        notes.push("to add a secret, pass --secret NAME=ENV_VAR".into());
-    } else if let Some((before, rest)) = message.split_once(" in [sink")
-        && let Some((table, _)) = rest.split_once(']')
-    {
-        let name = before
-            .strip_suffix('`')
-            .and_then(|it| it.rsplit('`').next());
-        let name = name.unwrap_or("KEY");
-        let (name, value) = name.split_once(" = ").unwrap_or((name, "VALUE"));
-        notes.push(format!(
-            "on the command line, use --set 'sink{table}.{name}={value}'"
-        ));
-    } else if !flags.is_empty() {
-        notes.push(format!("on the command line, use {}", flags.join(" ")));
-    } else if message.contains(" = \"") {
-        notes.push("to change a setting, pass --set SECTION.KEY=VALUE".into());
+
+    /// The notes to print below an error.
+    pub fn notes(&self, error: &Failure) -> Vec<String> {
+        // Errors of arguments name their flags, and `init` has written its file before most others.
+        if error.code() == "arguments" || (self.command == "init" && error.code() != "config") {
+            return Vec::new();
+        }
+        let (audience, mut notes) = (error.audience(), Vec::new());
+        let mut advises_snapshot = false;
+        for part in error.message().remedy() {
+            let note = match part {
+                Part::Setting { name, value, .. }
+                    if audience.form == Form::Flags
+                        && (value.is_some() || audience.alias(name).is_none()) =>
+                {
+                    note_for(name, value.as_deref())
+                }
+                Part::Command { name, .. } => {
+                    advises_snapshot |= *name == "resnapshot";
+                    if !audience.command_line(name, "").contains(HIDDEN) {
+                        continue;
+                    }
+                    format!("replace {HIDDEN} by what you passed here")
+                }
+                _ => continue,
+            };
+            if !notes.contains(&note) {
+                notes.push(note);
+            }
+        }
+        // A sink that finds a checkpoint but not its table advises a resnapshot.
+        let may_share_id =
+            SHARED_ID.contains(&error.code()) || (error.is_permanent() && advises_snapshot);
+        if (self.has("to") || self.has("set")) && may_share_id {
+            notes.push("if this is meant to be a second sink, give it its own --sink-id".into());
+        }
+        if self.has("sink_id") && error.code() == "checkpoint-unusable" {
+            notes.push(
+                "a checkpoint file belongs to one id; add --set checkpoint.store=file:PATH".into(),
+            );
+        }
+        notes
     }
-    notes
+}
+
+fn without_secrets(id: &str, value: String) -> String {
+    if value.contains(char::is_control) {
+        return HIDDEN.into();
+    }
+    match (id, value.split_once('=')) {
+        ("to" | "allow", _) => url_without_secrets(value),
+        ("set", Some((key, text))) if !text.contains("{{secret:") => {
+            let words = ["auth", "body", "headers", "password", "token"];
+            if words.iter().any(|it| key.to_lowercase().contains(it)) {
+                format!("{key}={HIDDEN}")
+            } else {
+                format!("{key}={}", url_without_secrets(text.into()))
+            }
+        }
+        _ => value,
+    }
+}
+
+fn url_without_secrets(text: String) -> String {
+    if !text.contains("://") {
+        return text;
+    }
+    let Ok(mut url) = Url::parse(&text) else {
+        return HIDDEN.into();
+    };
+    let is_http = url.scheme().starts_with("http");
+    let has_token = is_http && url.path().split('/').any(|it| it.len() > MAX_PLAIN_SEGMENT);
+    let has_secret_query = url
+        .query()
+        .is_some_and(|it| is_http || it.contains("password"));
+    if has_token || has_secret_query {
+        return HIDDEN.into();
+    }
+    if url.password().is_some() && url.set_password(Some(HIDDEN)).is_ok() {
+        return url.into();
+    }
+    text
+}
+
+/// How to change a setting with flags. `value` is TOML.
+fn note_for(name: &str, value: Option<&str>) -> String {
+    let set = |name: &str, value: &str| format!("--set {}", shell_word(&format!("{name}={value}")));
+    let path: Vec<_> = name.split('.').collect();
+    let flag = match (path.as_slice(), value) {
+        (["postgres", _, "password_secret"], _) => {
+            return "with --from, put the password in --to or in PGPASSWORD".into();
+        }
+        (["capabilities", "redis", _, "password_secret"], _) => {
+            return "with --from, put the password in --to or in REDISCLI_AUTH".into();
+        }
+        (["secrets", secret, "env"], _) => format!("--secret {secret}=ENV_VAR"),
+        (["grants", "http"], value) => {
+            let entry = value.and_then(|it| it.strip_prefix('[')?.strip_suffix(']'));
+            let entry = entry.unwrap_or("URL");
+            // `{ url = "URL", KEY = VALUES }` changes the grant of `--to`, which is the first.
+            let change = entry
+                .strip_suffix(" }")
+                .and_then(|it| it.split_once("\", "));
+            match change.and_then(|(_, change)| change.split_once(" = ")) {
+                Some((key, values)) => set(&format!("grants.http[0].{key}"), values),
+                None => format!("--allow {}", shell_word(entry.trim_matches('"'))),
+            }
+        }
+        (_, value) => set(name, value.unwrap_or("VALUE")),
+    };
+    format!("on the command line, use {flag}")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::notes_for;
+    use clap::CommandFactory;
+
+    use super::*;
+
+    fn advice(arguments: &str, text: &str) -> (String, Vec<String>) {
+        let words = ["mz-wasm-sink"].into_iter().chain(arguments.split(' '));
+        let matches = crate::Arguments::command().get_matches_from(words);
+        let invocation = Invocation::new(&matches);
+        let error = Failure::failed("code", text).for_audience(&invocation.audience());
+        (error.text().into(), invocation.notes(&error))
+    }
 
     #[test]
-    fn a_note_appears_only_where_it_helps() {
-        for (message, expected) in [
-            ("Materialize is unreachable; start the sink again", &[][..]),
-            ("--to is not a URL; percent-encode the password", &[]),
+    fn an_advised_command_selects_the_same_sink_without_its_secrets() {
+        for (arguments, selector) in [
+            ("run --once", ""),
+            ("run a.wasm -c b.toml", " a.wasm --config b.toml"),
+            ("dlq list --sink a/s", " --sink a/s"),
+            ("checkpoint import --from saved a.toml", " a.toml"),
             (
-                "login failed; set postgres.main.password_secret",
-                &["PGPASSWORD"],
+                "run redis --from t --to redis://h --key a,b --set sink.a=[1] --typed-values",
+                " redis --from t --to redis://h --key a,b --set 'sink.a=[1]' --typed-values",
             ),
             (
-                "Redis refused the login; set password_secret",
-                &["REDISCLI_AUTH"],
-            ),
-            ("no key; set source.key", &["--key"]),
-            ("unreachable; check postgres.main.url", &["--to"]),
-            ("see `mz-wasm-sink example-config`", &[]),
-            (
-                "too large; raise buffer.spill",
-                &["--set buffer.spill=VALUE"],
+                "run postgres --from t --to postgres://u:hunter2@h/d",
+                " postgres --from t --to postgres://u:HIDDEN@h/d",
             ),
             (
-                "set source.refollow = true to go on",
-                &["--set source.refollow=true"],
+                "run webhook --from t --to https://h/?k=hunter2 --set sink.headers.k=hunter2",
+                " webhook --from t --to HIDDEN --set sink.headers.k=HIDDEN",
             ),
-            ("add [grants] http = [\"http://h\"]", &["--allow"]),
-            ("add [secrets.key]", &["--secret"]),
-            ("set `a = \"b\"` in [sink]", &["--set 'sink.a=\"b\"'"]),
-            ("cannot read sink.wasm", &[]),
-            ("materialize.public.name and source.items differ", &[]),
+        ] {
+            let (text, notes) = advice(arguments, "it failed; run `mz-wasm-sink resnapshot`");
+            let expected = format!("it failed; run `mz-wasm-sink resnapshot{selector}`");
+            assert_eq!(text, expected);
+            assert_eq!(notes.len(), usize::from(selector.contains(HIDDEN)));
+        }
+    }
+
+    #[test]
+    fn an_advised_setting_becomes_a_flag() {
+        for (remedy, expected) in [
+            ("start the sink again", &[][..]),
+            ("set source.key", &[]),
+            ("set postgres.main.password_secret", &["PGPASSWORD"]),
+            ("raise buffer.spill", &["--set buffer.spill=VALUE"]),
+            (
+                "set sink.statuses = { 422 = \"retry\" }",
+                &["--set 'sink.statuses={ 422 = \"retry\" }'"],
+            ),
+            ("add [grants] http = [\"http://h\"]", &["--allow http://h"]),
+            (
+                "change [grants] http = [{ url = \"http://h\", headers = [\"a\", \"b\"] }]",
+                &["--set 'grants.http[0].headers=[\"a\", \"b\"]'"],
+            ),
+            (
+                "add [secrets.k] env = \"...\", hosts = [\"http://h\"]",
+                &[
+                    "--secret k=ENV_VAR",
+                    "--set 'secrets.k.hosts=[\"http://h\"]'",
+                ],
+            ),
             (
                 "set another `name` in [sink.tables.\"t\"]",
                 &["--set 'sink.tables.\"t\".name=VALUE'"],
             ),
-            (
-                "run `mz-wasm-sink resnapshot`, or set on_x = \"y\"",
-                &["same sink", "--set"],
-            ),
         ] {
-            let notes = notes_for(message);
-            assert_eq!(notes.len(), expected.len(), "{message}: {notes:?}");
+            let flags = "run webhook --from t --to http://h";
+            let (_, notes) = advice(flags, &format!("it failed; {remedy}"));
+            assert_eq!(notes.len(), expected.len(), "{remedy}: {notes:?}");
             for (note, expected) in notes.iter().zip(expected) {
-                assert!(note.contains(expected), "{message}: {note}");
+                assert!(note.ends_with(expected), "{remedy}: {note}");
             }
         }
     }

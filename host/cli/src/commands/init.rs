@@ -135,7 +135,12 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         skip_target: to.is_none(),
         ..CheckOptions::default()
     };
-    let checked = check::print(&sink, derived.config, options, false);
+    let checked = check::print(
+        &sink,
+        derived.config,
+        options,
+        check::Printer::new(false, Default::default()),
+    );
     let next = if checked.is_ok() {
         "Start the sink with: mz-wasm-sink run"
     } else {

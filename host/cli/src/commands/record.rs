@@ -45,9 +45,15 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let mask = mask(arguments)?;
     let (source, cluster) = arguments.connection.open()?;
+    let key = block_on(async {
+        Ok(arguments
+            .connection
+            .key(&arguments.object, &arguments.key)
+            .await)
+    })?;
     let options = RecordOptions {
         object: &arguments.object,
-        key: &arguments.key,
+        key: &key,
         cluster: cluster.as_deref(),
         out: &arguments.out,
         duration: arguments.duration,

@@ -12,10 +12,12 @@ use clap::{Args, ValueEnum};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::live::{Live, LiveConfig};
+use mz_sink_core::message::Audience;
 use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LiveFailure, SpillFiles, look_up};
 use mz_sink_runtime::deployment::connect_options;
 use mz_sink_runtime::materialize::Materialize;
+use mz_sink_runtime::scaffold::split_key;
 use mz_sink_runtime::{Failure, live};
 
 use crate::config::Config;
@@ -100,8 +102,9 @@ impl Arguments {
             || self.format != Format::Rows
     }
 
-    fn key(&self) -> Vec<String> {
-        [&self.key[..], &self.key_column].concat()
+    async fn key(&self) -> Vec<String> {
+        let listed = self.connection.key(&self.of[0], &self.key).await;
+        [listed, self.key_column.clone()].concat()
     }
 
     fn spill_dir(&self) -> PathBuf {
@@ -163,7 +166,8 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
         .await
         .map_err(failure)?;
     // Scripts keep their released output.
-    if !arguments.key().is_empty() && io::IsTerminal::is_terminal(&io::stderr()) {
+    let key = arguments.key().await;
+    if !key.is_empty() && io::IsTerminal::is_terminal(&io::stderr()) {
         tracing::warn!(
             "a duplicated key can appear as an update or a delete; add --resumable to detect it"
         );
@@ -171,7 +175,7 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     let live = Live::new(LiveConfig {
         of,
         columns,
-        key: arguments.key(),
+        key,
         with_snapshot: !arguments.no_snapshot,
         as_of: arguments.as_of,
         up_to: arguments.up_to,
@@ -191,6 +195,27 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 impl Connection {
+    /// The columns of `--key`, which clap has split at commas.
+    pub async fn key(&self, object: &str, names: &[String]) -> Vec<String> {
+        let list = names.join(",");
+        if !list.contains([' ', '"']) {
+            return names.to_vec();
+        }
+        // A name may be exact. Errors are reported by the subscription, which may also wait them out.
+        let columns = async {
+            let (mut source, cluster) = self.open().ok()?;
+            let cluster = look_up::connect(&mut source, cluster.as_deref())
+                .await
+                .ok()?;
+            Some(live::resolve(&mut source, object, &cluster).await.ok()?.1)
+        };
+        let columns = columns.await.unwrap_or_default();
+        split_key(
+            &list,
+            &Vec::from_iter(columns.iter().map(|it| it.name.as_str())),
+        )
+    }
+
     /// A connection that is not open yet, and the cluster.
     ///
     /// # Errors
@@ -249,30 +274,25 @@ fn output_failure(error: &io::Error) -> Failure {
 
 /// A plain `tail` cannot resume, so its advice differs from that for a sink.
 fn failure(error: SessionError) -> Failure {
-    let code = error.code();
-    let SessionError::Server { class, .. } = error else {
-        // The texts name settings of a sink's configuration, which `tail` does not need.
-        let text = error.to_string().replace("source.object: ", "");
-        return Failure::failed(code, text.replace("materialize.url", "the URL"));
+    let message = error.cause_message();
+    let message = match &error {
+        SessionError::Server { class, .. } => match class {
+            ErrorClass::HistoryLost => message.advise(
+                "use a later --as-of, or remove it. RETAIN HISTORY on the object keeps more history",
+            ),
+            ErrorClass::Transient | ErrorClass::FellBehind => {
+                message.advise("run the command again: `tail` cannot resume without --resumable")
+            }
+            ErrorClass::ResultTooLarge => {
+                message.advise("narrow the query, or raise max_result_size in Materialize")
+            }
+            ErrorClass::StreamPoisoned => message.append(
+                "; the query or object produces an error, which repeats until the data or the query \
+                 changes",
+            ),
+            _ => message,
+        },
+        _ => message,
     };
-    let advice = match class {
-        ErrorClass::HistoryLost => {
-            "; use a later --as-of, or remove it. RETAIN HISTORY on the object keeps more \
-             history"
-        }
-        ErrorClass::Transient | ErrorClass::FellBehind => {
-            "; run the command again: `tail` cannot resume without --resumable"
-        }
-        ErrorClass::ResultTooLarge => "; narrow the query, or raise max_result_size in Materialize",
-        ErrorClass::StreamPoisoned => {
-            "; the query or object produces an error, which repeats until the data or the query \
-             changes"
-        }
-        _ => "",
-    };
-    let text = error
-        .cause()
-        .replace("materialize.password_env", "--password-env");
-    let text = text.replace("materialize.url", "the URL");
-    Failure::failed(code, format!("{text}{advice}"))
+    Failure::failed_with(error.code(), message).for_audience(&Audience::library())
 }

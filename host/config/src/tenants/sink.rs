@@ -36,7 +36,7 @@ impl<'de> Deserialize<'de> for OfOperator {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         IgnoredAny::deserialize(deserializer)?;
         Err(D::Error::custom(
-            "only the operator can set this, in the tenant's file; remove it",
+            "only the operator can set this, in the tenant's settings; remove it",
         ))
     }
 }

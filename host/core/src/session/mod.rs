@@ -26,6 +26,7 @@ mod connection;
 pub mod context;
 mod end;
 mod error;
+mod error_message;
 mod identify;
 mod key_watch;
 mod load;

@@ -16,7 +16,7 @@ pub(super) struct Assignment {
 }
 
 impl Assignment {
-    /// Parts of the key may be quoted, and `a[0]` means `a.0`.
+    /// Parts of the key may be quoted, `a[0]` means `a.0`, and `=` may have spaces around it as in TOML.
     pub(super) fn parse(argument: &str) -> Option<Self> {
         let (mut key, mut is_quoted) = (vec![String::new()], false);
         for (at, c) in argument.char_indices() {
@@ -25,11 +25,19 @@ impl Assignment {
                 c if is_quoted => key.last_mut()?.push(c),
                 '.' | '[' => key.push(String::new()),
                 ']' => {}
+                ' ' if argument[at..].trim_start().starts_with('=') => {}
                 '=' if key.len() <= MAX_DEPTH && !key.contains(&String::new()) => {
+                    let (name, text) = (&argument[..at], &argument[at + 1..]);
+                    // Otherwise, a leading space belongs to a string.
+                    let text = if name.ends_with(' ') {
+                        text.trim_start()
+                    } else {
+                        text
+                    };
                     return Some(Self {
                         key,
-                        flag: format!("--set {}", &argument[..at]),
-                        text: argument[at + 1..].into(),
+                        flag: format!("--set {}", name.trim_end()),
+                        text: text.into(),
                     });
                 }
                 c if c.is_alphanumeric() || "_-".contains(c) => key.last_mut()?.push(c),
@@ -100,6 +108,17 @@ fn resolved<'a>(root: &'a Schema, schema: &'a Schema) -> &'a Schema {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn spaces_around_the_equals_sign_are_ignored_as_in_a_file() {
+        for (argument, expected) in [("a.b = \"1s\"", "1s"), ("a.b  =1s", "1s"), ("a.b= x", " x")] {
+            let assignment = Assignment::parse(argument).unwrap();
+            assert_eq!(assignment.key, ["a", "b"]);
+            let value = assignment.value(&Schema::Null).unwrap();
+            assert_eq!(value.as_str(), Some(expected));
+        }
+        assert!(Assignment::parse("a b=1").is_none());
+    }
 
     #[test]
     fn a_deeply_nested_value_is_refused_unless_the_setting_is_a_string() {

@@ -4,6 +4,7 @@ use mz_sink_config::provenance::Resolution;
 use mz_sink_config::{Config, closest};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::catalog::{CatalogError, ObjectRef, split_name};
+use mz_sink_core::message::shell_word;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements;
 use mz_sink_driver::{Source as _, look_up};
@@ -45,11 +46,7 @@ pub(super) fn options_from_environment(flag: &str) -> Result<ConnectOptions, Fai
 
 fn failure(error: impl Into<SessionError>) -> Failure {
     let error = error.into();
-    let text = error
-        .to_string()
-        .replacen("source.object", "--from", 1)
-        .replacen("source.query", "--query", 1);
-    Failure::failed(error.code(), text)
+    Failure::failed_with(error.code(), error.message())
 }
 
 pub(super) struct Catalog {
@@ -136,17 +133,14 @@ impl Catalog {
 
     /// Words an error for the command line, with the object that an unknown name probably misspells.
     pub(super) async fn explain(&mut self, error: CatalogError) -> Failure {
-        let similar = match &error {
-            CatalogError::Unknown(name) => self.suggestion(name).await,
-            _ => None,
-        };
-        let error = failure(error);
-        match similar.zip(error.text().rsplit_once("; ")) {
-            Some((name, (problem, _))) => {
-                Failure::failed(error.code(), format!("{problem}; try --from {name}"))
-            }
-            None => error,
+        if let CatalogError::Unknown(name) = &error
+            && let Some(similar) = self.suggestion(name).await
+        {
+            let remedy = format!("try --from {}", shell_word(&similar));
+            let message = CatalogError::unknown(name).advise(remedy);
+            return Failure::failed_with(SessionError::from(error).code(), message);
         }
+        failure(error)
     }
 
     /// The result is qualified if `typed` is.

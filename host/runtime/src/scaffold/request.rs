@@ -15,7 +15,7 @@ use super::catalog::missing_url;
 use super::draft::{Configured, Draft, inspect};
 use super::source::{SourceObject, View, keys_by_source};
 use super::{Overrides, Scaffold, URL, bad_flag, grants, portable_name, variable};
-use crate::{Failure, state};
+use crate::{Failure, load, state};
 
 /// The flags of a sink without a file. Internal.
 #[doc(hidden)]
@@ -45,6 +45,13 @@ impl Request<'_> {
     #[doc(hidden)]
     pub async fn derive(&self) -> Result<(Configured, Preset), Failure> {
         self.check_conflicts()?;
+        // Otherwise `--to` would be blamed, because what it accepts depends on the sink.
+        if let ComponentPlace::File(path) = self.component
+            && self.builtin().is_none()
+            && load::is_unknown(path)
+        {
+            return Err(load::unknown_sink("component", path));
+        }
         let (objects, flag) = match self.query {
             Some((sql, _)) => (vec![ObjectRef::query(sql)], "--query"),
             None => (

@@ -9,8 +9,8 @@ use mz_sink_core::statements::identifier;
 use mz_sink_core::types::{Column, ColumnType};
 use mz_sink_driver::{Source as _, look_up};
 
-use super::bad_flag;
 use super::catalog::{Catalog, options_from_environment};
+use super::{bad_flag, split_key};
 use crate::check::plan;
 use crate::deployment::connect_options;
 use crate::failure::Failure;
@@ -253,21 +253,22 @@ pub(super) fn keys_by_source(
     flags: &[String],
 ) -> Result<Vec<Vec<String>>, Failure> {
     let (mut keys, mut default) = (vec![Vec::new(); sources.len()], Vec::new());
-    let is_column = |name: &str| sources.iter().any(|it| it.columns().contains(&name));
+    let all = Vec::from_iter(sources.iter().flat_map(SourceObject::columns));
     for flag in flags {
         // The name of a column may contain `=`.
+        let names = split_key(flag, &all);
         let scoped = flag
             .split_once('=')
-            .filter(|_| !flag.split(',').all(is_column));
+            .filter(|_| !names.iter().all(|it| all.contains(&it.as_str())));
         let Some((view, columns)) = scoped else {
-            default.extend(flag.split(',').map(String::from));
+            default.extend(names);
             continue;
         };
         let mut matches = sources
             .iter()
             .zip(&mut keys)
-            .filter(|(it, _)| it.is_named(view));
-        let (Some((_, key)), None) = (matches.next(), matches.next()) else {
+            .filter(|(it, _)| it.is_named(view) || it.is_named(view.trim()));
+        let (Some((source, key)), None) = (matches.next(), matches.next()) else {
             let names: Vec<_> = sources
                 .iter()
                 .map(|it| it.view(Vec::new()).label())
@@ -277,7 +278,7 @@ pub(super) fn keys_by_source(
                 names.join(", ")
             )));
         };
-        key.extend(columns.split(',').map(String::from));
+        key.extend(split_key(columns, &source.columns()));
     }
     for key in keys.iter_mut().filter(|key| key.is_empty()) {
         key.clone_from(&default);

@@ -4,6 +4,7 @@ mod report;
 
 use clap::Args;
 use mz_sink_core::check::{Finding, Level};
+use mz_sink_core::message::Audience;
 use mz_sink_runtime::check::{self, CheckOptions, Report};
 use mz_sink_runtime::{Deployment, Failure};
 
@@ -12,7 +13,7 @@ use crate::commands::runtime::block_on;
 use crate::config::{ComponentPlace, Config};
 use crate::output;
 use crate::telemetry::{self, LogFormat};
-use report::Printer;
+pub(super) use report::Printer;
 
 /// Arguments of `check`.
 #[derive(Args)]
@@ -35,7 +36,7 @@ pub struct Arguments {
 /// # Errors
 /// With exit code 2 when the arguments, the configuration or the component cannot be used, and 1
 /// when an error was found.
-pub fn run(arguments: &Arguments) -> Result<(), Failure> {
+pub fn run(arguments: &Arguments, audience: Audience) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     let options = CheckOptions {
         skip_data: arguments.no_data,
@@ -45,7 +46,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         for line in summary.iter().filter(|_| !arguments.json) {
             drop(output::tell(line));
         }
-        print(&sink.component()?, sink.config, options, arguments.json)
+        let printer = Printer::new(arguments.json, audience);
+        print(&sink.component()?, sink.config, options, printer)
     });
     checked.map_err(|error| arguments.sink.with_all_missing(error))
 }
@@ -55,10 +57,10 @@ pub(super) fn print(
     component: &ComponentPlace,
     config: Config,
     options: CheckOptions,
-    json: bool,
+    printer: Printer,
 ) -> Result<(), Failure> {
-    let printer = Printer::new(json);
-    let mut report = Report::new(move |finding| printer.print(finding));
+    let each = printer.clone();
+    let mut report = Report::new(move |finding| each.print(finding));
     if let Err(failure) = mz_sink_supervisor::admin_tokens(&config.admin) {
         report.add(Finding::bad("admin", "", Level::Error, failure.text()))?;
     }

@@ -21,12 +21,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mz_sink_admin::Status;
+use mz_sink_core::message::shell_word;
 use mz_sink_runtime::{ComponentPlace, Failure};
 use mz_sink_supervisor::locate;
 
 use crate::commands::runtime::block_on;
 use crate::output;
-use advice::{Selector, shell_word};
+use advice::Selector;
 use client::Process;
 
 const URL_VARIABLE: &str = "MZ_WASM_SINK_URL";

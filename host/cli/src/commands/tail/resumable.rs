@@ -37,7 +37,7 @@ pub async fn tail(
 }
 
 async fn print_batches(arguments: &Arguments) -> Result<(), Failure> {
-    let mut batches = subscribe(arguments)?;
+    let mut batches = subscribe(arguments, arguments.key().await)?;
     let (mut line, mut payload) = (Vec::new(), Vec::new());
     while let Some(batch) = batches.try_next().await.map_err(failure)? {
         line.clear();
@@ -70,7 +70,7 @@ fn write_binary(line: &[u8], payload: &[u8]) -> io::Result<()> {
     out.flush()
 }
 
-fn subscribe(arguments: &Arguments) -> Result<Subscription, Failure> {
+fn subscribe(arguments: &Arguments, key: Vec<String>) -> Result<Subscription, Failure> {
     if arguments.format == Format::PartsV1 && io::stdout().is_terminal() {
         let message = "--format parts-v1 is binary; redirect standard output";
         return Err(Failure::usage("arguments", message));
@@ -96,7 +96,7 @@ fn subscribe(arguments: &Arguments) -> Result<Subscription, Failure> {
         names => Subscribe::views(names),
     };
     let mut request = request
-        .key(arguments.key())
+        .key(key)
         .resume(arguments.resume.as_deref())
         .idle_interval(arguments.idle_interval)
         .buffer(

@@ -1,0 +1,313 @@
+//! The problem and the remedy of each [`CatalogError`].
+
+use super::CatalogError;
+use crate::message::{Message, Part, assign, command, command_with, setting, text};
+use crate::view_identity::{is_computed, is_query};
+
+const CHECK_NAME: &str = "check the name and the database in {}";
+const REVERT: &str = "change it back, or run {} to accept this";
+const REVERT_SETTINGS: &str = "change it back, or run {} to rewrite them";
+const SOON: &str = "try again in a few seconds";
+
+fn resnapshot() -> Part {
+    command("resnapshot")
+}
+
+fn resnapshot_of(views: &[String]) -> Part {
+    command_with(
+        "resnapshot",
+        views.iter().flat_map(|it| ["--view", it.as_str()]),
+    )
+}
+
+fn url() -> Part {
+    setting("materialize.url")
+}
+
+fn query() -> Part {
+    setting("source.query")
+}
+
+fn hold_limit() -> Part {
+    assign("source.hold_limit", "\"15m\"")
+}
+
+fn allow_short_retention() -> Part {
+    assign("source.allow_short_retention", "true")
+}
+
+fn replacement(object: &str, from: &str, to: &str) -> Message {
+    if is_query(to) {
+        return Message::with(
+            "{} is not the query that the checkpoint was written for: its text has changed, or an \
+             object that it reads was swapped or recreated",
+            [query()],
+        );
+    }
+    let storage = if is_computed(from) || is_computed(to) {
+        String::new()
+    } else {
+        format!(" (its storage changed from {from} to {to})")
+    };
+    Message::new(format!(
+        "{object} is not the object that the checkpoint was written for{storage}: it was swapped or \
+         recreated"
+    ))
+}
+
+impl CatalogError {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        let of_object = |problem: String| Message::new(problem).about("source.object");
+        match self {
+            Self::BadName(name) => of_object(format!(
+                "{name:?} is not a name of the form database.schema.object"
+            ))
+            .advise("correct it, and quote parts that contain dots: \"my.db\".public.t"),
+            Self::Unknown(name) => Self::unknown(name).advise_with(CHECK_NAME, [url()]),
+            Self::Dropped(name) => Message::new(format!(
+                "{name} no longer exists: it was dropped or renamed"
+            ))
+            .advise_with(
+                "create it again, or use a new {} with an empty target. To read a new object into the \
+                 same target, a configuration of version 1 also needs source.refollow = true",
+                [setting("sink_id")],
+            ),
+            Self::Awaited(name) => Message::new(format!(
+                "{name} was dropped or renamed; waiting for another object to take its name. The \
+                 target keeps its rows until then"
+            )),
+            Self::Ambiguous { name, found } => {
+                of_object(format!("{name:?} matches several objects ({found})")).advise(
+                    "qualify it as database.schema.object, or put its schema on the role's search_path",
+                )
+            }
+            Self::BadQuery(problem) => Message::parse(problem).after(" ").after_part(query()),
+            Self::QueryRefused(error) => Message::parse(&error.to_string()).about("source.query"),
+            Self::UnknownInput(name) => Message::new(format!("there is no {name:?} in Materialize"))
+                .about("source.query")
+                .advise_with(CHECK_NAME, [url()]),
+            Self::QueryUnsettled => {
+                Message::with("the catalog does not describe {} yet", [query()]).advise(SOON)
+            }
+            Self::ElementTypes { object, message } => Message::new(format!(
+                "cannot read the element types of {object}: {message}"
+            ))
+            .advise("check that the role can select from it"),
+            Self::NotHeld(name) => Message::new(format!(
+                "{name} is not stored, so it has no history of its own to resume from"
+            ))
+            .advise_with(
+                "set {} to hold its inputs' history while the sink runs, set {} to run without that, \
+                 or create a materialized view of it",
+                [hold_limit(), allow_short_retention()],
+            ),
+            Self::NotDurable { name, kind, remedy } => of_object(format!(
+                "{name} has the type {kind}, but a sink reads a table, a source, a view or a \
+                 materialized view"
+            ))
+            .advise(remedy),
+            Self::NoKeyColumn {
+                object,
+                column,
+                columns,
+            } => Message::new(format!(
+                "{object} has no column {column:?}; it has {columns}"
+            ))
+            .about("source.key")
+            .advise_with(
+                "correct the key, and if the sink has run before, run {}",
+                [resnapshot()],
+            ),
+            Self::NoKey { object, columns } => Message::with(
+                "{} is missing: the sink uses the upsert envelope, which requires a key, and \
+                 Materialize has proved no key for {}",
+                [setting("source.key"), text(object)],
+            )
+            .advise(format!(
+                "choose the columns that identify a row from {columns}"
+            )),
+            Self::Indexed { object, index } => Message::new(format!(
+                "{object} has the index {index} in this cluster, and a SUBSCRIBE would read the index, \
+                 which keeps one second of history"
+            ))
+            .advise_with(
+                "drop the index, or set {} to a cluster without one",
+                [setting("materialize.cluster")],
+            ),
+            Self::ShortRetention {
+                object,
+                kind,
+                kept,
+                needed,
+                advice,
+            } => Message::new(format!(
+                "{object} keeps {kept:?} of history, but commits may lag by {needed:?} \
+                 (commit.interval and the retry budget)"
+            ))
+            .advise_with(
+                "set {} to hold history while the sink runs (source.on_history_loss then applies after \
+                 a stop), or {} to run without history. If {} finds that the server offers it, you can \
+                 instead run: ",
+                [hold_limit(), allow_short_retention(), command("check")],
+            )
+            .append(format!(
+                "ALTER {kind} {object} SET (RETAIN HISTORY FOR '{advice}h')"
+            )),
+            Self::Shape(what) => Message::new(format!(
+                "the catalog returned {what} in an unexpected format; this Materialize version may not \
+                 be supported"
+            )),
+            Self::SchemaMismatch { object, difference } => Message::new(format!(
+                "the columns of {object} have changed since the checkpoint was written: {difference}"
+            ))
+            .advise_with(
+                "run {} to accept this, or set {}",
+                [resnapshot(), assign("source.on_schema_change", "\"follow\"")],
+            ),
+            Self::Narrowed { view, difference } => Message::new(format!(
+                "a column of the view {view:?} has a narrower or unrelated type: {difference}"
+            ))
+            .advise_with(
+                "run {} to accept this",
+                [resnapshot_of(std::slice::from_ref(view))],
+            ),
+            Self::CannotFollow { object, difference } => Message::new(format!(
+                "the columns of {object} have changed ({difference}), and this component does not \
+                 declare that it follows schema changes"
+            ))
+            .advise_with("upgrade it, or migrate its target and run {}", [resnapshot()]),
+            Self::SettingsChanged { view, settings } => Message::new(format!(
+                "{settings} changed since the rows of the view {view:?} were written"
+            ))
+            .advise_with(REVERT_SETTINGS, [resnapshot_of(std::slice::from_ref(view))]),
+            Self::SettingsChangedInViews {
+                views,
+                is_every_view,
+                settings,
+            } => Message::new(format!(
+                "{settings} changed since the rows of the views {} were written",
+                views.join(", ")
+            ))
+            .advise_with(
+                REVERT_SETTINGS,
+                [resnapshot_of(if *is_every_view { &[] } else { views })],
+            ),
+            Self::OtherComponent {
+                then,
+                now,
+                may_be_rename,
+            } => {
+                let message = Message::new(format!(
+                    "the target was written by the component {then}, but this is {now}"
+                ))
+                .advise_with(
+                    "change it back, or run {} to write all rows with this one",
+                    [resnapshot()],
+                );
+                if !may_be_rename {
+                    return message;
+                }
+                let accept = command("checkpoint accept-component");
+                message.advise_with("If it was only renamed, run {}", [accept])
+            }
+            Self::SnapshotPending(view) => {
+                Message::new(format!("the view {view:?} is waiting for a new snapshot"))
+                    .advise("run the sink until it has committed that, then try again")
+            }
+            Self::Replaced { object, from, to } => replacement(object, from, to).advise_with(
+                "set {} to read it again into the same target, run {} to do so once, or use a new {} \
+                 with an empty target. If the sink already follows changes, start it first",
+                [assign("source.refollow", "true"), resnapshot(), setting("sink_id")],
+            ),
+            Self::ConfigurationChanged { setting, now, then } => Message::new(format!(
+                "{setting} is {now} but the checkpoint was written with {then}"
+            ))
+            .advise_with(REVERT, [resnapshot()]),
+            Self::OwnTimeline(name) => Message::new(format!(
+                "{name} gets its timestamps from a source with ENVELOPE MATERIALIZE, so it cannot be \
+                 read together with other objects"
+            ))
+            .advise("give it its own sink"),
+            Self::SameName(name) => {
+                Message::new(format!("two objects have the same name {name:?} in the sink"))
+                    .advise("rename one of them in source.views")
+            }
+            Self::OtherViews { then, now } => Message::new(format!(
+                "the checkpoint was written for {then}, but the configuration has {now}"
+            ))
+            .advise_with(REVERT, [resnapshot()]),
+            Self::Over {
+                object,
+                up_to,
+                write,
+            } => Message::with("{}", [setting("source.up_to")])
+                .append(format!(
+                    " is {up_to}, but {object} is already at {write}: a first run, a swap or lost \
+                     history needs a current snapshot, so it cannot read anything earlier"
+                ))
+                .advise("choose a later time"),
+            Self::NoCluster { name, known } => Message::new(format!("there is no cluster {name:?}"))
+                .about("materialize.cluster")
+                .advise(format!("use an existing one ({known}), or create it")),
+            Self::CheckpointAhead {
+                object,
+                frontier,
+                write,
+            } => Message::new(format!(
+                "the checkpoint is at {frontier}, but {object} has only reached {write}. Possible \
+                 causes: Materialize was restored from a backup, the checkpoint was edited, or the \
+                 object is new and still hydrating. Nothing would be written before {frontier}"
+            ))
+            .advise_with(
+                "to continue from the object's current contents, run {}",
+                [resnapshot()],
+            ),
+            Self::StandsStill { object, frontier } => Message::new(format!(
+                "the frontier of {object} is not advancing from {frontier}: another snapshot for an \
+                 event sink has to wait until it advances"
+            )),
+            Self::NoStorage(name) => {
+                Message::new(format!("the catalog lists no storage for {name} yet")).advise(SOON)
+            }
+            Self::GoesOn(name) => Message::new(format!(
+                "the checkpoint says that {name} is complete and never changes again, but it has \
+                 changed: it is a different object"
+            ))
+            .advise_with(
+                "to continue from its current contents, run {}",
+                [resnapshot()],
+            ),
+            Self::OtherInputs(inputs) => Message::with(
+                "{} is unchanged, but it now reads {}, and the target was written from objects with \
+                 other names; nothing was changed",
+                [query(), text(inputs)],
+            )
+            .advise_with(
+                "Correct the search_path or the database in {}, or qualify the names in the query. To \
+                 replace the target's rows with those of these objects, run {}",
+                [url(), resnapshot()],
+            ),
+            Self::OtherEnvironment { then, now } => Message::with(
+                "this sink's target was written from the Materialize environment {}, but {} points to \
+                 {}; nothing was changed",
+                [text(then), url(), text(now)],
+            )
+            .advise_with(
+                "Correct the URL or the target. To replace the target's rows with those of this \
+                 environment, run {}",
+                [command_with("resnapshot", ["--accept-environment"])],
+            ),
+        }
+    }
+
+    /// The problem of [`Self::Unknown`], for a caller that has better advice. Internal.
+    #[doc(hidden)]
+    pub fn unknown(name: &str) -> Message {
+        Message::new(format!(
+            "there is no object {name:?} in Materialize, or it is not visible to this user"
+        ))
+        .about("source.object")
+    }
+}

@@ -1,0 +1,226 @@
+//! An error's text as data: the problem, and a remedy whose settings and commands are typed.
+//!
+//! The same remedy reads differently for a sink with a file, a sink with flags, a tenant, a Kubernetes
+//! resource and the subscribe library. So an error builds a [`Message`], and whoever prints it passes
+//! the [`Audience`]. `Display` renders it for a file.
+//!
+//! Text that arrives as a string goes through [`Message::parse`]: that of guests and servers, and of
+//! released error types that hold only a string. No other code looks for advice in text.
+
+mod parse;
+mod render;
+#[cfg(test)]
+mod tests;
+
+pub use render::{Audience, Form, Layout};
+
+use crate::excerpt::excerpt;
+
+/// A piece of a [`Message`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The same for every audience.
+    Text(String),
+    /// The setting that a problem is about, at its start.
+    Subject(&'static str),
+    /// A setting.
+    Setting {
+        /// Its dotted name.
+        name: String,
+        /// The advised value, in TOML.
+        value: Option<String>,
+        /// How it is written for a file.
+        text: String,
+    },
+    /// A command of this program that acts on the sink.
+    Command {
+        /// Such as `checkpoint reset`.
+        name: &'static str,
+        /// Quoted for a shell, each after a space.
+        arguments: String,
+        /// Whether it was written without the program's name.
+        is_short: bool,
+    },
+    /// Advice to restart, which is wrong for a sink that restarts by itself.
+    Restart(String),
+}
+
+/// Text that is inserted into a template.
+pub fn text(text: impl ToString) -> Part {
+    Part::Text(text.to_string())
+}
+
+/// A setting without a value.
+pub fn setting(name: &str) -> Part {
+    Part::Setting {
+        name: name.into(),
+        value: None,
+        text: name.into(),
+    }
+}
+
+/// A setting with a value in TOML.
+pub fn assign(name: &str, value: &str) -> Part {
+    Part::Setting {
+        name: name.into(),
+        value: Some(value.into()),
+        text: format!("{name} = {value}"),
+    }
+}
+
+/// A command without arguments.
+pub fn command(name: &'static str) -> Part {
+    command_with(name, [])
+}
+
+/// A command with arguments other than those that select the sink.
+pub fn command_with<'a>(name: &'static str, arguments: impl IntoIterator<Item = &'a str>) -> Part {
+    let words = arguments.into_iter().map(shell_word);
+    Part::Command {
+        name,
+        arguments: words.flat_map(|word| [" ".into(), word]).collect(),
+        is_short: false,
+    }
+}
+
+/// Quotes a word for a POSIX shell, if it needs that.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_./:@=+,".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.into()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+/// What is wrong, and what to do.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Message {
+    /// The call of a sink that failed. It is a detail, because the sink's own words name the problem.
+    call: Option<String>,
+    /// It ends with a separator if there is a remedy.
+    problem: Vec<Part>,
+    remedy: Vec<Part>,
+}
+
+/// Replaces each `{}` of a template by a part.
+fn fill(template: &'static str, parts: impl IntoIterator<Item = Part>) -> Vec<Part> {
+    let mut parts = parts.into_iter();
+    let mut filled = Vec::new();
+    for (index, piece) in template.split("{}").enumerate() {
+        if index > 0 {
+            let part = parts.next();
+            debug_assert!(part.is_some(), "too few parts for {template:?}");
+            filled.extend(part);
+        }
+        filled.extend((!piece.is_empty()).then(|| text(piece)));
+    }
+    debug_assert!(parts.next().is_none(), "too many parts for {template:?}");
+    filled
+}
+
+impl Message {
+    /// A problem that names no setting.
+    pub fn new(problem: impl ToString) -> Self {
+        Self::with("{}", [text(problem)])
+    }
+
+    /// A problem in which each `{}` stands for one of `parts`.
+    pub fn with(problem: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
+        Self {
+            problem: fill(problem, parts),
+            ..Self::default()
+        }
+    }
+
+    /// Puts the setting that the problem is about before it.
+    #[must_use]
+    pub fn about(self, setting: &'static str) -> Self {
+        self.after_part(Part::Subject(setting))
+    }
+
+    pub(crate) fn after_part(mut self, part: Part) -> Self {
+        self.problem.insert(0, part);
+        self
+    }
+
+    /// Puts `prefix` before the problem.
+    #[must_use]
+    pub fn after(mut self, prefix: impl ToString) -> Self {
+        match &mut self.call {
+            Some(call) => call.insert_str(0, &prefix.to_string()),
+            None => self.problem.insert(0, text(prefix)),
+        }
+        self
+    }
+
+    /// Names the call of a sink that has returned this message.
+    #[must_use]
+    pub fn in_call(mut self, call: String) -> Self {
+        self.call = Some(call);
+        self
+    }
+
+    /// Adds a remedy that names no setting or command.
+    #[must_use]
+    pub fn advise(self, remedy: impl ToString) -> Self {
+        self.advise_with("{}", [text(remedy)])
+    }
+
+    /// Adds a remedy in which each `{}` stands for one of `parts`. It becomes a sentence of its own if
+    /// it begins with a capital.
+    #[must_use]
+    pub fn advise_with(self, remedy: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
+        let remedy = fill(remedy, parts);
+        let is_sentence =
+            matches!(remedy.first(), Some(Part::Text(it)) if it.starts_with(char::is_uppercase));
+        let mut message = self.append(if is_sentence { ". " } else { "; " });
+        message.remedy.extend(remedy);
+        message
+    }
+
+    /// Adds advice to restart. It brings its own separator.
+    #[must_use]
+    pub fn advise_restart(self, separator: &str, advice: impl ToString) -> Self {
+        let mut message = self.append(separator);
+        message.remedy.push(Part::Restart(advice.to_string()));
+        message
+    }
+
+    /// Adds text at the end.
+    #[must_use]
+    pub fn append(mut self, suffix: impl ToString) -> Self {
+        if self.remedy.is_empty() {
+            self.problem.push(text(suffix));
+        } else {
+            self.remedy.push(text(suffix));
+        }
+        self
+    }
+
+    /// The problem and the remedy.
+    pub fn parts(&self) -> impl Iterator<Item = &Part> {
+        self.problem.iter().chain(&self.remedy)
+    }
+
+    /// Empty if none is known.
+    pub fn remedy(&self) -> &[Part] {
+        &self.remedy
+    }
+
+    /// Cuts the text for a file to `max` bytes.
+    #[must_use]
+    pub fn bounded(self, max: usize) -> Self {
+        let whole = self.to_string();
+        if whole.len() <= max {
+            return self;
+        }
+        Self::parse(&excerpt(&whole, max))
+    }
+}
+
+impl std::fmt::Display for Message {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.text(&Audience::default()))
+    }
+}

@@ -1,0 +1,254 @@
+//! Finds the remedy in text that arrives as a string, above all that of guests.
+//!
+//! By convention, such text states the problem and then the advice, in clauses that end with `;` or
+//! `.`. These forms become typed parts, and rendering them for a file restores the text:
+//!
+//! | form | example |
+//! | --- | --- |
+//! | a command in backticks | `` `mz-wasm-sink resnapshot --view v` `` |
+//! | a dotted setting, in the advice or in backticks | `sink.statuses = { 422 = "retry" }` |
+//! | a key in a table | `` `on_existing = "replace"` in [sink] `` |
+//! | a table with keys, in the advice | `[secrets.a] env = "A", hosts = ["https://a"]` |
+
+use super::render::COMMANDS;
+use super::{Message, Part, text};
+
+/// Verbs with which advice begins.
+const IMPERATIVES: &str = "add allow alter ask build cast change check choose connect convert correct \
+    create declare delete drop encode export filter fix free generate give grant install keep list \
+    lower make move name open pass percent-encode point put qualify raise rebuild recreate remove \
+    rename renew replace report restart restore resume retire retry run save see send set shorten sign \
+    specify start stop take try update upgrade upload use wait write";
+
+/// Words with which a condition or a purpose before the advice begins.
+const CONDITIONS: [&str; 7] = ["if", "to", "for", "once", "otherwise", "unless", "please"];
+
+const SECTIONS: &str = "admin buffer capabilities checkpoint commit component dead_letter grants ledger \
+    limits materialize postgres registries retry secrets signing sink source verify";
+
+/// `sink.wasm` is not a setting.
+const EXTENSIONS: [&str; 8] = ["checkpoint", "go", "js", "py", "rs", "toml", "ts", "wasm"];
+
+/// Bounds the work for hostile text.
+const MAX_CLAUSES: usize = 64;
+
+pub(super) const SENTENCE: &[&str] = &["; ", ". "];
+
+impl Message {
+    /// Splits text into its problem and its remedy, and finds its settings and commands.
+    pub fn parse(text: &str) -> Self {
+        let first_clause = clause_starts(text, SENTENCE).first().copied();
+        let advice = clause_starts(text, &["; ", ". ", ": "])
+            .into_iter()
+            .take(MAX_CLAUSES)
+            .filter(|&start| {
+                first_clause.is_some_and(|end| start >= end) || follows_statement(text, start)
+            })
+            .find(|&start| is_advice(&text[start..]));
+        let (problem, remedy) = text.split_at(advice.unwrap_or(text.len()));
+        Self {
+            call: None,
+            problem: parts(problem, false),
+            remedy: parts(remedy, true),
+        }
+    }
+
+    /// [`Self::parse`] for the whole text of an error with this code, as another process reports it.
+    pub fn parse_error(code: &str, text: &str) -> Self {
+        match text.split_once("): ") {
+            Some((call, rest))
+                if code.starts_with("sink-") && clause_starts(call, SENTENCE).is_empty() =>
+            {
+                Self::parse(rest).in_call(format!("{call})"))
+            }
+            _ => Self::parse(text),
+        }
+    }
+}
+
+/// An earlier colon follows a location or the name of a setting.
+pub(super) fn follows_statement(text: &str, start: usize) -> bool {
+    text[..start].split(' ').nth(5).is_some()
+}
+
+/// The offsets of the characters that are outside quotes and brackets.
+fn top_level(text: &str) -> impl Iterator<Item = usize> {
+    let (mut quote, mut depth) = (None, 0_usize);
+    text.char_indices().filter_map(move |(at, c)| {
+        match (quote, c) {
+            (Some(open), _) if open == c => quote = None,
+            (Some(_), _) => {}
+            (None, '`' | '"') => quote = Some(c),
+            (None, '(' | '[' | '{') => depth += 1,
+            (None, ')' | ']' | '}') if depth > 0 => depth -= 1,
+            _ if depth == 0 => return Some(at),
+            _ => {}
+        }
+        None
+    })
+}
+
+/// The offsets after each separator that is outside quotes and brackets.
+pub(super) fn clause_starts(text: &str, separators: &[&str]) -> Vec<usize> {
+    let after_separator = |at: usize| {
+        let found = separators.iter().find(|it| text[at..].starts_with(**it));
+        found.map(|separator| at + separator.len())
+    };
+    top_level(text).filter_map(after_separator).collect()
+}
+
+fn is_advice(rest: &str) -> bool {
+    let end = top_level(rest).find(|&at| SENTENCE.iter().any(|it| rest[at..].starts_with(it)));
+    let clause = without_capital(&rest[..end.unwrap_or(rest.len())]);
+    let (first, after) = clause.split_once([' ', ',']).unwrap_or((&clause, ""));
+    let is_conditional = CONDITIONS.contains(&first)
+        && (clause.split(", ").skip(1).any(is_imperative)
+            || (first != "to" && is_imperative(after)));
+    let is_marked = ["hint: ", "for example", "`mz-wasm-sink ", "`dlq "]
+        .iter()
+        .any(|it| clause.starts_with(it));
+    is_marked || is_conditional || is_imperative(&clause)
+}
+
+fn is_imperative(clause: &str) -> bool {
+    let (verb, object) = clause.split_once(' ').unwrap_or((clause, ""));
+    // A server may quote a request, as in `filter [...]`.
+    IMPERATIVES.split(' ').any(|it| it == verb)
+        && !object.starts_with("[\"")
+        && !object.starts_with('{')
+}
+
+/// Lowers the capital that begins a sentence, but not a keyword such as `GRANT`.
+pub(super) fn without_capital(sentence: &str) -> String {
+    match sentence.as_bytes() {
+        [b'A'..=b'Z', b'a'..=b'z', ..] => sentence[..1].to_lowercase() + &sentence[1..],
+        _ => sentence.to_owned(),
+    }
+}
+
+fn is_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "_-.".contains(c)
+}
+
+fn parts(mut rest: &str, is_advice: bool) -> Vec<Part> {
+    let (mut parts, mut plain) = (Vec::new(), String::new());
+    while let Some(first) = rest.chars().next() {
+        let found = match first {
+            '`' => code_span(rest, is_advice),
+            '[' if is_advice && has_section(&rest[1..]) => table(rest),
+            _ if is_advice && !plain.ends_with(|c| is_name(c) || c == '/') && has_section(rest) => {
+                assignment(rest).and_then(|(name, value, length)| {
+                    let part = setting(name, value, &rest[..length])?;
+                    Some((vec![part], length))
+                })
+            }
+            _ => None,
+        };
+        if let Some((typed, length)) = found {
+            parts.extend((!plain.is_empty()).then(|| Part::Text(std::mem::take(&mut plain))));
+            parts.extend(typed);
+            rest = &rest[length..];
+            continue;
+        }
+        // Quotes hold values, and other code spans hold names of the target.
+        let closed = rest.get(1..).filter(|_| "`\"".contains(first));
+        let closed = closed.and_then(|it| it.find(first));
+        let (skipped, after) = rest.split_at(closed.map_or(first.len_utf8(), |end| end + 2));
+        plain += skipped;
+        rest = after;
+    }
+    parts.extend((!plain.is_empty()).then_some(Part::Text(plain)));
+    parts
+}
+
+/// Reads `KEY` or `KEY = VALUE`, and also returns its length.
+fn assignment(text: &str) -> Option<(&str, Option<&str>, usize)> {
+    let key = text[..text.find(|c| !is_name(c)).unwrap_or(text.len())].trim_end_matches('.');
+    if key.is_empty() {
+        return None;
+    }
+    let Some(rest) = text[key.len()..].strip_prefix(" = ") else {
+        return Some((key, None, key.len()));
+    };
+    let end = top_level(rest).find(|&at| rest[at..].starts_with([' ', ',', ';', ':', ')']));
+    let value = rest[..end.unwrap_or(rest.len())].trim_end_matches('.');
+    Some((key, Some(value), key.len() + " = ".len() + value.len()))
+}
+
+fn has_section(text: &str) -> bool {
+    let mut rests = SECTIONS.split(' ').filter_map(|it| text.strip_prefix(it));
+    rests.any(|rest| rest.starts_with(['.', ']']))
+}
+
+fn setting(name: &str, value: Option<&str>, text: &str) -> Option<Part> {
+    let (section, key) = name.split_once('.')?;
+    // `materialize` is also the default database.
+    let is_object = section == "materialize" && key.contains('.');
+    let is_setting = has_section(name) && !EXTENSIONS.contains(&key);
+    (is_setting && !is_object).then(|| Part::Setting {
+        name: name.into(),
+        value: value.map(String::from),
+        text: text.into(),
+    })
+}
+
+/// Reads `[TABLE]`, and also returns its length.
+fn header(text: &str) -> Option<(&str, usize)> {
+    let (name, _) = text.strip_prefix('[')?.split_once(']')?;
+    Some((name, name.len() + 2))
+}
+
+fn code_span(whole: &str, is_advice: bool) -> Option<(Vec<Part>, usize)> {
+    let (code, after) = whole[1..].split_once('`')?;
+    let mut length = code.len() + 2;
+    // These are meant for another sink, or for other settings.
+    let is_other =
+        code.contains("retire") || [" for `", " with "].iter().any(|it| after.starts_with(it));
+    if let Some(command) = command(code, is_advice).filter(|_| !is_other) {
+        return Some((vec![command], length));
+    }
+    let (key, value, _) = assignment(code).filter(|it| it.2 == code.len())?;
+    let mut name = key.to_owned();
+    if let Some((table, table_length)) = after.strip_prefix(" in ").and_then(header) {
+        name = format!("{table}.{key}");
+        length += " in ".len() + table_length;
+    }
+    Some((vec![setting(&name, value, &whole[..length])?], length))
+}
+
+fn command(code: &str, is_advice: bool) -> Option<Part> {
+    let full = code.strip_prefix("mz-wasm-sink ");
+    // These alone are more likely the names of columns.
+    if full.is_none() && (!is_advice || ["check", "logs", "status"].contains(&code)) {
+        return None;
+    }
+    COMMANDS.iter().find_map(|&(name, ..)| {
+        let arguments = full.unwrap_or(code).strip_prefix(name)?;
+        let is_whole = arguments.is_empty() || arguments.starts_with(' ');
+        is_whole.then(|| Part::Command {
+            name,
+            arguments: arguments.into(),
+            is_short: full.is_none(),
+        })
+    })
+}
+
+/// Reads `[TABLE] KEY = VALUE, KEY = VALUE`.
+fn table(whole: &str) -> Option<(Vec<Part>, usize)> {
+    let (table, header_length) = header(whole)?;
+    let (mut parts, mut start, mut separator) = (Vec::new(), 0, " ");
+    let mut end = header_length;
+    while let Some((key, Some(value), length)) =
+        whole[end..].strip_prefix(separator).and_then(assignment)
+    {
+        if start > 0 {
+            parts.push(text(separator));
+        }
+        end += separator.len() + length;
+        let name = format!("{table}.{key}");
+        parts.push(setting(&name, Some(value), &whole[start..end])?);
+        separator = ", ";
+        start = end + separator.len();
+    }
+    (!parts.is_empty()).then_some((parts, end))
+}

@@ -1,0 +1,245 @@
+//! Words a [`Message`] for its reader.
+
+use super::parse::{SENTENCE, clause_starts, follows_statement, without_capital};
+use super::{Message, Part};
+
+/// How the reader configures the sink.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Form {
+    /// With a file of their own.
+    #[default]
+    File,
+    /// With `--from` and `--to`.
+    Flags,
+    /// As a tenant of `serve`.
+    Tenant,
+    /// With Kubernetes resources.
+    Resource,
+    /// There is no sink: they call `subscribe()` or run `tail`.
+    Library,
+}
+
+/// The reader of a message. Arguments are quoted for a shell, and each follows a space.
+#[derive(Clone, Debug, Default)]
+pub struct Audience {
+    /// How they configure the sink.
+    pub form: Form,
+    /// The arguments that select the sink in a command that reads its configuration.
+    pub sink: String,
+    /// The same for a command that only finds the running sink.
+    pub running: String,
+    /// The options that select the server.
+    pub server: String,
+    /// Whether the sink restarts by itself.
+    pub restarts: bool,
+}
+
+/// The commands that can be advised: the name, whether it reads the sink's configuration, and whether
+/// it can be sent to a server.
+pub(super) const COMMANDS: [(&str, bool, bool); 19] = [
+    ("check", true, false),
+    ("checkpoint accept-component", true, false),
+    ("checkpoint export", true, false),
+    ("checkpoint import", false, false),
+    ("checkpoint reset", true, false),
+    ("checkpoint show", true, false),
+    ("dlq discard", true, true),
+    ("dlq list", true, true),
+    ("dlq replay", true, true),
+    ("dlq show", true, true),
+    ("logs", false, true),
+    ("pause", false, true),
+    ("resnapshot", true, true),
+    ("restart", false, true),
+    ("resume", false, true),
+    ("retire", true, false),
+    ("rollback", false, true),
+    ("status", true, true),
+    ("verify", true, true),
+];
+
+/// The sections of a tenant's sink file. The operator sets the others.
+const TENANT_SECTIONS: [&str; 6] = ["commit", "component", "retry", "sink", "source", "verify"];
+
+/// The settings that have a flag of their own, or a name in the library.
+const ALIASES: [(&str, Option<&str>, Option<&str>); 9] = [
+    ("capabilities.redis.main.url", Some("--to"), None),
+    ("materialize.url", Some("MATERIALIZE_URL"), Some("the URL")),
+    ("postgres.main.url", Some("--to"), None),
+    ("sink.url", Some("--to"), None),
+    ("sink_id", Some("--sink-id"), None),
+    ("source.key", Some("--key"), Some("the key")),
+    ("source.object", Some("--from"), None),
+    ("source.query", Some("--query"), Some("the query")),
+    ("source.up_to", None, Some("the end")),
+];
+
+/// A longer first clause is split after its subject.
+const SUMMARY_WIDTH: usize = 80;
+
+impl Audience {
+    /// For the sink `TENANT/NAME` of a running process.
+    pub fn of_named(form: Form, name: &str) -> Self {
+        let name = format!(" {}", super::shell_word(name));
+        Self {
+            form,
+            sink: name.clone(),
+            running: name,
+            ..Self::default()
+        }
+    }
+
+    /// For `subscribe()` and `tail`.
+    pub fn library() -> Self {
+        Self {
+            form: Form::Library,
+            ..Self::default()
+        }
+    }
+
+    /// What this reader calls a setting, if not by its name.
+    pub fn alias(&self, setting: &str) -> Option<&'static str> {
+        let (_, flag, noun) = ALIASES.iter().find(|it| it.0 == setting)?;
+        match self.form {
+            Form::Flags => *flag,
+            Form::Library => *noun,
+            _ => None,
+        }
+    }
+
+    /// A command that acts on this reader's sink.
+    pub fn command_line(&self, name: &str, arguments: &str) -> String {
+        let known = COMMANDS.iter().find(|it| it.0 == name);
+        let (sink, server) = known.map_or(("", ""), |&(_, is_configured, is_remote)| {
+            let sink = if is_configured {
+                self.sink.as_str()
+            } else {
+                self.running.as_str()
+            };
+            (sink, if is_remote { self.server.as_str() } else { "" })
+        });
+        // A server has already named the sink.
+        let rest = arguments.strip_prefix(sink);
+        let rest = rest.filter(|it| it.is_empty() || it.starts_with(' '));
+        let arguments = rest.unwrap_or(arguments);
+        if arguments.is_empty() || arguments.starts_with(" -") {
+            format!("mz-wasm-sink {name}{sink}{arguments}{server}")
+        } else {
+            format!("mz-wasm-sink {name}{arguments}{server}")
+        }
+    }
+
+    fn setting(&self, name: &str, value: Option<&str>, text: &str, is_advised: bool) -> String {
+        let section = name.split('.').next().unwrap_or(name);
+        let is_operators = !TENANT_SECTIONS.contains(&section);
+        match (self.form, self.alias(name), value) {
+            (_, Some(alias), None) => alias.into(),
+            (Form::Tenant, ..) if is_advised && is_operators => {
+                format!("{text} (which the operator sets)")
+            }
+            (Form::Resource, ..) if name.contains('.') => {
+                let value = value.map(|it| format!(" = {it}")).unwrap_or_default();
+                let owner = if is_operators {
+                    " of the SinkTenant"
+                } else {
+                    ""
+                };
+                format!("spec.{name}{value}{owner}")
+            }
+            _ => text.into(),
+        }
+    }
+
+    fn render(&self, parts: &[Part], is_remedy: bool) -> String {
+        let rendered = parts.iter().map(|part| match part {
+            Part::Text(text) | Part::Restart(text) => text.clone(),
+            Part::Subject(_) if self.form == Form::Library => String::new(),
+            Part::Subject(name) => self.setting(name, None, name, false) + ": ",
+            Part::Setting { name, value, text } => {
+                self.setting(name, value.as_deref(), text, is_remedy)
+            }
+            Part::Command {
+                name,
+                arguments,
+                is_short,
+            } if *is_short && self.sink.is_empty() => format!("`{name}{arguments}`"),
+            Part::Command {
+                name, arguments, ..
+            } => format!("`{}`", self.command_line(name, arguments)),
+        });
+        rendered.collect()
+    }
+
+    /// The part of a remedy that this reader can follow.
+    fn applicable<'a>(&self, remedy: &'a [Part]) -> &'a [Part] {
+        let needs_sink = |part: &Part| match part {
+            Part::Setting { name, .. } => self.alias(name).is_none(),
+            Part::Command { .. } => true,
+            _ => false,
+        };
+        if self.form == Form::Library && remedy.iter().any(needs_sink) {
+            return &[];
+        }
+        let restart = remedy.iter().position(|it| matches!(it, Part::Restart(_)));
+        let restart = restart.filter(|_| self.restarts || self.form == Form::Library);
+        &remedy[..restart.unwrap_or(remedy.len())]
+    }
+}
+
+/// A message, split as rustc splits its errors.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Layout {
+    /// What is wrong, in one clause.
+    pub summary: String,
+    /// The rest of the explanation.
+    pub details: Vec<String>,
+    /// The next step, if one is known.
+    pub help: Option<String>,
+}
+
+fn without_separator(clause: &str) -> &str {
+    let mut separators = ["; ", ". ", ": "].into_iter();
+    let stripped = separators.find_map(|it| clause.strip_suffix(it));
+    stripped.unwrap_or(clause)
+}
+
+impl Message {
+    /// The problem and the remedy in one string.
+    pub fn text(&self, audience: &Audience) -> String {
+        let remedy = audience.applicable(&self.remedy);
+        let call = self.call.iter().flat_map(|call| [call.as_str(), ": "]);
+        let whole = String::from_iter(call)
+            + &audience.render(&self.problem, false)
+            + &audience.render(remedy, true);
+        if remedy.len() == self.remedy.len() {
+            whole
+        } else {
+            without_separator(&whole).into()
+        }
+    }
+
+    /// The message for display. It is not escaped.
+    pub fn layout(&self, audience: &Audience) -> Layout {
+        let problem = audience.render(&self.problem, false);
+        let first_clause = clause_starts(&problem, SENTENCE).first().copied();
+        let mut end = first_clause.unwrap_or(problem.len());
+        if end > SUMMARY_WIDTH {
+            let mut colons = clause_starts(&problem[..end], &[": "]).into_iter();
+            let colon = colons.find(|&start| follows_statement(&problem, start));
+            end = colon.unwrap_or(end);
+        }
+        let (summary, detail) = problem.split_at(end);
+        let details = [
+            without_separator(detail),
+            self.call.as_deref().unwrap_or(""),
+        ];
+        let details = details.into_iter().filter(|it| !it.is_empty());
+        let remedy = audience.render(audience.applicable(&self.remedy), true);
+        let remedy = without_separator(remedy.strip_prefix("hint: ").unwrap_or(&remedy));
+        Layout {
+            summary: without_separator(summary).into(),
+            details: details.map(String::from).collect(),
+            help: (!remedy.is_empty()).then(|| without_capital(remedy)),
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The syntax of `--key COLUMNS`.
+
+/// Splits a list of columns at commas. A name may have spaces around it, or be quoted as in SQL, unless
+/// it is exactly one of `columns`. Internal.
+#[doc(hidden)]
+pub fn split_key(list: &str, columns: &[&str]) -> Vec<String> {
+    if list.split(',').all(|name| columns.contains(&name)) {
+        return list.split(',').map(String::from).collect();
+    }
+    if columns.contains(&list) {
+        return vec![list.into()];
+    }
+    let mut is_quoted = false;
+    let names = list.split(|c| {
+        is_quoted ^= c == '"';
+        c == ',' && !is_quoted
+    });
+    let resolve = |name: &str| {
+        let mut forms = [name, name.trim()].into_iter();
+        let exact = forms.find(|it| columns.contains(it)).map(String::from);
+        let quoted = name
+            .trim()
+            .strip_prefix('"')
+            .and_then(|it| it.strip_suffix('"'));
+        let unquoted = quoted.map(|it| it.replace("\"\"", "\""));
+        exact.or(unquoted).unwrap_or_else(|| name.trim().into())
+    };
+    names.map(resolve).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::split_key;
+
+    #[test]
+    fn spaces_and_quotes_are_removed_unless_a_column_has_them() {
+        let columns = ["id", "line", "Order Id", " n", "n", "\"q\"", "q", "a, b"];
+        for (list, expected) in [
+            ("id,line", &["id", "line"][..]),
+            (" id, line ", &["id", "line"]),
+            ("\"Order Id\", id", &["Order Id", "id"]),
+            ("id, n", &["id", " n"]),
+            ("\"q\"", &["\"q\""]),
+            ("a, b", &["a, b"]),
+            ("id, \"a, b\"", &["id", "a, b"]),
+            ("\"x\"\"y\"", &["x\"y"]),
+        ] {
+            assert_eq!(split_key(list, &columns), expected, "{list}");
+        }
+    }
+}
