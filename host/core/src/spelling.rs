@@ -18,6 +18,24 @@ pub enum Spelling {
     New,
 }
 
+/// The first release that is known to print the new spellings, as in [`release`].
+const NEW_RELEASE: u32 = 26_040;
+
+/// A number that differs between two versions of Materialize, such as `v26.23.1 (abc)`, if they may spell
+/// a value differently. The release that made the change is not known.
+pub fn release(version: &str) -> Option<u32> {
+    let mut numbers = version.strip_prefix('v')?.split('.').map(str::parse::<u16>);
+    let (major, minor) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
+    Some((u32::from(major) * 1000 + u32::from(minor)).min(NEW_RELEASE))
+}
+
+/// Whether some keys of a view have two spellings.
+pub fn is_in_key(view: &View) -> bool {
+    view.key
+        .iter()
+        .any(|at| has_spellings(&view.columns[*at].ty))
+}
+
 impl Spelling {
     /// That of the first value in a chunk of `view` that has two.
     pub fn of_chunk(view: &View, chunk: &Chunk) -> Option<Self> {

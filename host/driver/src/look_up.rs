@@ -7,6 +7,7 @@ use mz_sink_core::classify::{ErrorClass, Phase, classify, view_error};
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::server_error::ServerError;
 use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::spelling;
 use mz_sink_core::statements;
 use mz_sink_core::types::{Envelope, View};
 
@@ -125,7 +126,11 @@ pub(crate) async fn run_batch(
             Err(error) if look_up.handle_error(&error) => Table::default(),
             response => response?,
         };
-        if let Some(results) = look_up.handle(&response, cluster) {
+        if let Some(mut results) = look_up.handle(&response, cluster) {
+            let release = source.server_version().and_then(spelling::release);
+            for found in results.iter_mut().flatten() {
+                found.release = release;
+            }
             return Ok(results);
         }
     }

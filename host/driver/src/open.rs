@@ -91,7 +91,7 @@ pub(crate) async fn see(
             let environment = run(source, statements::ENVIRONMENT).await?.rows.concat();
             writer.origin = Origin {
                 environment: environment.into_iter().flatten().next(),
-                inputs: Vec::new(),
+                ..Origin::default()
             };
             Seen {
                 environment: writer.origin.environment.clone(),

@@ -76,6 +76,12 @@ pub trait Source: Send + 'static {
         false
     }
 
+    /// The version of the server, while there is a connection. Internal.
+    #[doc(hidden)]
+    fn server_version(&self) -> Option<&str> {
+        None
+    }
+
     /// The budget for the reads of commands from this server. Internal.
     #[doc(hidden)]
     fn memory_budget(&self) -> Option<MemoryBudget> {

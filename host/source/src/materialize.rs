@@ -107,6 +107,10 @@ impl mz_sink_driver::Source for Materialize {
         Ok(())
     }
 
+    fn server_version(&self) -> Option<&str> {
+        self.version()
+    }
+
     async fn run(&mut self, sql: &str) -> Result<Table, ServerError> {
         let session = self.session()?;
         session.discard_pipelined();

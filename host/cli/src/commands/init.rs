@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use mz_sink_runtime::check::CheckOptions;
-use mz_sink_runtime::scaffold::{self, Request, SourceObject};
+use mz_sink_runtime::scaffold::{self, Request, SourceObject, split_key};
 use mz_sink_runtime::{Builtin, Failure, dead_letters, load};
 
 use crate::commands::confirm::prompt;
@@ -160,8 +160,8 @@ fn ask_key(source: &SourceObject) -> Result<Vec<String>, Failure> {
         one_line(&source.columns().join(", "))
     );
     let response = prompt(&question)?.unwrap_or_default();
-    Ok(response
-        .split_terminator(',')
-        .map(|column| column.trim().into())
-        .collect())
+    if response.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(split_key(response.trim_end_matches(','), &source.columns()))
 }

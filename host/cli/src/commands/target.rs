@@ -125,16 +125,22 @@ impl LocalSink {
             ));
             return Ok(None);
         }
-        tell(&format!("  [l]ocal:  {}", self.description));
-        tell(&format!("  [s]erver: {remote}"));
-        match prompt("which sink do you mean? [l/s]")?.as_deref() {
-            Some("l" | "L" | "local") => Ok(None),
-            Some("s" | "S" | "server") => Ok(Some(served)),
-            _ => Err(Failure::usage(
-                "arguments",
-                "no sink was chosen; pass --server, or unset MZ_WASM_SINK_URL",
-            )),
-        }
+        Ok((!choose_local(&self.description, &remote)?).then_some(served))
+    }
+}
+
+/// Asks which of two sinks of one name is meant, and returns whether it is the local one.
+///
+/// # Errors
+/// Returns an error if the user chooses neither.
+pub fn choose_local(local: &str, remote: &str) -> Result<bool, Failure> {
+    tell(&format!("  [l]ocal:  {local}"));
+    tell(&format!("  [s]erver: {remote}"));
+    match prompt("which sink do you mean? [l/s]")?.as_deref() {
+        Some("l" | "L" | "local") => Ok(true),
+        Some("s" | "S" | "server") => Ok(false),
+        _ => Err(Failure::usage("arguments", "no sink was chosen")
+            .advise("pass --server, or unset MZ_WASM_SINK_URL")),
     }
 }
 

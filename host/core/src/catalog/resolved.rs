@@ -37,6 +37,9 @@ pub struct ResolvedObject {
     /// The id of its Materialize environment. Internal.
     #[doc(hidden)]
     pub environment: Option<String>,
+    /// The [release](crate::spelling::release) of that server. Internal.
+    #[doc(hidden)]
+    pub release: Option<u32>,
     /// Sets of column positions that are proved unique.
     keys: Vec<Vec<usize>>,
     /// The objects that a query names.
@@ -53,6 +56,7 @@ impl ResolvedObject {
             kind,
             refresh: Refresh::OnCommit,
             environment: None,
+            release: None,
             keys: Vec::new(),
             named_inputs: Vec::new(),
             stored_inputs: Vec::new(),

@@ -13,6 +13,8 @@ pub struct Origin {
     pub environment: Option<String>,
     /// The sorted full names of the objects that a query names.
     pub inputs: Vec<[String; 3]>,
+    /// The [release](crate::spelling::release) of the server.
+    pub release: Option<u32>,
 }
 
 impl Origin {
@@ -25,6 +27,7 @@ impl Origin {
         Self {
             environment: objects.first().and_then(|it| it.environment.clone()),
             inputs,
+            release: objects.first().and_then(|it| it.release),
         }
     }
 }
@@ -61,6 +64,9 @@ pub struct Binding {
     /// Whether a named store has this sink's dead letters under its address, and not under its id alone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_partition: bool,
+    /// [`Origin::release`], if the sink stores rows under keys that another one may spell differently.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<u32>,
 }
 
 /// What a writer's claim puts into the checkpoint.
@@ -70,7 +76,7 @@ pub struct Claim {
     pub owner: Owner,
     /// The facts of this start.
     pub binding: Binding,
-    /// Whether another sink has written to the target since this one did.
+    /// Whether another sink has written to the target since this one did, or its keys may be respelled.
     pub needs_snapshot: bool,
 }
 
@@ -85,6 +91,7 @@ impl Claim {
             annotations.binding = Some(Binding {
                 receiver: recorded.receiver.or(self.binding.receiver),
                 query: recorded.query.filter(|_| keeps_rows).or(self.binding.query),
+                release: recorded.release.or(self.binding.release),
                 ..self.binding
             });
         });

@@ -238,6 +238,8 @@ pub struct RowCodec {
     record: Option<RecordHasher>,
     /// The columns that are digested in their old spelling.
     respelled: Vec<usize>,
+    /// The columns that the layout lacks, and that were NULL when it was in use.
+    added: Vec<usize>,
     scratch: Vec<u8>,
 }
 
@@ -259,6 +261,7 @@ impl RowCodec {
                 .has_record_digests
                 .then(|| RecordHasher::new(&layout.salt(seed))),
             respelled: Vec::new(),
+            added: Vec::new(),
             scratch,
         }
     }
@@ -271,6 +274,14 @@ impl RowCodec {
         let is_respelled = |at: &&usize| has_spellings(&self.types[**at]) && !self.key.contains(at);
         self.respelled = self.digested.iter().filter(is_respelled).copied().collect();
         (!self.respelled.is_empty()).then_some(self)
+    }
+
+    /// Treats a row that has a value in a column that the layout lacks as undelivered.
+    #[must_use]
+    pub fn with_null_in_added_columns(mut self) -> Self {
+        let is_added = |at: &usize| !self.digested.contains(at) && !self.key.contains(at);
+        self.added = (0..self.types.len()).filter(is_added).collect();
+        self
     }
 
     /// Replaces `key` with the key of a row: its values in Materialize's text form.
@@ -288,6 +299,7 @@ impl RowCodec {
     /// The entry for a row.
     pub fn version(&mut self, chunk: &Chunk, row: usize) -> Version {
         let (op, count) = (chunk.op(row), chunk.count(row));
+        let is_set = |column: &usize| chunk.columns[*column].get(row) != Value::Null;
         let state = match op {
             _ if self.digested.is_empty() => {
                 let count = i64::try_from(count).unwrap_or(i64::MAX);
@@ -296,6 +308,7 @@ impl RowCodec {
                     ordinal: chunk.ordinals[row],
                 }
             }
+            Op::Put if self.added.iter().any(is_set) => State::InFlight,
             Op::Put => State::Present(self.digest(chunk, row)),
             // A marked key violation, for which the sink may keep its previous row.
             Op::Delete if count > 1 => State::Rejected,

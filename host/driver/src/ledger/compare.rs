@@ -103,14 +103,20 @@ impl ViewRows<'_> {
 
     /// Spools the rows of a snapshot at `time` that differ from `table`, and deletes for the keys that
     /// it lacks. Returns their entries, and those of all rows if the table's layout is outdated.
+    ///
+    /// Unless the view `is_swapped`, its added columns began as NULL, so a value in one is a change.
     pub(super) async fn resync_by_key(
         &mut self,
         table: &Table,
-        plan: &Plan,
+        (plan, is_swapped): (&Plan, bool),
         time: Timestamp,
         spool: &mut Spool,
     ) -> Result<(Vec<Run>, Option<Vec<Run>>), Error> {
         let mut delivered_as = self.codecs_of(table, plan.sends_added_columns);
+        if !is_swapped {
+            let codecs = delivered_as.into_iter();
+            delivered_as = codecs.map(RowCodec::with_null_in_added_columns).collect();
+        }
         let mut all = (!table.layouts().eq([&self.layout])).then(|| self.sorter());
         let (mut codec, mut marks) = (self.codec(), self.sorter());
         let (mut open, mut key, mut ordinal) = (self.empty_chunk(), Vec::new(), 0_u32);

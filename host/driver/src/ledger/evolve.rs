@@ -5,12 +5,12 @@
 //!
 //! | entries | the rows that were delivered without the new columns |
 //! | --- | --- |
-//! | digests | are compared in their own layout, until one read of the view extends their digests |
+//! | digests | are compared in their own layout, until one read of the view extends their digests; a resync before that sends those with a value in a new column |
 //! | whole rows | have NULL in them, and a retraction that matches no row is one of theirs |
 
 use std::collections::BTreeSet;
 
-use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_core::ledger::{Fingerprints, Layout, Mode, Plan, State, Table, Version};
 use mz_sink_core::session::Write;
 use mz_sink_core::types::{Envelope, View};
@@ -109,9 +109,19 @@ impl Ledger {
     }
 
     fn committed_layout(&self, write: &Write, view: &View) -> Option<Layout> {
-        let stored = Checkpoint::parse(write.expected.as_deref()?, &self.sink_id).ok()?;
-        let identity = stored.views.iter().find(|it| it.name == view.name)?;
-        Some(Layout::recorded(identity))
+        let identity = self.identity_in(write.expected.as_deref()?, view)?;
+        Some(Layout::recorded(&identity))
+    }
+
+    /// Whether a write moves a view to another object.
+    pub(super) fn is_swapped(&self, write: &Write, view: &View) -> bool {
+        let shard = |checkpoint: &str| Some(self.identity_in(checkpoint, view)?.shard);
+        write.expected.as_deref().and_then(shard) != shard(&write.next)
+    }
+
+    fn identity_in(&self, checkpoint: &str, view: &View) -> Option<ViewIdentity> {
+        let checkpoint = Checkpoint::parse(checkpoint, &self.sink_id).ok()?;
+        checkpoint.views.into_iter().find(|it| it.name == view.name)
     }
 }
 

@@ -261,6 +261,7 @@ impl Ledger {
             .filter(|it| it.layout.identifies_rows_of(view));
         let deletes_in_snapshots = self.deletes_in_snapshots();
         let has_stale_doubts = self.was_removed_in_flight(write, &view.name);
+        let is_swapped = plan.resync_of.contains(&index) && self.is_swapped(write, view);
         let mut rows = ViewRows {
             log: &mut self.log,
             reader,
@@ -313,7 +314,9 @@ impl Ledger {
                 None => table.clone(),
             };
             let marks = if self.envelope == Envelope::Upsert {
-                let (marks, all) = rows.resync_by_key(&compared, plan, time, spool).await?;
+                let (marks, all) = rows
+                    .resync_by_key(&compared, (plan, is_swapped), time, spool)
+                    .await?;
                 let replacement = all.map(|runs| (view.name.clone(), Table::new(layout, runs)));
                 pending.replacements.extend(replacement);
                 marks

@@ -48,7 +48,7 @@ impl State {
             claim: Claim {
                 owner: decision.owner,
                 binding: decision.binding,
-                needs_snapshot: decision.superseded_by().is_some(),
+                needs_snapshot: decision.superseded_by().is_some() || decision.may_respell,
             },
             replaces_component: matches!(decision.conflicts[..], [Conflict::Component(_), ..]),
         };
@@ -284,6 +284,12 @@ impl SinkState for State {
                 sink_id = %self.config.sink_id,
                 "taking a snapshot, because the sink {} has written to the target",
                 one_line(id)
+            );
+        }
+        if selected.decision.may_respell {
+            tracing::info!(
+                sink_id = %self.config.sink_id,
+                "taking a snapshot, because this release of Materialize may print other keys"
             );
         }
         let record = &mut selected.decision.record;

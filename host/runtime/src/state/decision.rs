@@ -73,6 +73,8 @@ pub(super) struct Decision {
     pub(super) rivals: Vec<Record>,
     /// Whether the changes from now on go to another receiver than those before.
     pub(super) has_new_receiver: bool,
+    /// Whether Materialize may now print other keys for the rows in the target.
+    pub(super) may_respell: bool,
 }
 
 impl Decision {
@@ -116,6 +118,8 @@ pub(super) fn decide(facts: &Facts) -> Decision {
         receiver: facts.receiver(),
         query: facts.query_names(recorded.query),
         has_own_partition: dead_letters.own.is_own(),
+        release: (facts.origin.release.or(recorded.release))
+            .filter(|_| facts.has_respelled_keys && !sink.sends_events),
     };
     let has_new_receiver = (recorded.receiver.zip(binding.receiver))
         .is_some_and(|(then, now)| then.digest != now.digest);
@@ -138,6 +142,7 @@ pub(super) fn decide(facts: &Facts) -> Decision {
     Decision {
         conflicts: conflicts.into_iter().flatten().collect(),
         has_new_receiver: has_new_receiver && claimed.is_some_and(|it| !it.awaits_snapshot),
+        may_respell: differ(recorded.release, binding.release),
         verdict,
         owner,
         binding,

@@ -8,6 +8,7 @@ use mz_sink_config::{Config, LedgerStore};
 use mz_sink_core::catalog::ObjectRef;
 use mz_sink_core::ledger::Manifest;
 use mz_sink_core::owner::{Claimed, Hex, Origin, Stamp};
+use mz_sink_core::spelling;
 use mz_sink_driver::CheckpointStore as _;
 use mz_sink_driver::ledger::LedgerStore as _;
 use mz_sink_driver::state::{Intent, Opening};
@@ -92,6 +93,8 @@ pub(super) struct Facts {
     pub(super) sink: Configured,
     pub(super) origin: Origin,
     pub(super) views: Vec<String>,
+    /// Whether releases of Materialize spell some of their keys differently.
+    pub(super) has_respelled_keys: bool,
     pub(super) checkpoint: Stored,
     /// What another component has left in a `checkpoint.store` that this one does not use.
     pub(super) unused_checkpoint: Option<Claimed>,
@@ -122,6 +125,7 @@ impl Facts {
             sink,
             origin: Origin::default(),
             views: Vec::new(),
+            has_respelled_keys: false,
             checkpoint: Stored::Unread,
             unused_checkpoint: None,
             records: home.records.clone(),
@@ -152,6 +156,7 @@ impl Facts {
         let owner = claimed.as_ref().and_then(|it| it.owner);
         self.origin = opening.origin.clone();
         self.views = opening.views.iter().map(|it| it.name.clone()).collect();
+        self.has_respelled_keys = opening.views.iter().any(spelling::is_in_key);
         self.released = home.released(claimed.is_some() && owner.is_none());
 
         let has_identity = |it: &Record| it.identity() == owner.map(|it| it.identity);

@@ -1,5 +1,6 @@
 //! `mz-wasm-sink pause`, `resume` and `restart`.
 
+use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,9 +9,9 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::client::part;
-use super::{ProcessArguments, name, resolve_name};
+use super::{ProcessArguments, ServedSink, name, resolve_name};
 use crate::commands::runtime::block_on;
-use crate::commands::target::Intent;
+use crate::commands::target::{Intent, choose_local};
 use crate::output::{self, one_line};
 
 /// The states in which a sink has a worker.
@@ -50,6 +51,9 @@ pub fn run(arguments: &Arguments, action: &'static str) -> Result<(), Failure> {
         stem.map(|stem| stem.to_string_lossy().into_owned())
             .ok_or(failure)
     })?;
+    let local = super::here();
+    let is_local = prefers_local(place, &sink, action)?;
+    let place = if is_local { &local } else { place };
     let done = block_on(async {
         let done = ask(place, &sink, action).await?;
         if action == "pause" {
@@ -58,6 +62,34 @@ pub fn run(arguments: &Arguments, action: &'static str) -> Result<(), Failure> {
         Ok(done)
     })?;
     output::print(&done)
+}
+
+/// Whether the user means a sink on this machine, although MZ_WASM_SINK_URL names a server. Without a
+/// terminal, the server keeps the precedence that it has in releases.
+fn prefers_local(place: &ProcessArguments, sink: &str, action: &str) -> Result<bool, Failure> {
+    if !place.is_given() || place.is_explicit() {
+        return Ok(false);
+    }
+    let Ok(local) = ServedSink::running(sink) else {
+        return Ok(false);
+    };
+    let sink_id = local.status()?.sink_id;
+    let served = ServedSink::find(place, sink).ok().flatten();
+    match served {
+        Some(served) if served.runs_here(&sink_id) => Ok(false),
+        Some(served) if stdin().is_terminal() => {
+            choose_local(&local.describe(), &served.describe())
+        }
+        _ => {
+            let command = local.selector.command_line(action, "");
+            drop(output::tell(&format!(
+                "warning: this command does not act on {}; for that one, run `env -u \
+                 MZ_WASM_SINK_URL {command}`",
+                local.describe()
+            )));
+            Ok(false)
+        }
+    }
 }
 
 /// Waits for the worker to stop, because the next command may need its dead-letter file.

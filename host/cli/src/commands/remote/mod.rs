@@ -92,12 +92,13 @@ impl ProcessArguments {
     }
 
     fn address(&self) -> Option<&str> {
-        self.url.as_deref().filter(|_| self.socket.is_none())
+        let url = self.url.as_deref().filter(|it| !it.is_empty());
+        url.filter(|_| self.socket.is_none())
     }
 
-    /// Whether a server is given, by an option or by the environment.
+    /// Whether a server is given, by an option or by the environment. An empty variable gives none.
     pub fn is_given(&self) -> bool {
-        self.url.is_some() || self.socket.is_some()
+        self.address().is_some() || self.socket.is_some()
     }
 
     /// Whether a server is given by an option. clap's derive API does not keep a value's source.

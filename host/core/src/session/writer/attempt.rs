@@ -52,7 +52,9 @@ impl Writer {
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         self.epoch = found.as_ref().map_or(1, |found| found.epoch + 1);
-        self.generation = found.as_ref().map_or(0, |found| found.generation);
+        // The rows of a superseded sink count as an earlier snapshot, which this one has to replace.
+        let inherited = u64::from(self.claim.is_some_and(|it| it.needs_snapshot));
+        self.generation = found.as_ref().map_or(inherited, |found| found.generation);
         self.annotations = found
             .as_ref()
             .map(Checkpoint::annotations)

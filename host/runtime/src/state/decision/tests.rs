@@ -42,8 +42,10 @@ fn production() -> Facts {
         origin: Origin {
             environment: Some("production".into()),
             inputs: vec![["d", "public", "t"].map(String::from)],
+            release: None,
         },
         views: vec!["t".into()],
+        has_respelled_keys: false,
         checkpoint: Stored::Missing,
         unused_checkpoint: None,
         records: vec![Record {

@@ -138,7 +138,11 @@ async fn a_leased_sink_takes_a_snapshot_after_another_id_has_written_its_rows() 
     let run = async |sink: &str| site.command(&format!("run --once {sink}"), 0).await;
 
     assert!(!run(&view).await.contains("has also written"));
-    assert!(run(&query).await.contains("has also written"));
+    // The rows that the query lacks would stay, because this component cannot clear its target.
+    let failed = site.command(&format!("run --once {query}"), 1).await;
+    assert!(failed.contains("has also written"), "{failed}");
+    assert!(failed.contains("overwrite_on_snapshot"), "{failed}");
+    run(&format!("{query} --set sink.overwrite_on_snapshot=true")).await;
     // Only the query's ledger learns of this delete.
     site.sql(&["DELETE FROM data.blue WHERE k = 1"]).await;
     run(&query).await;
@@ -146,7 +150,7 @@ async fn a_leased_sink_takes_a_snapshot_after_another_id_has_written_its_rows() 
     site.world.lose_history(super::ORDERS).await.unwrap();
     assert_eq!(rows(), 4);
 
-    // This component cannot clear its target. The failure must not use up the snapshot.
+    // The failure must not use up the snapshot.
     let failed = site.command(&format!("run --once {view}"), 1).await;
     assert!(failed.contains("overwrite_on_snapshot"), "{failed}");
     run(&format!("{view} --set sink.overwrite_on_snapshot=true")).await;

@@ -140,3 +140,14 @@ async fn a_plain_diff_sink_resyncs_after_it_has_followed_an_added_column() {
     site.in_a_gap(&["DELETE FROM data.blue WHERE k = 2"]).await;
     assert_eq!(site.events_of_a_run().await, ["delete 2 - -"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_in_a_column_that_was_added_during_a_gap_is_sent() {
+    let site = Site::with_table(&[]).await;
+    site.in_a_gap(&[ADD, "UPDATE data.blue SET c = 'y' WHERE k = 2"])
+        .await;
+    assert_eq!(site.events_of_a_run().await, ["put 2 b y"]);
+    site.in_a_gap(&["UPDATE data.blue SET c = 'z' WHERE k = 3"])
+        .await;
+    assert_eq!(site.events_of_a_run().await, ["put 3 c z"]);
+}
