@@ -76,7 +76,7 @@ function gap(last) {
 
 function look(status) {
   if (status.stuck) return "bad";
-  if (status.is_retrying || status.refused_change || withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
+  if (status.is_retrying || status.refused_change || status.stale || withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
   if (status.is_ready) return "good";
   return ["paused", "standing-by"].includes(status.state) ? "quiet" : "busy";
 }
@@ -87,6 +87,7 @@ function label(status) {
   if (status.stuck && !["failed", "restarting"].includes(status.state)) return `${status.state}, ${status.stuck.code}`;
   if (status.is_retrying) return `${status.state}, retrying`;
   if (status.refused_change) return `${status.state}, previous version`;
+  if (status.stale) return `${status.state}, stale`;
   return status.snapshot_ratio === null ? status.state : `${status.state} ${Math.floor(status.snapshot_ratio * 100)}%`;
 }
 
@@ -130,8 +131,11 @@ function set(node, text) {
 function draw(sink) {
   const { status, parts } = sink;
   const warning = status.refused_change ? `Its files were refused: ${status.refused_change.summary}`
+    : status.stale ? status.stale.text
     : withDeadLetters.has(sink.name) ? "Has dead letters: some rows did not reach the target." : "";
-  set(parts.why, status.stuck || status.is_retrying ? status.diagnostic.summary : warning);
+  // A stale source explains the silence.
+  const isExplained = status.stale && status.stuck?.code === "silent";
+  set(parts.why, (status.stuck && !isExplained) || status.is_retrying ? status.diagnostic.summary : warning);
   set(parts.state, label(status));
   showSnapshot(parts.bar, status);
   parts.state.dataset.look = look(status);
@@ -235,6 +239,7 @@ function detail() {
     State: `${status.state} for ${duration(status.state_for_ms)}`,
     Component: [status.component, status.guarantee].filter(Boolean).join(", ") || "–",
     Reads: status.objects.join(", ") || "–",
+    ...(status.stale ? { Stale: status.stale.text } : {}),
     "Last commit": status.last_commit_ago_ms === null ? "–" : `${duration(status.last_commit_ago_ms)} ago`,
     "History left": history(status),
     "Last gap": gap(status.last_gap),

@@ -27,6 +27,7 @@ mod record;
 pub mod recovery;
 mod rollout;
 mod socket;
+mod staleness;
 mod status;
 
 pub use access::{Access, Scope, Token, WeakToken};
@@ -43,6 +44,8 @@ pub use problem::Problem;
 pub use record::{Name, OperatorRequest, Record, Setting, SinkInfo};
 pub use rollout::{Rollout, Started};
 pub use socket::{SocketError, folder as socket_folder, sockets};
+#[doc(hidden)]
+pub use staleness::Stale;
 pub use status::{Failure, Status, Trouble};
 
 /// The former name of [`SinkInfo`].

@@ -77,6 +77,12 @@ pub trait Operations: Send + Sync + 'static {
         Box::pin(run_basic(self, name, command))
     }
 
+    /// The sink's last failure, or `null`. It can quote rows. Internal.
+    #[doc(hidden)]
+    fn last_failure(&self, _name: Name) -> Work<'_, Value> {
+        Box::pin(async { Ok(Value::Null) })
+    }
+
     /// Whether [`Self::recover`] accepts this sink although another process runs it.
     #[doc(hidden)]
     fn runs_elsewhere(&self, _name: &Name) -> bool {

@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 
 use crate::diagnostic::Diagnostic;
 use crate::record::Record;
+use crate::staleness::Stale;
 
 /// Why a sink is not delivering.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -151,6 +152,8 @@ pub(crate) struct StatusResponse {
     diagnostic: Option<Diagnostic>,
     /// Why the sink's files are not in effect. It runs a previous version until the process exits.
     refused_change: Option<Diagnostic>,
+    /// Why the data is old, if the cause is in Materialize.
+    stale: Option<Stale>,
 }
 
 /// A gap in the changes, and how it was closed.
@@ -176,6 +179,7 @@ impl StatusResponse {
             is_retrying: status.is_retrying(),
             diagnostic: status.diagnostic(),
             refused_change: record.refused_change(),
+            stale: record.progress.staleness().map(Stale::from),
             status,
             snapshot_ratio: loading.map(|loading| loading.ratio()),
             snapshot_rows: loading.map(|loading| loading.rows),

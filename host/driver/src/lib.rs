@@ -58,9 +58,9 @@ pub use lease::LeaseTerms;
 pub use live::{LiveFailure, tail};
 #[doc(hidden)]
 pub use names::NameWatch;
-#[doc(hidden)]
-pub use progress::SinkEvent;
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
+#[doc(hidden)]
+pub use progress::{SinkEvent, Staleness, StoppedSource};
 pub use replay::{ReplayFailure, ReplayOptions, replay, replay_with};
 pub use retire::{Belongings, belongings, retire};
 pub use run::Options;

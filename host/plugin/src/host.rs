@@ -4,6 +4,7 @@ mod account;
 mod handles;
 mod reporter;
 mod requests;
+mod responses;
 mod wasi_table;
 
 use wasmtime::component::ResourceTable;
@@ -19,6 +20,8 @@ pub(crate) use reporter::Report;
 pub use reporter::Reporter;
 #[doc(hidden)]
 pub use requests::{Hazard, OpenRequest, RequestId, ResponseHead};
+#[doc(hidden)]
+pub use responses::{Responses, TargetResponse};
 pub(crate) use wasi_table::SMALL_GROWTH;
 use wasi_table::WasiTable;
 pub use wasi_table::Weigher;

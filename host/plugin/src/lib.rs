@@ -27,6 +27,7 @@ mod contract;
 mod convert;
 mod engine;
 mod error;
+mod failed_call;
 mod host;
 pub mod interpose;
 mod json_size;
@@ -47,9 +48,11 @@ pub use compile::{Compiler, CompilerProcess, compile_for_parent};
 pub use component::{Inspection, SinkComponent};
 pub use engine::{Engine, EngineOptions, TICK};
 pub use error::LoadError;
+#[doc(hidden)]
+pub use failed_call::{CallFailure, FailureRecorder};
 pub use host::{Counts, HostState, Reporter, Weigher};
 #[doc(hidden)]
-pub use host::{Hazard, OpenRequest, RequestId, ResponseHead};
+pub use host::{Hazard, OpenRequest, RequestId, ResponseHead, Responses, TargetResponse};
 pub use limits::{Exceeded, Limit, Limits, Usage};
 pub use registry::{CapabilityRegistry, Registration};
 pub use sink::{Page, PluginOptions, PluginSink};

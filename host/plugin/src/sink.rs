@@ -17,6 +17,7 @@ use crate::call::Clocks;
 use crate::capability::Capabilities;
 use crate::component::{Instance, SinkComponent};
 use crate::convert::{self, host_failure};
+use crate::failed_call::{self, Evidence, FailureRecorder};
 use crate::host::{Account, Counts};
 use crate::interpose::Interposer;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
@@ -70,6 +71,7 @@ pub struct PluginSink {
     page_sizes: HashMap<u32, PageSize>,
     pairs_rows: bool,
     typed_values: bool,
+    recorder: Option<Arc<dyn FailureRecorder>>,
 }
 
 impl PluginSink {
@@ -85,6 +87,7 @@ impl PluginSink {
             page_sizes: HashMap::new(),
             pairs_rows: false,
             typed_values: false,
+            recorder: None,
         }
     }
 
@@ -98,6 +101,12 @@ impl PluginSink {
     #[doc(hidden)]
     pub fn set_typed_values(&mut self, typed_values: bool) {
         self.typed_values = typed_values;
+    }
+
+    /// Sets what keeps the details of failed calls. Internal.
+    #[doc(hidden)]
+    pub fn set_recorder(&mut self, recorder: Arc<dyn FailureRecorder>) {
+        self.recorder = Some(recorder);
     }
 
     /// The views as the component sees them.
@@ -126,6 +135,8 @@ impl PluginSink {
     /// Lets an interposer decide what becomes of the calls to targets.
     pub fn interpose(&mut self, interposer: Arc<dyn Interposer>) {
         self.account.interposer = Some(interposer);
+        // Injected faults and emulated targets must not replace the failure of a real run.
+        self.recorder = None;
     }
 
     /// The capabilities that the next instance gets.
@@ -147,7 +158,13 @@ impl PluginSink {
         let sink_views = self.sink_views(views)?;
         let mut instance = match self.instance.take() {
             Some(instance) => instance,
-            None => self.instantiate().await.map_err(stopped)?,
+            None => match self.instantiate().await {
+                Ok(instance) => instance,
+                Err(error) => {
+                    let evidence = self.evidence(Some(&error));
+                    return self.record("open", evidence, Err(stopped(error)));
+                }
+            },
         };
         self.views = views.to_vec();
         let state = instance.store.data_mut();
@@ -163,7 +180,7 @@ impl PluginSink {
         state.set_views(sink_views);
         let call = instance.sink.call_open(&mut instance.store, &context);
         let result = clocks.run(call).await;
-        convert::checkpoint(self.end_call(instance, result)?)
+        convert::checkpoint(self.end_call("open", instance, result)?)
     }
 
     /// Reads the checkpoint back, seeing the latest commit.
@@ -174,7 +191,7 @@ impl PluginSink {
         let (mut instance, clocks) = self.begin_call()?;
         let call = instance.sink.call_checkpoint(&mut instance.store);
         let result = clocks.run(call).await;
-        convert::checkpoint(self.end_call(instance, result)?)
+        convert::checkpoint(self.end_call("checkpoint", instance, result)?)
     }
 
     /// Writes the rows and replaces the checkpoint `expected` by `next`. An instance that has grown
@@ -205,7 +222,7 @@ impl PluginSink {
             self.account.usage.traffic.record_unconfirmed_commit();
             self.account.warn(hazard, &warning);
         }
-        self.end_call(instance, result)
+        self.end_call("write", instance, result)
     }
 
     /// Runs the sink's maintenance, if it has any.
@@ -221,7 +238,7 @@ impl PluginSink {
             }
             None => Ok(Ok(())),
         };
-        self.end_call(instance, result)
+        self.end_call("maintenance", instance, result)
     }
 
     /// A page of the rows that the target holds for a view: at most `max` rows. `after` is
@@ -288,7 +305,7 @@ impl PluginSink {
         };
         let call = guest.call_rows(&mut instance.store, view, after, max);
         let result = clocks.run(call).await;
-        let page = self.end_call(instance, result)?;
+        let page = self.end_call("list", instance, result)?;
         Ok(Some(Page {
             rows: page.rows,
             next: page.next,
@@ -306,7 +323,7 @@ impl PluginSink {
             Some(guest) => clocks.run(guest.call_diagnose(&mut instance.store)).await,
             None => Ok(Ok(Vec::new())),
         };
-        let warnings = self.end_call(instance, result)?;
+        let warnings = self.end_call("diagnose", instance, result)?;
         let warnings = warnings.iter().take(MAX_WARNINGS);
         Ok(warnings.map(|text| shown(text, WARNING)).collect())
     }
@@ -323,7 +340,7 @@ impl PluginSink {
         };
         let call = guest.call_belongings(&mut instance.store);
         let result = clocks.run(call).await;
-        self.end_call(instance, result).map(Some)
+        self.end_call("belongings", instance, result).map(Some)
     }
 
     /// Removes this, unless `keep_data` is true, and the checkpoint `expected`. Returns `false` when
@@ -339,7 +356,7 @@ impl PluginSink {
         };
         let call = guest.call_retire(&mut instance.store, expected, keep_data);
         let result = clocks.run(call).await;
-        self.end_call(instance, result).map(|()| true)
+        self.end_call("retire", instance, result).map(|()| true)
     }
 
     /// Closes the sink and drops the instance. A failure is only logged: everything important has
@@ -395,8 +412,45 @@ impl PluginSink {
         Ok((instance, clocks))
     }
 
-    /// Puts the instance back unless it trapped.
+    /// Ends a call, and records its outcome.
     fn end_call<T>(
+        &mut self,
+        call: &'static str,
+        instance: Instance,
+        result: wasmtime::Result<Result<T, types::Error>>,
+    ) -> Result<T, SinkError> {
+        let evidence = Evidence {
+            responses: instance.store.data().host.reporter.responses(),
+            ..self.evidence(result.as_ref().err())
+        };
+        let result = self.put_back(instance, result);
+        self.record(call, evidence, result)
+    }
+
+    fn evidence(&self, trap: Option<&wasmtime::Error>) -> Evidence {
+        Evidence {
+            exception: self.account.trace.take(),
+            stack: trap.and_then(failed_call::stack),
+            ..Evidence::default()
+        }
+    }
+
+    fn record<T>(
+        &self,
+        call: &'static str,
+        evidence: Evidence,
+        mut result: Result<T, SinkError>,
+    ) -> Result<T, SinkError> {
+        match (self.recorder.as_deref(), &mut result) {
+            (Some(recorder), Ok(_)) => recorder.succeeded(call),
+            (Some(recorder), Err(error)) => evidence.record(recorder, call, error),
+            (None, _) => {}
+        }
+        result
+    }
+
+    /// Puts the instance back unless it trapped.
+    fn put_back<T>(
         &mut self,
         mut instance: Instance,
         result: wasmtime::Result<Result<T, types::Error>>,

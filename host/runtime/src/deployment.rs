@@ -20,6 +20,7 @@ use mz_sink_scheduler::Share;
 
 use crate::capabilities::{self, CAPABILITIES};
 use crate::failure::Failure;
+use crate::last_failure::FailureFile;
 use crate::materialize::Materialize;
 use crate::sandbox::Sandboxed;
 use crate::state::State;
@@ -43,6 +44,7 @@ pub struct Deployment {
     /// The quotas that its sinks are charged to.
     pub accounting: Option<Accounting>,
     state: OnceLock<State>,
+    failures: OnceLock<Arc<FailureFile>>,
     component: SinkComponent,
     connect: ConnectOptions,
 }
@@ -73,6 +75,7 @@ impl Deployment {
             inspection,
             accounting: None,
             state: OnceLock::new(),
+            failures: OnceLock::new(),
             component,
             connect,
         })
@@ -83,6 +86,18 @@ impl Deployment {
     /// # Errors
     /// When a grant, a secret or the place of the checkpoint cannot be used.
     pub fn sink(&self) -> Result<DeployedSink, Failure> {
+        let mut sink = self.unrecorded_sink()?;
+        sink.sink.0.set_recorder(self.failures());
+        Ok(sink)
+    }
+
+    pub(crate) fn failures(&self) -> Arc<FailureFile> {
+        let open = || Arc::new(FailureFile::new(&self.config));
+        self.failures.get_or_init(open).clone()
+    }
+
+    /// A sink for calls that are expected to fail, and must not replace the last failure.
+    pub(crate) fn unrecorded_sink(&self) -> Result<DeployedSink, Failure> {
         let config = &self.config;
         let mut sink = PluginSink::new(
             self.component.clone(),

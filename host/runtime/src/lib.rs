@@ -28,6 +28,8 @@ pub mod fetch;
 #[doc(hidden)]
 pub mod grants;
 #[doc(hidden)]
+pub mod last_failure;
+#[doc(hidden)]
 pub mod ledger;
 pub mod live;
 pub mod load;
@@ -43,6 +45,8 @@ pub mod once;
 pub mod previous_rows;
 mod sandbox;
 pub mod scaffold;
+#[doc(hidden)]
+pub mod staleness;
 #[doc(hidden)]
 pub mod state;
 mod traces;

@@ -28,6 +28,7 @@ use crate::fall_through;
 use crate::machine;
 use crate::notices;
 use crate::random_seed;
+use crate::staleness;
 use crate::upstream::UpstreamSlot;
 
 /// State shared with other workers. The default shares nothing.
@@ -195,6 +196,7 @@ impl Worker {
         let waits =
             self.once.is_none() && (spec.settings().schema.follows() || config.source.refollow);
         let mut sink = self.sink;
+        let stale_watch = staleness::watch(&self.deployment, self.progress.clone());
         let outcome = loop {
             let mut upstream = self.context.upstream.services(&self.deployment);
             upstream.ledger = state.ledger();
@@ -204,7 +206,11 @@ impl Worker {
                 connected.or(state.has_read_objects().then_some(PriorRun::ReadObjects));
             let mut log = notices::logger(config.sink_id.clone(), &spec, state.clone());
             let dead_letters = self.dead_letters.clone();
+            let failures = self.deployment.failures();
             let tell = move |notice: &Notice| {
+                if let Notice::Committed { .. } = notice {
+                    failures.committed();
+                }
                 if let Notice::Claimed { .. } = notice {
                     // The first dead letter tries again, and reports the error.
                     drop(dead_letters.open());
@@ -246,6 +252,10 @@ impl Worker {
             }
             sink = self.deployment.sink()?;
         };
+        drop(stale_watch);
+        if outcome == Outcome::Finished {
+            self.deployment.failures().committed();
+        }
         if let Some(observer) = self.observer {
             observer.abort();
             // After this, the line that changes in place is gone.

@@ -96,6 +96,7 @@ fn api() -> OpenApiRouter<Admin> {
         .routes(routes!(sinks::settings))
         .routes(routes!(recovery::dead_letters))
         .routes(routes!(recovery::dead_letter))
+        .routes(routes!(recovery::last_failure))
         .routes(routes!(overview::lag))
         .routes(routes!(overview::history))
         .routes(routes!(overview::with_dead_letters))

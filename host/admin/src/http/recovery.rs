@@ -1,4 +1,4 @@
-//! Dead letters, `verify` and `resnapshot`.
+//! Dead letters, the last failure, `verify` and `resnapshot`.
 //!
 //! | caller | lists dead letters | sees keys, runs commands | sees other values |
 //! | --- | --- | --- | --- |
@@ -207,6 +207,28 @@ pub(super) async fn dead_letter(sink: Recoverable, Path(path): Path<DeadLetterPa
         .read_store(Command::ShowDeadLetter(path.id))
         .await
         .map(Json)
+}
+
+/// Get the sink's last failure with the target's response, or `null`. Requires a recovery token or the
+/// socket.
+#[utoipa::path(get, path = "/api/v1/sinks/{tenant}/{sink}/failure", tag = "sinks",
+    params(("tenant" = String, Path), ("sink" = String, Path)),
+    responses(
+        (status = 200, body = Object),
+        (status = 403, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+    ))]
+pub(super) async fn last_failure(sink: Recoverable) -> Response {
+    sink.require_values()?;
+    let Visible { admin, audited, .. } = &sink.0;
+    if admin.fleet.get(&audited.name).is_none() {
+        let text = "another pod runs this sink, and only that one has its last failure; \
+                    try again, or run the command in that pod";
+        return Err(Problem::conflict("other-shard", text).into());
+    }
+    audited.log_start("show-failure");
+    let failure = admin.operations.last_failure(audited.name.clone()).await?;
+    Ok(Json(failure))
 }
 
 /// Write dead letters to the target after fixing their cause.

@@ -13,6 +13,7 @@ use super::address::AddressRules;
 use super::exchange::Shared;
 use super::faults::PendingRequest;
 use super::keyring::Keyring;
+use super::observed::ObservedRequest;
 use super::options::{Egress, HttpOptions, TraceHeaders};
 use super::policy::Server;
 use super::rate::{RateLimiter, RateLimiters};
@@ -48,7 +49,7 @@ impl std::fmt::Debug for HttpClient {
 /// A running request. Dropping it cancels it, but the server may still process it.
 pub struct Exchange {
     task: JoinHandle<Result<Response, HttpError>>,
-    open: Option<OpenRequest>,
+    open: Option<(OpenRequest, ObservedRequest)>,
     /// The task's result, if [`Self::ready`] has already taken it.
     outcome: Option<Result<Response, HttpError>>,
 }
@@ -83,7 +84,8 @@ impl Exchange {
     async fn join(&mut self) -> Result<Response, HttpError> {
         let lost = |_| HttpError::MaybeSent("the request was cancelled".into());
         let result = (&mut self.task).await.map_err(lost).flatten();
-        if let Some(open) = self.open.take() {
+        if let Some((open, observed)) = self.open.take() {
+            observed.finish(&result);
             open.finish(result.as_ref().ok().map(head));
         }
         result
@@ -233,8 +235,10 @@ impl HttpClient {
             if let Some(warning) = &ready.warning {
                 caller.reporter.warn(Hazard::PlaceholderSent, warning);
             }
-            caller.open.sent(ready.id());
-            (caller.interposer, Some(caller.open))
+            let id = ready.id();
+            caller.open.sent(id);
+            let observed = ObservedRequest::start(caller.reporter.responses(), &ready, id.content);
+            (caller.interposer, Some((caller.open, observed)))
         });
         let span = tracing::info_span!(
             "http",

@@ -30,6 +30,7 @@ mod identity;
 mod keyring;
 mod mask;
 mod message;
+mod observed;
 mod options;
 mod placeholder;
 mod policy;

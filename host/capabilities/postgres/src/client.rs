@@ -79,7 +79,7 @@ impl PostgresClient {
                 connection.execute(&begin).await?;
                 match connection.run(&statements, budget, pool.result_bytes).await {
                     Ok(outcomes) => return connection.execute("COMMIT").await.map(|()| outcomes),
-                    Err(PostgresError::Refused(refusal))
+                    Err(PostgresError::Refused(refusal, _))
                         if NOT_IN_TRANSACTION.contains(&refusal.code.as_str()) =>
                     {
                         connection.execute("ROLLBACK").await?;

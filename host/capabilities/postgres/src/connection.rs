@@ -65,13 +65,16 @@ impl Connection {
             .map_err(|error| match error.code.clone() {
                 // The database does not accept connections at present, as during maintenance.
                 Some(code) if code == "55000" => PostgresError::Lost(error.to_string()),
-                Some(code) => PostgresError::Refused(Refusal {
-                    code,
-                    message: error.to_string(),
-                    table: None,
-                    column: None,
-                    constraint: None,
-                }),
+                Some(code) => PostgresError::Refused(
+                    Box::new(Refusal {
+                        code,
+                        message: error.to_string(),
+                        table: None,
+                        column: None,
+                        constraint: None,
+                    }),
+                    None,
+                ),
                 None => PostgresError::Lost(error.to_string()),
             })?;
         tracing::debug!(connection = name, "connected to PostgreSQL");
@@ -217,7 +220,8 @@ impl Connection {
         answer.map_err(|error| {
             if let Some(refusal) = error::refused(&error) {
                 self.has_refused_write |= refusal.code == READ_ONLY;
-                return PostgresError::Refused(refusal);
+                let response = error::response(&self.name, &error).map(Box::new);
+                return PostgresError::Refused(Box::new(refusal), response);
             }
             error::invalid(&error).unwrap_or_else(|| {
                 let lost = self.connected.as_ref().map(|connected| &connected.lost);

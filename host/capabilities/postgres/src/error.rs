@@ -4,7 +4,7 @@ use tokio_postgres::error::{DbError, Severity};
 
 use super::value::Unreadable;
 use crate::bindings::wire::Refusal;
-use mz_sink_sandbox::Exceeded;
+use mz_sink_sandbox::{Exceeded, TargetResponse};
 
 /// The part of the server that carries out RAISE in PL/pgSQL. The user has written that message, and
 /// may have put values of rows into it.
@@ -15,8 +15,8 @@ const RAISE: &str = "exec_stmt_raise";
 pub(crate) enum PostgresError {
     /// There is no connection of this name.
     Denied(String),
-    /// The server refused a statement.
-    Refused(Refusal),
+    /// The server refused a statement. Only the sink's last failure gets the whole message.
+    Refused(Box<Refusal>, Option<Box<TargetResponse>>),
     /// There is no connection, or it broke before anything could be committed.
     Lost(String),
     /// It may have been committed.
@@ -41,6 +41,18 @@ pub(super) fn refused(error: &tokio_postgres::Error) -> Option<Refusal> {
         Some(Severity::Fatal | Severity::Panic)
     );
     (!ends_session).then(|| refusal(error))
+}
+
+/// The server's whole message, which can quote rows.
+pub(super) fn response(connection: &str, error: &tokio_postgres::Error) -> Option<TargetResponse> {
+    let error = error.as_db_error()?;
+    let mut text = error.message().to_owned();
+    for (label, part) in [("DETAIL", error.detail()), ("HINT", error.hint())] {
+        text.extend(part.map(|part| format!("\n{label}: {part}")));
+    }
+    let origin = format!("the PostgreSQL connection `{connection}`");
+    let status = Some(error.code().code().to_owned());
+    Some(TargetResponse::new(origin, status, text.as_bytes()))
 }
 
 /// The error that the host has about a parameter or a result, if it is one.

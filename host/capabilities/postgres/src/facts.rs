@@ -46,7 +46,7 @@ impl PostgresClient {
         let budget = Budget::new(MEMORY, Default::default());
         let outcome = self.run(name, facts, &budget).await;
         let outcome = outcome.map_err(|error| match error {
-            PostgresError::Refused(refusal) => refusal.message,
+            PostgresError::Refused(refusal, _) => refusal.message,
             PostgresError::Limit(exceeded) => exceeded.to_string(),
             PostgresError::Denied(text)
             | PostgresError::Lost(text)

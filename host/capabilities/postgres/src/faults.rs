@@ -28,17 +28,20 @@ pub(crate) async fn through<T>(
             drop(call.await);
             Err(in_doubt(CLOSED.into()))
         }
-        FaultAction::Status(_) => Err(PostgresError::Refused(Refusal {
-            code: "40001".into(),
-            message: "could not serialize access due to concurrent update".into(),
-            table: None,
-            column: None,
-            constraint: None,
-        })),
+        FaultAction::Status(_) => Err(PostgresError::Refused(
+            Box::new(Refusal {
+                code: "40001".into(),
+                message: "could not serialize access due to concurrent update".into(),
+                table: None,
+                column: None,
+                constraint: None,
+            }),
+            None,
+        )),
     };
     let failure = match &result {
         Ok(_) => None,
-        Err(PostgresError::Refused(refusal)) => Some(format!("refused ({})", refusal.code)),
+        Err(PostgresError::Refused(refusal, _)) => Some(format!("refused ({})", refusal.code)),
         Err(PostgresError::Lost(_)) => Some("connection lost".into()),
         Err(PostgresError::OutcomeUnknown(_)) => Some("outcome unknown".into()),
         Err(_) => Some("refused by the host".into()),

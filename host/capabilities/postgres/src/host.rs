@@ -103,6 +103,19 @@ impl PostgresHost<'_> {
         }
     }
 
+    /// Keeps the server's message for the sink's last failure.
+    fn observe<T>(&self, result: &Result<T, PostgresError>) {
+        let responses = self.host.reporter().responses();
+        match result {
+            Err(PostgresError::Refused(_, Some(response))) => {
+                responses.failed(None, response.as_ref().clone());
+            }
+            // These follow a refusal that has aborted the transaction.
+            Err(PostgresError::Invalid(_)) => {}
+            _ => responses.set_handled(),
+        }
+    }
+
     /// Takes outcomes out of the host's memory to give them to the guest.
     fn outcomes(&mut self, outcomes: Vec<Held<wire::Outcome>>) -> Vec<wire::Outcome> {
         let mut all = self.host.budget().nothing();
@@ -121,6 +134,7 @@ type HostResult<T> = wasmtime::Result<Result<T, wire::PostgresError>>;
 impl wire::Host for PostgresHost<'_> {
     async fn begin(&mut self, connection: String) -> HostResult<Resource<wire::Transaction>> {
         let begun = Self::begin(self, &connection).await;
+        self.observe(&begun);
         Ok(begun.map(Resource::new_own).map_err(Into::into))
     }
 
@@ -136,6 +150,7 @@ impl wire::Host for PostgresHost<'_> {
         let ran = client.run(&connection, statement, budget);
         let in_doubt = PostgresError::OutcomeUnknown;
         let outcome = through(&interposer, "run", &sql, in_doubt, ran).await;
+        self.observe(&outcome);
         Ok(outcome
             .map(|outcome| self.host.hand_over(outcome))
             .map_err(Into::into))
@@ -158,6 +173,7 @@ impl wire::HostTransaction for PostgresHost<'_> {
             Err(over) => Err(over),
         };
         let outcomes = self.transactions.checked(transaction.rep(), outcomes);
+        self.observe(&outcomes);
         Ok(outcomes
             .map(|outcomes| self.outcomes(outcomes))
             .map_err(Into::into))
@@ -169,6 +185,7 @@ impl wire::HostTransaction for PostgresHost<'_> {
         sql: String,
     ) -> HostResult<Resource<wire::CopyStream>> {
         let copy = Self::copy_in(self, transaction.rep(), &sql).await;
+        self.observe(&copy);
         Ok(copy.map(Resource::new_own).map_err(Into::into))
     }
 
@@ -187,6 +204,7 @@ impl wire::HostTransaction for PostgresHost<'_> {
             }
             Err(over) => Err(over),
         };
+        self.observe(&committed);
         Ok(committed.map_err(Into::into))
     }
 
@@ -217,7 +235,9 @@ impl wire::HostTransaction for PostgresHost<'_> {
 
 impl wire::HostCopyStream for PostgresHost<'_> {
     async fn write(&mut self, copy: Resource<wire::CopyStream>, data: Vec<u8>) -> HostResult<()> {
-        Ok(self.copy(copy.rep(), data).await.map_err(Into::into))
+        let sent = self.copy(copy.rep(), data).await;
+        self.observe(&sent);
+        Ok(sent.map_err(Into::into))
     }
 
     async fn write_text(
@@ -226,7 +246,9 @@ impl wire::HostCopyStream for PostgresHost<'_> {
         data: String,
     ) -> HostResult<()> {
         let data = data.into_bytes();
-        Ok(self.copy(copy.rep(), data).await.map_err(Into::into))
+        let sent = self.copy(copy.rep(), data).await;
+        self.observe(&sent);
+        Ok(sent.map_err(Into::into))
     }
 
     async fn finish(&mut self, copy: Resource<wire::CopyStream>) -> HostResult<u64> {
@@ -239,6 +261,7 @@ impl wire::HostCopyStream for PostgresHost<'_> {
             Err(over) => Err(over),
         };
         self.transactions.copies.remove(&copy.rep());
+        self.observe(&rows);
         Ok(rows.map_err(Into::into))
     }
 
@@ -256,7 +279,7 @@ impl From<PostgresError> for wire::PostgresError {
     fn from(error: PostgresError) -> Self {
         match error {
             PostgresError::Denied(text) => Self::Denied(text),
-            PostgresError::Refused(refusal) => Self::Refused(refusal),
+            PostgresError::Refused(refusal, _) => Self::Refused(*refusal),
             PostgresError::Lost(text) => Self::Lost(text),
             PostgresError::OutcomeUnknown(text) => Self::OutcomeUnknown(text),
             PostgresError::Limit(exceeded) => Self::Limit(exceeded.to_string()),

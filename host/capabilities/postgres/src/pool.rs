@@ -108,7 +108,7 @@ impl Pool {
     /// retry helps; but a password that never worked is a mistake.
     fn judge(&self, error: PostgresError) -> PostgresError {
         match error {
-            PostgresError::Refused(refusal)
+            PostgresError::Refused(refusal, _)
                 if refusal.code.starts_with(AUTHORIZATION) && self.has_worked.load(Relaxed) =>
             {
                 PostgresError::Lost(refusal.message)

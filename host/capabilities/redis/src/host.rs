@@ -114,10 +114,15 @@ impl RedisHost<'_> {
         let (replies, permit) = replies
             .map_err(|error| self.named(name, error))?
             .into_parts();
-        Ok(self.hand_over(replies, permit))
+        Ok(self.hand_over(name, replies, permit))
     }
 
-    fn hand_over(&mut self, replies: Vec<Value>, permit: Permit) -> Vec<wire::Value> {
+    fn hand_over(&mut self, name: &str, replies: Vec<Value>, permit: Permit) -> Vec<wire::Value> {
+        let responses = self.host.reporter().responses();
+        match reply::first_error(name, &replies) {
+            Some(response) => responses.failed(None, response),
+            None => responses.set_handled(),
+        }
         let mut values = Vec::with_capacity(replies.len());
         for reply in replies {
             reply::flatten(reply, &mut values);
@@ -154,7 +159,7 @@ impl RedisHost<'_> {
             }
             replies = reply::of_transaction(replies);
         }
-        Ok(self.hand_over(replies, permit))
+        Ok(self.hand_over(name, replies, permit))
     }
 
     /// Names the connection for the guest, and its address for the operator.

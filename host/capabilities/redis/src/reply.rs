@@ -1,5 +1,6 @@
 //! Converts replies for the guest.
 
+use mz_sink_sandbox::TargetResponse;
 use redis::Value;
 
 use crate::bindings::wire;
@@ -61,6 +62,26 @@ fn redact(code: &str, details: &str) -> String {
         .chars()
         .take(MAX_MESSAGE)
         .collect()
+}
+
+/// The first error among replies, with the keys and arguments that it quotes.
+pub(crate) fn first_error(connection: &str, replies: &[Value]) -> Option<TargetResponse> {
+    let errors = replies.iter().filter_map(|reply| match reply {
+        Value::ServerError(error) => Some((error.code(), error.details().unwrap_or_default())),
+        _ => None,
+    });
+    // The other commands of an aborted transaction only say that it was aborted.
+    let (code, details) = errors.min_by_key(|(code, _)| *code == "EXECABORT")?;
+    let text = match code {
+        "MOVED" | "ASK" => redact(code, details),
+        _ => format!("{code} {details}"),
+    };
+    let origin = format!("the Redis connection `{connection}`");
+    Some(TargetResponse::new(
+        origin,
+        Some(code.into()),
+        text.as_bytes(),
+    ))
 }
 
 /// One reply for each command of a transaction, from those to MULTI, the commands and EXEC.

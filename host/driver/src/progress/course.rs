@@ -62,6 +62,7 @@ pub(super) struct Course {
     pub(super) closes_gaps: bool,
     pub(super) last_gap: Option<Gap>,
     pub(super) gaps: u64,
+    pub(super) staleness: Option<super::Staleness>,
     last_error: Option<Failed>,
     margins: BTreeMap<String, Margin>,
 }
@@ -82,6 +83,7 @@ impl Course {
             closes_gaps: false,
             last_gap: None,
             gaps: 0,
+            staleness: None,
             last_error: None,
             margins: BTreeMap::new(),
         }

@@ -7,6 +7,7 @@ mod health;
 mod loading;
 mod queue;
 mod restart;
+mod staleness;
 mod times;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,8 @@ pub use course::LastError;
 #[doc(hidden)]
 pub use events::SinkEvent;
 pub use loading::SnapshotProgress;
+#[doc(hidden)]
+pub use staleness::{Staleness, StoppedSource};
 pub use times::Distribution;
 
 use course::Course;

@@ -8,6 +8,7 @@ use std::time::Instant;
 use super::Hazard;
 use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
+use crate::failed_call::GuestTrace;
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::log::{GuestLog, TEXT};
@@ -44,6 +45,7 @@ pub(crate) struct Account {
     pub(crate) usage: Arc<Usage>,
     pub(crate) budget: Budget,
     pub(crate) interposer: Interposed,
+    pub(crate) trace: GuestTrace,
     /// Its share of the processor, if it has to take turns with other sinks.
     pub(crate) processor: Option<Share>,
     /// Largest size of the arguments of one host call, in bytes, if the host may hold twice as
@@ -64,6 +66,7 @@ impl Account {
             largest_call: request_bytes.saturating_mul(2).max(LEAST_BROUGHT),
             processor: None,
             interposer: None,
+            trace: GuestTrace::default(),
             counts: Counts::default(),
         };
         account.set_counts(sink_id, Counts::default());
@@ -95,6 +98,7 @@ impl Account {
     pub(crate) fn emit(&self, level: Level, message: &str, fields: &[(String, String)]) {
         // It may quote rows, so it is never logged.
         if fields.iter().any(|(name, _)| name == TRACEBACK) {
+            self.trace.set(message);
             if let Some(interposer) = &self.interposer {
                 let lines = message.lines().filter(|line| !line.trim().is_empty());
                 let lines = lines.take(TRACEBACK_LINES).map(|line| clean(line, TEXT));

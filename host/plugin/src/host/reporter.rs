@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use mz_sink_core::batch::SinkError;
 
-use super::Account;
 use super::requests::{Hazard, OpenRequest, Requests};
+use super::{Account, Responses};
 
 /// Clones share a [`Report`], which the host adds to the error of the running call. The guest never
 /// sees it.
@@ -49,6 +49,7 @@ impl Reporter {
             interposer.denied(&message);
         }
         self.account.log().denied(Instant::now(), code, &message);
+        self.responses().set_handled();
         self.explain(message);
     }
 
@@ -73,6 +74,12 @@ impl Reporter {
     #[doc(hidden)]
     pub fn open_request(&self) -> OpenRequest {
         self.report().requests.open()
+    }
+
+    /// The error responses of the running call. Internal.
+    #[doc(hidden)]
+    pub fn responses(&self) -> Responses {
+        self.report().requests.responses()
     }
 
     /// The requests of the running call.

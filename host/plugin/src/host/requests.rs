@@ -18,6 +18,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_core::batch::{Failure, SinkError};
 
+use super::Responses;
+
 /// The most failures that are tracked. One is enough for a warning.
 const MAX_FAILURES: usize = 1024;
 
@@ -109,6 +111,7 @@ struct Audit {
     /// The last 4xx, and how many requests had started by then. A later request supersedes it,
     /// because the sink has evidently handled it.
     client_error: Option<(ResponseHead, u64)>,
+    responses: Responses,
 }
 
 impl Audit {
@@ -169,6 +172,11 @@ impl Requests {
         let mut audit = self.audit();
         audit.failures.clear();
         audit.client_error = None;
+        audit.responses.set_handled();
+    }
+
+    pub(crate) fn responses(&self) -> Responses {
+        self.audit().responses.clone()
     }
 
     /// Why a commit at this point may lose rows, with the warning for the operator.

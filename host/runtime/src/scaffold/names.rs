@@ -205,7 +205,7 @@ impl Request<'_> {
 
     async fn read_checkpoint(&self, config: Config) -> Option<String> {
         let deployment = Deployment::load(self.component, config, None).await.ok()?;
-        let mut sink = deployment.sink().ok()?;
+        let mut sink = deployment.unrecorded_sink().ok()?;
         // These need views to be opened with, and create nothing for them. Others may create tables.
         if self.builtin().is_some_and(|it| it.name != "postgres") {
             let (mut source, session) = (deployment.source(), deployment.session());

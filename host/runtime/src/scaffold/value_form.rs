@@ -51,7 +51,7 @@ impl Configured {
 }
 
 async fn stored_form(deployment: &Deployment) -> Option<ValueForm> {
-    let (mut source, mut sink) = (deployment.source(), deployment.sink().ok()?);
+    let (mut source, mut sink) = (deployment.source(), deployment.unrecorded_sink().ok()?);
     let names = deployment.spec().object_names().ok()?;
     let found = look_up::views(&mut source, &names, &deployment.session()).await;
     source.disconnect().await;

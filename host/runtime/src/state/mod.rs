@@ -12,6 +12,7 @@ pub(crate) mod address;
 mod claim;
 mod decision;
 mod facts;
+pub(crate) mod failure_file;
 mod home;
 mod named;
 mod record;

@@ -8,9 +8,9 @@ use mz_sink_admin::recovery::{Command, CommandResult};
 use mz_sink_admin::{DeadLetter, Fleet, Name, Operations, Problem, Record, Upload, Work};
 use mz_sink_config::tenants::TenantSink;
 use mz_sink_config::{ComponentPlace, Config};
-use mz_sink_runtime::dead_letters;
 use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
 use mz_sink_runtime::escape::one_line;
+use mz_sink_runtime::{dead_letters, last_failure};
 use tokio::sync::watch;
 
 use crate::deploy::Deployer;
@@ -192,6 +192,16 @@ impl Operations for SinkOperations {
 
     fn recover(&self, name: Name, command: Command) -> CommandResult<'_> {
         Box::pin(self.run(name, command))
+    }
+
+    fn last_failure(&self, name: Name) -> Work<'_, serde_json::Value> {
+        Box::pin(async move {
+            let sink = self.admit(&name, false)?;
+            let read = tokio::task::spawn_blocking(move || last_failure::read(&sink.config)).await;
+            let read = read.map_err(|error| Problem::failed("panicked", error))?;
+            let found = read.map_err(|it| Problem::conflict(it.code(), one_line(it.text())))?;
+            Ok(serde_json::json!(found))
+        })
     }
 
     fn runs_elsewhere(&self, name: &Name) -> bool {

@@ -270,6 +270,9 @@ impl Deployer {
         files.clean_up().await;
         // A later sink of this name must not start paused. Usually there is no such file.
         let _ = std::fs::remove_file(self.state_folder(&own).join(PAUSED));
+        if let Err(error) = mz_sink_runtime::last_failure::remove_served(&self.state_folder(&own)) {
+            tracing::warn!("{error}");
+        }
         let state = if has_stopped {
             "removed"
         } else {

@@ -1,9 +1,11 @@
 //! The commands with which an operator looks at a deployed sink and steers it.
 
 mod checkpoint;
+mod last_failure;
 mod locations;
 mod resnapshot;
 mod retire;
+mod stale;
 mod status;
 
 pub use checkpoint::Arguments as CheckpointArguments;

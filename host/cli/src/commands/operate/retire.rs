@@ -3,7 +3,7 @@
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_driver::{Belongings, SteerFailure};
 use mz_sink_runtime::ledger::SinkLedger;
-use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters};
+use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters, last_failure};
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
@@ -85,6 +85,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         let mut ledger = SinkLedger::locate(&deployment)?;
         let has_ledger = !ledger.is_missing_file() && ledger.exists().await?;
         found.extend(has_ledger.then(|| format!("{copy}the ledger in {}", ledger.location())));
+        if !last_failure::files(&deployment.config).is_empty() {
+            found.push("the record of its last failure".into());
+        }
         if found.is_empty() {
             let id = &deployment.config.sink_id;
             return output::print(&format!("found nothing to remove for the sink `{id}`\n"));
@@ -113,6 +116,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             remove_dead_letters(&state.config())?;
         }
         state.forget();
+        last_failure::remove(&deployment.config)?;
         for file in state.other_files() {
             let file = one_line(&file.to_string_lossy());
             output::print(&format!("kept {file}, which belongs to another address\n"))?;

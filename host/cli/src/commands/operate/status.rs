@@ -17,7 +17,8 @@ use mz_sink_runtime::{Deployment, Failure, check, checkpoint_ops, dead_letters};
 use serde_json::{Value, json};
 
 use super::locations::Locations;
-use super::{table, time};
+use super::stale::{self, StaleCheck};
+use super::{last_failure, table, time};
 use crate::commands::chosen::ChosenSink;
 use crate::commands::remote;
 use crate::commands::runtime::block_on;
@@ -40,6 +41,9 @@ pub struct Arguments {
     /// Count the rows in the target. This reads every row.
     #[arg(long)]
     rows: bool,
+    /// Show the last failure, with the target's response and the sink's trace. These can quote rows.
+    #[arg(long, conflicts_with_all = ["rows", "watch"])]
+    failure: bool,
     /// Refresh every two seconds until interrupted.
     #[arg(long, short)]
     watch: bool,
@@ -65,8 +69,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     if let Some(sink) = choose_namesake(Some(&component), &config, server, intent)? {
         return on_server(sink);
     }
+    if arguments.failure {
+        let failure = mz_sink_runtime::last_failure::read(&config)?;
+        return last_failure::print(failure, arguments.json);
+    }
     block_on(async {
         let deployment = Deployment::load(&component, config, None).await?;
+        let mut stale_check = StaleCheck::default();
         loop {
             let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
             let session = deployment.session();
@@ -88,6 +97,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             };
             let mut status = Status::new(&deployment, &sink, &standing)?;
             status.set_worker(worker);
+            status.stale = stale_check.run(&deployment, &standing).await;
             let committed = status.found.as_ref().and_then(|found| found.frontier);
             if let Some(committed) = committed.filter(|committed| *committed != CLOSED) {
                 let left = checkpoint_ops::history_left(&deployment, &standing, committed).await;
@@ -126,8 +136,11 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         let text = "--rows needs the sink's configuration; on a server, use `verify` instead";
         return Err(Failure::usage("arguments", text));
     }
+    if arguments.failure {
+        return last_failure::print(sink.last_failure()?, arguments.json);
+    }
     loop {
-        let worker = sink.status()?;
+        let (worker, stale) = (sink.status()?, sink.stale());
         // A sink whose files are refused has a status, but its dead letters cannot be located.
         let letters = sink.dead_letters().map(|letters| letters.len());
         output::print(&if arguments.json {
@@ -138,6 +151,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
                 "history_left_ms": worker.history_left_ms,
                 "epoch": worker.epoch,
                 "dead_letters": letters.ok(),
+                "stale": stale,
                 "worker": worker,
             });
             output::json(&format!("{status}\n"))
@@ -146,6 +160,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
             let mut rows = vec![("sink id", one_line(&worker.sink_id))];
             rows.extend(worker.frontier.map(|frontier| ("frontier", time(frontier))));
             rows.extend(worker.lag_ms.map(|ms| ("behind by", span(ms))));
+            rows.extend(stale::row(&stale));
             rows.extend(worker.epoch.map(|epoch| ("epoch", epoch.to_string())));
             rows.extend(worker_rows(&worker));
             let letters = letters.map_or_else(|it| format!("unknown: {it}"), |it| it.to_string());
@@ -172,6 +187,8 @@ struct Status {
     lag: Option<Duration>,
     /// Whether `lag` comes from the worker. The checkpoint of an idle sink overstates it.
     is_lag_exact: bool,
+    /// Why the objects themselves are behind, or `null`.
+    stale: Value,
     /// How far the history reaches back before the last commit. Negative: it is lost.
     margin_ms: Option<i128>,
     /// How long the sink could be stopped and still resume, as in `sinks`.
@@ -228,6 +245,7 @@ impl Status {
             state: Locations::of(deployment, sink, standing)?,
             lag,
             is_lag_exact: false,
+            stale: Value::Null,
             history_left_ms: None,
             recovery: Recovery::Resume,
             letters: dead_letters::list(&deployment.state()?.config())?,
@@ -257,6 +275,7 @@ impl Status {
             } else {
                 rows.push(("frontier", "the sink was never started".into()));
             }
+            rows.extend(stale::row(&self.stale));
             rows.extend(self.state.rows());
             return table(&rows);
         };
@@ -269,6 +288,7 @@ impl Status {
                 format!("{bound}{}", duration(lag, DurationStyle::Column)),
             ));
         }
+        rows.extend(stale::row(&self.stale));
         rows.push(("history", self.margin()));
         if let Some(gap) = Gap::last(found) {
             let length = Duration::from_millis(gap.upper.saturating_sub(gap.lower));
@@ -368,6 +388,7 @@ impl Status {
             "rows": (!self.rows.is_empty()).then(|| self.rows.iter().cloned().collect::<std::collections::BTreeMap<_, _>>()),
             "dead_letters": self.letters.as_ref().map(Vec::len),
             "is_view_missing": self.lacks_view,
+            "stale": self.stale,
             "state": self.state,
             "worker": self.worker,
         })

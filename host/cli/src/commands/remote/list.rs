@@ -33,9 +33,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let sinks = block_on(arguments.place.sinks())?;
     let sinks: Vec<_> = sinks.into_iter().map(|(_, status)| status).collect();
     if arguments.json {
-        let lines = sinks
-            .iter()
-            .map(|sink| serde_json::json!(sink).to_string() + "\n");
+        let stale = block_on(stale_sinks(&arguments.place))?;
+        let lines = sinks.iter().map(|sink| {
+            let mut line = serde_json::json!(sink);
+            let found = stale.iter().find(|(of, _)| *of == name(sink));
+            line["stale"] = found.map_or(Value::Null, |(_, stale)| stale.clone());
+            line.to_string() + "\n"
+        });
         return output::print(&output::json(&lines.collect::<String>()));
     }
     if sinks.is_empty() {
@@ -43,6 +47,22 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     let notes = block_on(notes(&arguments.place))?;
     output::print(&table(&sinks, &notes))
+}
+
+/// The name of a sink whose data is old, and its field `stale`.
+fn stale_of(sink: &Value) -> Option<(String, Value)> {
+    let stale = sink.get("stale").filter(|it| !it.is_null())?;
+    let name = format!("{}/{}", sink["tenant"].as_str()?, sink["sink"].as_str()?);
+    Some((name, stale.clone()))
+}
+
+async fn stale_sinks(place: &ProcessArguments) -> Result<Vec<(String, Value)>, Failure> {
+    let mut stale = Vec::new();
+    for process in place.processes()? {
+        let sinks = process.get::<Vec<Value>>("/api/v1/sinks").await;
+        stale.extend(sinks.iter().flatten().filter_map(stale_of));
+    }
+    Ok(stale)
 }
 
 /// What the sinks' `Status` lacks, as pairs of a sink's name and a line.
@@ -54,6 +74,13 @@ async fn notes(place: &ProcessArguments) -> Result<Vec<(String, String)>, Failur
         let note = "has dead letters: some rows did not reach the target; see `dlq list`";
         notes.extend(names.into_iter().flatten().map(|name| (name, note.into())));
         let sinks = process.get::<Vec<Value>>("/api/v1/sinks").await;
+        for (name, stale) in sinks.iter().flatten().filter_map(stale_of) {
+            notes.extend(
+                stale["text"]
+                    .as_str()
+                    .map(|it| (name, format!("stale: {it}"))),
+            );
+        }
         notes.extend(sinks.iter().flatten().filter_map(|sink| {
             let why = sink["refused_change"]["summary"].as_str()?;
             let name = format!("{}/{}", sink["tenant"].as_str()?, sink["sink"].as_str()?);

@@ -3,9 +3,10 @@
 use mz_sink_admin::recovery::{Command, DeadLetterSummary};
 use mz_sink_admin::{Problem, Status, TokenInfo};
 use mz_sink_runtime::Failure;
+use mz_sink_runtime::last_failure::LastFailure;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::advice::Selector;
 use super::client::{Process, part, refusal};
@@ -131,6 +132,21 @@ impl ServedSink {
             );
             Failure::usage("unknown-sink", text)
         })
+    }
+
+    /// Why its data is old, or `null`.
+    pub fn stale(&self) -> Value {
+        let status = block_on(self.process.get::<Value>(&self.path));
+        status.map_or(Value::Null, |status| status["stale"].clone())
+    }
+
+    /// Its last failure.
+    ///
+    /// # Errors
+    /// Returns an error if the server is unreachable, or the token may not read row values.
+    pub fn last_failure(&self) -> Result<Option<LastFailure>, Failure> {
+        let path = format!("{}/failure", self.path);
+        block_on(self.process.get(&path))
     }
 
     /// Lists the dead letters.

@@ -1,0 +1,47 @@
+//! Keeps a guest's failed requests for the sink's last failure, without their paths, headers or bodies.
+
+use mz_sink_sandbox::{Responses, TargetResponse};
+
+use crate::request::PreparedRequest;
+use crate::{HttpError, Response};
+
+/// A request of a guest whose result is still to come.
+pub(crate) struct ObservedRequest {
+    responses: Responses,
+    number: u64,
+    key: u64,
+    method: String,
+    origin: String,
+}
+
+impl ObservedRequest {
+    pub(crate) fn start(responses: Responses, request: &PreparedRequest, key: u64) -> Self {
+        Self {
+            number: responses.start(),
+            responses,
+            key,
+            method: request.method.to_string(),
+            origin: request.url.origin().ascii_serialization(),
+        }
+    }
+
+    /// Takes the result that the guest gets, in which secrets are already masked.
+    pub(crate) fn finish(self, result: &Result<Response, HttpError>) {
+        let mut response = match result {
+            Ok(response) if response.status < 300 || response.status == 304 => {
+                return self.responses.succeeded(self.number, Some(self.key));
+            }
+            Ok(response) => {
+                let status = Some(response.status.to_string());
+                TargetResponse::new(self.origin, status, &response.body)
+            }
+            // The message may be about the host's own exchange of credentials.
+            Err(HttpError::NotSent(_) | HttpError::MaybeSent(_)) => {
+                TargetResponse::new(self.origin, None, &[])
+            }
+            Err(_) => return self.responses.set_handled(),
+        };
+        response.method = Some(self.method);
+        self.responses.failed(Some(self.key), response);
+    }
+}

@@ -1,0 +1,173 @@
+//! Hands the details of a failed call to a recorder. They can quote rows, so the call's error gets only
+//! the origin and a pointer to them.
+
+use std::fmt::Write as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mz_sink_core::batch::SinkError;
+use wasmtime::WasmBacktrace;
+
+use crate::host::{Responses, TargetResponse};
+use crate::text::clean;
+
+const MAX_TRACE_BYTES: usize = 16 << 10;
+const MAX_FRAMES: usize = 32;
+const MAX_NAME_BYTES: usize = 200;
+
+/// Everything that the host knows about a failed call. It can quote rows, so it has no `Debug`.
+#[doc(hidden)]
+pub struct CallFailure {
+    /// The call, such as `write`.
+    pub call: &'static str,
+    /// The code of its error.
+    pub code: String,
+    /// The message of its error.
+    pub message: String,
+    /// The response that caused it.
+    pub response: Option<TargetResponse>,
+    /// The guest's exception and trace, and the stack of a trap.
+    pub trace: Option<String>,
+}
+
+/// Keeps the last failure of a sink.
+#[doc(hidden)]
+pub trait FailureRecorder: Send + Sync {
+    /// Stores a failure, and returns the command that shows it; `None` if it could not be stored.
+    fn failed(&self, failure: CallFailure) -> Option<String>;
+
+    /// Notes that a call has succeeded. This must be cheap.
+    fn succeeded(&self, call: &'static str);
+}
+
+/// The last exception that the guest has reported in the running call. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct GuestTrace(Arc<Mutex<Option<String>>>);
+
+impl GuestTrace {
+    fn slot(&self) -> MutexGuard<'_, Option<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set(&self, trace: &str) {
+        let end = trace.floor_char_boundary(MAX_TRACE_BYTES);
+        *self.slot() = Some(trace[..end].to_owned());
+    }
+
+    pub(crate) fn take(&self) -> Option<String> {
+        self.slot().take()
+    }
+}
+
+/// The functions that were running when an instance was stopped, the innermost first.
+pub(crate) fn stack(error: &wasmtime::Error) -> Option<String> {
+    let frames = error.downcast_ref::<WasmBacktrace>()?.frames();
+    let mut stack = String::from("WebAssembly stack:");
+    for frame in frames.iter().take(MAX_FRAMES) {
+        let name = clean(frame.func_name().unwrap_or("?"), MAX_NAME_BYTES);
+        let _ = write!(stack, "\n  {name} (function {})", frame.func_index());
+    }
+    Some(stack)
+}
+
+/// What a call has left behind besides its result.
+#[derive(Default)]
+pub(crate) struct Evidence {
+    pub(crate) responses: Responses,
+    pub(crate) exception: Option<String>,
+    pub(crate) stack: Option<String>,
+}
+
+impl Evidence {
+    /// Records the error of a call, and adds to it where the rest can be seen.
+    pub(crate) fn record(
+        self,
+        recorder: &dyn FailureRecorder,
+        call: &'static str,
+        error: &mut SinkError,
+    ) {
+        if matches!(error, SinkError::Limit(_)) {
+            self.responses.set_handled();
+        }
+        let (SinkError::Retryable(failure)
+        | SinkError::Permanent(failure)
+        | SinkError::Unknown(failure)
+        | SinkError::Trapped(failure)
+        | SinkError::Limit(failure)) = error
+        else {
+            return;
+        };
+        let exception = self.exception.as_deref();
+        let response = (self.responses).cause_of(failure, exception.unwrap_or_default());
+        let origin = response
+            .as_ref()
+            .map(|it| clean(&it.origin, MAX_NAME_BYTES));
+        let has_response = response.as_ref().is_some_and(|it| it.status.is_some());
+        let has_exception = exception.is_some();
+        let trace: Vec<_> = self.exception.into_iter().chain(self.stack).collect();
+        let command = recorder.failed(CallFailure {
+            call,
+            code: failure.code.clone(),
+            message: failure.message.clone(),
+            response,
+            trace: (!trace.is_empty()).then(|| trace.join("\n")),
+        });
+        let pointer = match (origin, command) {
+            (Some(origin), Some(command)) if has_response => {
+                format!("the response of {origin} is shown by `{command}`")
+            }
+            (Some(origin), _) if !failure.message.contains(&origin) => {
+                format!("the request went to {origin}")
+            }
+            (_, Some(command)) if has_exception => format!("the trace is shown by `{command}`"),
+            _ => return,
+        };
+        let message = failure.message.trim_end_matches(['.', ' ']);
+        failure.message = format!("{message}; {pointer}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mz_sink_core::batch::Failure;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Kept(Mutex<Vec<CallFailure>>);
+
+    impl FailureRecorder for Kept {
+        fn failed(&self, failure: CallFailure) -> Option<String> {
+            self.0.lock().expect("no panic").push(failure);
+            Some("show".into())
+        }
+
+        fn succeeded(&self, _: &'static str) {}
+    }
+
+    #[test]
+    fn the_error_gets_the_origin_and_the_command_but_no_response_or_trace() {
+        let evidence = Evidence {
+            exception: Some("KeyError: ann".into()),
+            stack: Some("stack".into()),
+            ..Evidence::default()
+        };
+        let response = TargetResponse::new("http://h".into(), Some("500".into()), b"bob");
+        evidence.responses.failed(None, response);
+        let failure = |message: &str| {
+            SinkError::Trapped(Failure {
+                code: "trap".into(),
+                message: message.into(),
+                retry_after_ms: None,
+            })
+        };
+        let (kept, mut error) = (Kept::default(), failure("it failed."));
+        evidence.record(&kept, "write", &mut error);
+        let expected = "it failed; the response of http://h is shown by `show`";
+        assert_eq!(error, failure(expected));
+        Evidence::default().record(&kept, "write", &mut SinkError::Conflict(None));
+        let kept = kept.0.lock().expect("no panic");
+        assert_eq!(kept.len(), 1);
+        assert_eq!(kept[0].trace.as_deref(), Some("KeyError: ann\nstack"));
+        assert_eq!(kept[0].response.as_ref().map(|it| &*it.body), Some("bob"));
+    }
+}

@@ -1,0 +1,315 @@
+//! Finds out why a frontier stands still. Internal to the host; not a stable API.
+//!
+//! This only informs: it uses a connection of its own, and its errors are ignored.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_core::catalog::{ObjectName, Table, is_allowed};
+use mz_sink_core::statements::literal;
+use mz_sink_core::types::CLOSED;
+use mz_sink_driver::{Progress, Source as _, Staleness, StoppedSource, look_up};
+use mz_sink_sandbox::{CallFailure, FailureRecorder as _, TargetResponse};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::Deployment;
+use crate::escape::one_line;
+use crate::last_failure::{FailureFile, SOURCE, now_ms};
+use crate::materialize::Materialize;
+
+/// Frontiers normally advance every second.
+const STALE_AFTER: Duration = Duration::from_secs(15);
+
+/// The time between two checks of one standstill, which doubles up to the maximum.
+pub const MIN_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_SOURCES: usize = 3;
+
+/// One paused source can stop all sinks of a process at once.
+static CONNECTIONS: Semaphore = Semaphore::const_new(2);
+
+/// Whether a write frontier is old enough to ask why.
+pub fn is_stale(frontier: u64) -> bool {
+    frontier != 0
+        && frontier != CLOSED
+        && Duration::from_millis(now_ms().saturating_sub(frontier)) >= STALE_AFTER
+}
+
+/// Asks Materialize once. Returns `None` if the sink's objects are fresh, or if it does not say.
+pub async fn check(deployment: &Deployment) -> Option<Staleness> {
+    let finding = Probe::new(deployment)?.run().await??;
+    Some(finding.staleness)
+}
+
+/// Watches a worker until the result is dropped.
+pub(crate) fn watch(deployment: &Deployment, progress: Arc<Progress>) -> JoinSet<()> {
+    let mut task = JoinSet::new();
+    if let Some(probe) = Probe::new(deployment) {
+        let watcher = Watcher {
+            sink_id: deployment.config.sink_id.clone(),
+            failures: deployment.failures(),
+            probe,
+            progress,
+        };
+        task.spawn(watcher.run());
+    }
+    task
+}
+
+struct Finding {
+    staleness: Staleness,
+    /// The error of a source. It can quote rows.
+    error: Option<TargetResponse>,
+}
+
+struct Probe {
+    source: Materialize,
+    names: Vec<ObjectName>,
+    cluster: Option<String>,
+}
+
+impl Probe {
+    fn new(deployment: &Deployment) -> Option<Self> {
+        Some(Self {
+            source: deployment.source(),
+            names: deployment.spec().object_names().ok()?,
+            cluster: deployment.config.materialize.cluster.clone(),
+        })
+    }
+
+    /// Returns `None` if Materialize does not say, and `Some(None)` if nothing is stale.
+    async fn run(&self) -> Option<Option<Finding>> {
+        let _permit = CONNECTIONS.acquire().await.ok()?;
+        let mut source = self.source.unconnected();
+        let found = timeout(TIMEOUT, self.ask(&mut source)).await.ok()?;
+        let _ = timeout(POLL_INTERVAL, source.disconnect()).await;
+        found
+    }
+
+    async fn ask(&self, source: &mut Materialize) -> Option<Option<Finding>> {
+        let cluster = look_up::connect(source, self.cluster.as_deref()).await;
+        let cluster = cluster.ok()?;
+        let objects = look_up::look_up_all(source, &self.names, &cluster).await;
+        let mut stale = Vec::new();
+        for found in objects.ok()?.into_iter().flatten() {
+            if let Some(frontiers) = found.object.frontiers
+                && is_stale(frontiers.write)
+                && !found.is_scheduled()
+                && !found.object.has_own_timeline
+            {
+                stale.push((frontiers.write, found));
+            }
+        }
+        let Some((frontier, oldest)) = stale.into_iter().min_by_key(|it| it.0) else {
+            return Some(None);
+        };
+        let query = statuses_query(oldest.frontier_ids());
+        let statuses = timeout(TIMEOUT / 2, source.run(&query)).await;
+        let statuses = statuses.ok().and_then(Result::ok).unwrap_or_default();
+        let (sources, error) = stopped_sources(&statuses, source.allowed_objects.as_deref());
+        let staleness = Staleness {
+            object: one_line(&oldest.object.name()),
+            frontier,
+            sources,
+        };
+        Some(Some(Finding { staleness, error }))
+    }
+}
+
+/// The statuses of these objects and of the sources that they depend on. This needs no privileges
+/// (recording `paused_source`).
+fn statuses_query<'a>(ids: impl Iterator<Item = &'a str>) -> String {
+    let ids = ids.map(literal).collect::<Vec<_>>().join(", ");
+    format!(
+        "SELECT n.database_name, n.schema_name, n.name, s.type, s.status, s.error \
+         FROM mz_internal.mz_source_statuses s \
+         JOIN mz_internal.mz_object_fully_qualified_names n ON n.id = s.id \
+         WHERE s.id IN ({ids}) OR s.id IN (SELECT d.referenced_object_id \
+         FROM mz_internal.mz_object_transitive_dependencies d WHERE d.object_id IN ({ids}))"
+    )
+}
+
+/// The sources that are not running, and the first error. Both omit what is outside `allowed`.
+fn stopped_sources(
+    statuses: &Table,
+    allowed: Option<&[String]>,
+) -> (Vec<StoppedSource>, Option<TargetResponse>) {
+    let mut stopped = Vec::new();
+    for row in &statuses.rows {
+        let [
+            Some(database),
+            Some(schema),
+            Some(item),
+            kind,
+            Some(status),
+            error,
+        ] = &row[..]
+        else {
+            continue;
+        };
+        if status == "running" {
+            continue;
+        }
+        let name = [database.clone(), schema.clone(), item.clone()];
+        let is_visible = allowed.is_none_or(|patterns| is_allowed(patterns, Some(&name)));
+        let name = is_visible.then(|| one_line(&name.join(".")));
+        let is_part = matches!(kind.as_deref(), Some("table" | "subsource" | "progress"));
+        stopped.push((is_part, name, one_line(status), error.as_ref()));
+    }
+    // The tables of a source repeat its status.
+    let named = stopped.iter().filter(|it| !it.0 && it.1.is_some());
+    let explained: Vec<_> = named.map(|it| it.2.clone()).collect();
+    stopped.sort();
+    let error = stopped.iter().find_map(|(_, name, status, error)| {
+        let (name, error) = (name.clone()?, (*error)?);
+        let status = Some(status.clone());
+        Some(TargetResponse::new(name, status, error.as_bytes()))
+    });
+    let mut sources = Vec::new();
+    for (is_part, name, status, _) in stopped {
+        let source = StoppedSource { name, status };
+        let is_repeat =
+            sources.contains(&source) || (is_part && explained.contains(&source.status));
+        if !is_repeat && sources.len() < MAX_SOURCES {
+            sources.push(source);
+        }
+    }
+    (sources, error)
+}
+
+struct Watcher {
+    sink_id: String,
+    probe: Probe,
+    progress: Arc<Progress>,
+    failures: Arc<FailureFile>,
+}
+
+impl Watcher {
+    /// Changes while data arrives. A snapshot has no frontier until it ends.
+    fn position(&self) -> (u64, u64) {
+        let now = self.progress.snapshot();
+        (now.read, if now.read == 0 { now.rows_read } else { 0 })
+    }
+
+    fn is_reading(&self) -> bool {
+        let activity = self.progress.snapshot().seen.activity;
+        !["standing-by", "queued"].contains(&activity.name())
+    }
+
+    async fn run(self) {
+        let mut position = self.position();
+        let (mut due, mut interval) = (Instant::now() + STALE_AFTER, MIN_INTERVAL);
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let previous = std::mem::replace(&mut position, self.position());
+            if position != previous {
+                (due, interval) = (Instant::now() + STALE_AFTER, MIN_INTERVAL);
+                // A reconnect resets the read frontier.
+                if previous.0 != 0 && position.0 > previous.0 {
+                    self.report(None);
+                }
+            } else if Instant::now() >= due && self.is_reading() {
+                if let Some(finding) = self.probe.run().await {
+                    self.report(finding);
+                }
+                due = Instant::now() + interval;
+                interval = (interval * 2).min(MAX_INTERVAL);
+            }
+        }
+    }
+
+    fn report(&self, finding: Option<Finding>) {
+        let sink_id = &self.sink_id;
+        let Some(Finding { staleness, error }) = finding else {
+            self.failures.recovered(&[SOURCE]);
+            if let Some(past) = self.progress.set_staleness(None) {
+                tracing::info!(%sink_id, "{} advances again", past.object);
+            }
+            return;
+        };
+        let command = error.and_then(|error| {
+            self.failures.failed(CallFailure {
+                call: SOURCE,
+                code: "source-stalled".into(),
+                message: staleness.to_string(),
+                response: Some(error),
+                trace: None,
+            })
+        });
+        let previous = self.progress.set_staleness(Some(staleness.clone()));
+        if previous.as_ref() != Some(&staleness) {
+            let pointer = command.map(|it| format!("; its error is shown by `{it}`"));
+            tracing::warn!(%sink_id, "{staleness}{}", pointer.unwrap_or_default());
+            let event = format!("{} stopped advancing", staleness.object);
+            self.progress.record_warning("stale", event);
+        }
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.progress.set_staleness(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Describes rows of schema, name, type and status. A stalled one has an error.
+    fn describe(rows: &[[&str; 4]], allowed: Option<&str>) -> (String, Option<String>) {
+        let row = |row: &[&str; 4]| -> Vec<Option<String>> {
+            let error = (row[3] == "stalled").then(|| format!("error of {}", row[1]));
+            let values = ["db"].iter().chain(row).map(|it| Some((*it).to_owned()));
+            values.chain([error]).collect()
+        };
+        let rows = rows.iter().map(row).collect();
+        let allowed = allowed.map(|it| vec![it.to_owned()]);
+        let (sources, error) = stopped_sources(&Table { rows }, allowed.as_deref());
+        let staleness = Staleness {
+            object: "m".into(),
+            frontier: now_ms() - 630_000,
+            sources,
+        };
+        (staleness.to_string(), error.map(|it| it.body))
+    }
+
+    #[test]
+    fn a_paused_source_is_named_without_its_tables() {
+        let rows = [
+            ["rb", "bids", "table", "paused"],
+            ["rb", "src", "load-generator", "paused"],
+            ["rb", "other", "kafka", "running"],
+        ];
+        let text = "the data in m is 10 minutes old, because the source db.rb.src is paused";
+        assert_eq!(describe(&rows, None), (text.into(), None));
+        assert!(describe(&rows[2..], None).0.contains("old; check its"));
+    }
+
+    #[test]
+    fn a_tenant_sees_neither_names_nor_errors_outside_its_objects() {
+        let rows = [
+            ["raw", "a", "postgres", "stalled"],
+            ["raw", "b", "table", "stalled"],
+        ];
+        let hidden = "the data in m is 10 minutes old, because a source outside the tenant's \
+                      objects is stalled";
+        assert_eq!(describe(&rows, Some("db.acme.*")), (hidden.into(), None));
+        let (text, error) = describe(&rows, Some("db.raw.*"));
+        assert!(text.ends_with("the source db.raw.a is stalled"), "{text}");
+        assert_eq!(error.as_deref(), Some("error of a"));
+    }
+
+    #[test]
+    fn only_an_old_open_frontier_is_stale() {
+        assert!(is_stale(now_ms() - 60_000));
+        for frontier in [0, CLOSED, now_ms() + 3_600_000] {
+            assert!(!is_stale(frontier));
+        }
+    }
+}
