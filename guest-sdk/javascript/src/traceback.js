@@ -1,4 +1,4 @@
-// Exceptions with their stack traces, for `test` and `dev`.
+// Exceptions with their stack traces, for `test`, `dev` and `status --failure`.
 
 /** The host keeps 8 KiB. */
 const MAX_LENGTH = 4000;

@@ -16,7 +16,7 @@ pub fn log_panics() {
     }));
 }
 
-/// Like [`log_panics`], but the text, which may quote a row, is shown only by `test` and `dev`.
+/// Like [`log_panics`], but the text, which may quote a row, is never logged.
 pub(crate) fn report_panics() {
     #[cfg(target_arch = "wasm32")]
     std::panic::set_hook(Box::new(|panic| {

@@ -83,7 +83,7 @@ impl Probe {
     }
 
     /// Returns `None` if Materialize does not say, and `Some(None)` if nothing is stale.
-    async fn run(&self) -> Option<Option<Finding>> {
+    async fn run(&mut self) -> Option<Option<Finding>> {
         let _permit = CONNECTIONS.acquire().await.ok()?;
         let mut source = self.source.unconnected();
         let found = timeout(TIMEOUT, self.ask(&mut source)).await.ok()?;
@@ -91,7 +91,7 @@ impl Probe {
         found
     }
 
-    async fn ask(&self, source: &mut Materialize) -> Option<Option<Finding>> {
+    async fn ask(&mut self, source: &mut Materialize) -> Option<Option<Finding>> {
         let cluster = look_up::connect(source, self.cluster.as_deref()).await;
         let cluster = cluster.ok()?;
         let objects = look_up::look_up_all(source, &self.names, &cluster).await;
@@ -201,7 +201,7 @@ impl Watcher {
         !["standing-by", "queued"].contains(&activity.name())
     }
 
-    async fn run(self) {
+    async fn run(mut self) {
         let mut position = self.position();
         let (mut due, mut interval) = (Instant::now() + STALE_AFTER, MIN_INTERVAL);
         loop {
@@ -214,7 +214,8 @@ impl Watcher {
                     self.report(None);
                 }
             } else if Instant::now() >= due && self.is_reading() {
-                if let Some(finding) = self.probe.run().await {
+                let found = self.probe.run().await;
+                if let Some(finding) = found {
                     self.report(finding);
                 }
                 due = Instant::now() + interval;

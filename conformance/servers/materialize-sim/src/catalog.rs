@@ -22,6 +22,7 @@ CREATE TABLE mz_internal.mz_frontiers (object_id TEXT(25,-1), read_frontier INT(
 CREATE TABLE mz_internal.mz_subscriptions (id TEXT(25,-1), session_id TEXT(2950,-1), cluster_id TEXT(25,-1), created_at TEXT(1184,-1), referenced_object_ids TEXT(16384,-1));
 CREATE TABLE mz_internal.mz_history_retention_strategies (id TEXT(25,-1), strategy TEXT(25,-1), value TEXT(3802,-1));
 CREATE TABLE mz_catalog.mz_sources (id TEXT(25,-1), name TEXT(25,-1), envelope_type TEXT(25,-1));
+CREATE TABLE mz_internal.mz_source_statuses (id TEXT(25,-1), name TEXT(25,-1), type TEXT(25,-1), status TEXT(25,-1), error TEXT(25,-1), details TEXT(3802,-1));
 CREATE TABLE mz_internal.mz_object_dependencies (object_id TEXT(25,-1), referenced_object_id TEXT(25,-1));
 CREATE TABLE mz_internal.mz_object_transitive_dependencies (object_id TEXT(25,-1), referenced_object_id TEXT(25,-1));
 CREATE TABLE mz_internal.mz_materialized_view_refresh_strategies (materialized_view_id TEXT(25,-1), type TEXT(25,-1), interval TEXT(1186,-1));
@@ -141,6 +142,12 @@ pub(crate) fn catalog(connection: &Connection, world: &World, sql: &str) -> rusq
             insert(
                 "mz_catalog.mz_sources",
                 params![id, name.item, "materialize"],
+            )?;
+        }
+        if let Some(it) = inner.source_statuses.get(&object.id()) {
+            insert(
+                "mz_internal.mz_source_statuses",
+                params![id, name.item, it.kind, it.status, it.error, it.details()],
             )?;
         }
         if let Some(definition) = object.definition.get() {

@@ -65,6 +65,7 @@ mod select;
 mod server;
 mod session;
 mod slice;
+mod source_status;
 mod startup;
 mod statement;
 mod temporary_view;

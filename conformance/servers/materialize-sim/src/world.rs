@@ -101,6 +101,7 @@ pub(crate) struct Inner {
     pub(crate) scram: Option<Arc<crate::scram::Scram>>,
     /// Sources with `ENVELOPE MATERIALIZE`, by catalog id.
     pub(crate) own_timelines: BTreeSet<u64>,
+    pub(crate) source_statuses: BTreeMap<u64, crate::source_status::SourceStatus>,
     /// The error for all queries of the catalog.
     pub(crate) catalog_failure: Option<Failure>,
     pub(crate) statement_failure: Option<(String, Failure)>,
@@ -177,6 +178,7 @@ impl World {
                 password: None,
                 scram: None,
                 own_timelines: BTreeSet::new(),
+                source_statuses: BTreeMap::new(),
                 catalog_failure: None,
                 statement_failure: None,
                 extra_size: 0,

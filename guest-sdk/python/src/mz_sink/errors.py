@@ -101,7 +101,7 @@ def describe(raised: BaseException, call: str) -> str:
     if call in CALLS_WITH_ROWS:
         return (
             f"{call} raised {cut(type(raised).__name__, 100)}{place(raised)}; its message may "
-            "quote rows, so only `mz-wasm-sink test` and `dev` show it"
+            "quote rows, so it is not logged"
         )
     try:
         told: list[BaseException] = []

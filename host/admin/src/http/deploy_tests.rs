@@ -152,6 +152,18 @@ async fn only_a_recovery_token_lets_a_tenant_recover_and_only_its_own_sinks() {
             assert_eq!(outcome, expected, "{token} {sink} {route}");
         }
     }
+    for (peer, token, sink, expected) in [
+        (LOOPBACK, RECOVERY, "acme/a", "ok"),
+        (LOOPBACK, RECOVERY, "acme/moved", "other-shard"),
+        (LOOPBACK, RECOVERY, "other/b", "unknown-sink"),
+        (REMOTE, RECOVERY, "acme/a", "tls-required"),
+        (LOOPBACK, OPS, "acme/a", "no-values"),
+        (LOOPBACK, DEPLOY, "acme/a", "read-only"),
+        (LOOPBACK, STATUS, "acme/a", "read-only"),
+    ] {
+        let outcome = send(peer, token, sink, "GET failure").await;
+        assert_eq!(outcome, expected, "{token} {sink}");
+    }
     for route in ["POST pause", "POST rollback"] {
         assert_eq!(send(LOOPBACK, RECOVERY, "acme/a", route).await, "read-only");
     }

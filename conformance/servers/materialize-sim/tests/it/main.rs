@@ -7,6 +7,7 @@ mod names;
 mod recorded;
 mod replay;
 mod session;
+mod source_statuses;
 mod stock;
 mod subscribe;
 mod support;

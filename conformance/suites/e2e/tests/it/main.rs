@@ -20,6 +20,7 @@ mod kit;
 mod known_faults;
 mod kubernetes;
 mod languages;
+mod last_failure;
 mod lease;
 mod limits;
 mod manual;

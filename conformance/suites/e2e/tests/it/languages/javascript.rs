@@ -187,6 +187,15 @@ async fn a_write_that_may_have_lost_rows_fails_and_its_error_quotes_none() {
         let output = host.output();
         assert!(output.contains("trying again"), "{output}");
         assert!(!output.contains("\"k\":77"), "{output}");
+        let config = std::fs::read_to_string(kv.world.file("mz-wasm-sink.toml")).unwrap();
+        let status = spawn(&kv.world, kv.component(), &config, "status --failure");
+        let shown = status.end(PATIENCE).await.unwrap().assert_clean();
+        let expected = match client {
+            "unchecked" => "ordered by a fault rule",
+            "throws" => "\ntrace:\n",
+            _ => "write",
+        };
+        assert!(shown.contains(expected), "{shown}");
     }
 }
 

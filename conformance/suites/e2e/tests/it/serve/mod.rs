@@ -4,6 +4,7 @@
 mod budget;
 mod deploy;
 mod hostile_files;
+mod last_failure;
 mod limits;
 mod plan;
 mod queries;
