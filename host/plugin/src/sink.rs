@@ -1,6 +1,7 @@
 //! A sink component that the driver can call.
 
 mod page_size;
+mod recording;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::call::Clocks;
 use crate::capability::Capabilities;
 use crate::component::{Instance, SinkComponent};
 use crate::convert::{self, host_failure};
-use crate::failed_call::{self, Evidence, FailureRecorder};
+use crate::failed_call::FailureRecorder;
 use crate::host::{Account, Counts};
 use crate::interpose::Interposer;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
@@ -410,43 +411,6 @@ impl PluginSink {
         })?;
         let clocks = instance.store.data_mut().begin_call();
         Ok((instance, clocks))
-    }
-
-    /// Ends a call, and records its outcome.
-    fn end_call<T>(
-        &mut self,
-        call: &'static str,
-        instance: Instance,
-        result: wasmtime::Result<Result<T, types::Error>>,
-    ) -> Result<T, SinkError> {
-        let evidence = Evidence {
-            responses: instance.store.data().host.reporter.responses(),
-            ..self.evidence(result.as_ref().err())
-        };
-        let result = self.put_back(instance, result);
-        self.record(call, evidence, result)
-    }
-
-    fn evidence(&self, trap: Option<&wasmtime::Error>) -> Evidence {
-        Evidence {
-            exception: self.account.trace.take(),
-            stack: trap.and_then(failed_call::stack),
-            ..Evidence::default()
-        }
-    }
-
-    fn record<T>(
-        &self,
-        call: &'static str,
-        evidence: Evidence,
-        mut result: Result<T, SinkError>,
-    ) -> Result<T, SinkError> {
-        match (self.recorder.as_deref(), &mut result) {
-            (Some(recorder), Ok(_)) => recorder.succeeded(call),
-            (Some(recorder), Err(error)) => evidence.record(recorder, call, error),
-            (None, _) => {}
-        }
-        result
     }
 
     /// Puts the instance back unless it trapped.

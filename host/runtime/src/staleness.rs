@@ -22,6 +22,9 @@ use crate::materialize::Materialize;
 /// Frontiers normally advance every second.
 const STALE_AFTER: Duration = Duration::from_secs(15);
 
+/// A frontier can be a little ahead of the clock, so a worker waits longer before it asks.
+const FIRST_CHECK: Duration = Duration::from_secs(20);
+
 /// The time between two checks of one standstill, which doubles up to the maximum.
 pub const MIN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -203,12 +206,12 @@ impl Watcher {
 
     async fn run(mut self) {
         let mut position = self.position();
-        let (mut due, mut interval) = (Instant::now() + STALE_AFTER, MIN_INTERVAL);
+        let (mut due, mut interval) = (Instant::now() + FIRST_CHECK, MIN_INTERVAL);
         loop {
             sleep(POLL_INTERVAL).await;
             let previous = std::mem::replace(&mut position, self.position());
             if position != previous {
-                (due, interval) = (Instant::now() + STALE_AFTER, MIN_INTERVAL);
+                (due, interval) = (Instant::now() + FIRST_CHECK, MIN_INTERVAL);
                 // A reconnect resets the read frontier.
                 if previous.0 != 0 && position.0 > previous.0 {
                     self.report(None);

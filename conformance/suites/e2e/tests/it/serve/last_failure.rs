@@ -43,10 +43,7 @@ async fn only_a_recovery_token_and_the_local_user_see_a_response_until_remove() 
 
     let file = fixture.directory.path("state/acme/s0/last.failure");
     assert!(file.exists());
-    fixture
-        .run(DEPLOY, "remove s0 --yes")
-        .await
-        .prints("removed");
+    fixture.run(DEPLOY, "remove s0").await.prints("removed");
     assert!(!file.exists());
 }
 
