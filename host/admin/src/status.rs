@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use mz_sink_core::message::{Audience, Message};
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Snapshot;
 use mz_sink_health::{Activity, Observation, StuckReason};
@@ -174,10 +175,10 @@ struct GapResponse {
 impl StatusResponse {
     pub(crate) fn of(record: &Record) -> Self {
         let loading = record.progress.loading();
-        let status = Status::of(record);
+        let (status, message) = Status::with_message(record);
         Self {
             is_retrying: status.is_retrying(),
-            diagnostic: status.diagnostic(),
+            diagnostic: status.diagnose(message.as_ref(), record.audience()),
             refused_change: record.refused_change(),
             stale: record.progress.staleness().map(Stale::from),
             status,
@@ -203,11 +204,21 @@ fn millis(time: Duration) -> u64 {
 impl Status {
     /// The status of a sink now.
     pub fn of(record: &Record) -> Self {
+        Self::with_message(record).0
+    }
+
+    /// Also returns the message of its last error.
+    fn with_message(record: &Record) -> (Self, Option<Message>) {
         let worker = record.progress.snapshot();
         let seen = seen(record, &worker);
         let stuck = record.progress.stuck(&seen);
         let (about, usage) = record.component();
-        Self {
+        let last = record.progress.last_message();
+        let audience = Audience {
+            restarts: stuck == Some(StuckReason::Failing),
+            ..record.audience()
+        };
+        let status = Self {
             tenant: record.name.tenant.clone(),
             sink: record.name.sink.clone(),
             sink_id: record.sink_id.clone(),
@@ -220,9 +231,9 @@ impl Status {
                     .to_string()
                     .replace("TENANT/NAME", &record.name.to_string()),
             }),
-            last_error: record.progress.last_error().map(|error| Failure {
-                code: error.code,
-                text: error.text,
+            last_error: last.as_ref().map(|(error, message)| Failure {
+                code: error.code.clone(),
+                text: message.text(&audience),
                 ago_ms: millis(error.ago),
             }),
             failures: worker.failures,
@@ -245,6 +256,7 @@ impl Status {
             memory_bytes: worker.memory,
             disk_bytes: worker.spilled,
             component_memory_bytes: usage.most(Limit::Memory),
-        }
+        };
+        (status, last.map(|(_, message)| message))
     }
 }

@@ -14,8 +14,8 @@ pub(crate) mod settings;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize};
 
-pub use crate::message::{Message, command};
-use crate::view_identity::ViewIdentity;
+use crate::message::{Message, command};
+pub use crate::view_identity::ViewIdentity;
 pub(crate) use annotations::Annotations;
 pub(crate) use component::Component;
 

@@ -243,7 +243,7 @@ impl Worker {
             let error = SessionError::from(CatalogError::Awaited(one_line(&name)));
             tracing::warn!(sink_id = %config.sink_id, "{error}");
             self.progress.begin();
-            self.progress.mention(error.code(), &error.to_string());
+            self.progress.mention_message(error.code(), error.message());
             tokio::select! {
                 () = fall_through::wait(&self.deployment, &name) => {}
                 true = async { shutdown.wait_for(|is_asked| *is_asked).await.is_ok() } => {
@@ -287,15 +287,9 @@ impl Worker {
             Outcome::Finished | Outcome::ShutDown => Ok(()),
             Outcome::Failed(error @ SessionError::CheckpointMissing) => {
                 let earlier = state.earlier_sinks();
-                Err(Failure::needs_operator(
-                    error.code(),
-                    format!("{error}{earlier}"),
-                ))
+                Err(Failure::of_session(&error).map_message(|it| it.append(earlier)))
             }
-            Outcome::Failed(error) if error.needs_operator() => {
-                Err(Failure::needs_operator(error.code(), error))
-            }
-            Outcome::Failed(error) => Err(Failure::failed(error.code(), error)),
+            Outcome::Failed(error) => Err(Failure::of_session(&error)),
         }
     }
 }

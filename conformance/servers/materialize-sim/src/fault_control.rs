@@ -48,6 +48,7 @@ impl Control {
     }
 
     /// Prints intervals and arrays as v26.40 does, instead of v26.23, in new statements and subscriptions.
+    /// New sessions also report that version.
     #[doc(hidden)]
     pub fn set_new_spellings(&self, enabled: bool) {
         self.world.inner().printer.has_new_spellings = enabled;

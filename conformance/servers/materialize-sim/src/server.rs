@@ -23,6 +23,8 @@ use crate::world::{TimeLimits, World};
 
 /// The version of the server in this repository's recordings.
 const VERSION: &str = "v26.23.0-dev.0 (b861406cf)";
+/// The version once it prints the new spellings.
+const UPGRADED_VERSION: &str = "v26.40.0 (simulated)";
 
 /// A client must complete its login within this time.
 const STARTUP_LIMIT: Duration = Duration::from_secs(30);
@@ -226,9 +228,13 @@ async fn connection(
     let started = startup::accept(socket, tls.as_ref(), access, &world);
     match tokio::time::timeout(STARTUP_LIMIT, started).await {
         Ok(Ok(Some((wire, client)))) => {
-            Session::new(world, wire, &client, &options.version, pid)
-                .run()
-                .await;
+            let is_upgraded = world.inner().printer.has_new_spellings;
+            let version = if is_upgraded {
+                UPGRADED_VERSION
+            } else {
+                &options.version
+            };
+            Session::new(world, wire, &client, version, pid).run().await;
         }
         Ok(Ok(None) | Err(Stop::Gone)) => {}
         Ok(Err(Stop::Sql(error))) => tracing::debug!(message = error.message, "a bad startup"),

@@ -111,6 +111,25 @@ impl Host {
         Self::spawn(command, arguments, folder, variables)
     }
 
+    /// As [`Self::start_from`], for a command line that `sh` interprets.
+    ///
+    /// # Errors
+    /// Returns an error if it cannot be started.
+    pub fn start_in_shell(
+        directory: &Path,
+        line: &str,
+        folder: &Path,
+        variables: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
+        let arguments = line.strip_prefix("mz-wasm-sink ");
+        let arguments =
+            arguments.with_context(|| format!("not a command of the program: {line}"))?;
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("exec \"$0\" {arguments}")]);
+        command.arg(programs::program()?).current_dir(directory);
+        Self::spawn(command, &[], folder, variables)
+    }
+
     fn spawn(
         mut command: Command,
         arguments: &[&std::ffi::OsStr],

@@ -176,6 +176,26 @@ fn a_sink_that_restarts_by_itself_is_not_told_to() {
     assert_eq!(lines(&message, &audience), "it failed");
 }
 
+#[test]
+fn a_refusal_by_a_network_policy_is_explained() {
+    use crate::classify::{Phase, classify};
+    use crate::server_error::{ErrorKind, ServerError};
+
+    let error = ServerError {
+        kind: ErrorKind::Server,
+        code: Some("MZ011".into()),
+        message: "session denied".into(),
+        detail: Some("Access denied for address 192.0.2.1".into()),
+        hint: None,
+    };
+    let class = classify(Phase::SetUp, error.code.as_deref(), &error.message);
+    let message = crate::session::SessionError::Server { class, error }.message();
+    for audience in [Audience::default(), Audience::library()] {
+        let help = message.layout(&audience).help.unwrap_or_default();
+        assert!(help.starts_with("a network policy"), "{help}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         rng_seed: proptest::test_runner::RngSeed::Fixed(1),

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
+use mz_sink_core::excerpt::MAX_MESSAGE;
 use mz_sink_core::ledger::Gap;
+use mz_sink_core::message::Message;
 use mz_sink_core::release::Start;
 use mz_sink_core::session::Notice;
 use mz_sink_core::types::CLOSED;
@@ -34,7 +35,7 @@ struct Margin {
 #[derive(Debug)]
 struct Failed {
     code: String,
-    text: String,
+    message: Message,
     at: Instant,
 }
 
@@ -115,29 +116,30 @@ impl Course {
         self.is_history_lost = false;
     }
 
-    pub(super) fn failed(&mut self, code: &str, text: String, now: Instant) {
+    pub(super) fn failed(&mut self, code: &str, message: Message, now: Instant) {
         self.failing_since.get_or_insert(now);
         // A wait must not hide a failing target.
         self.queued_since = None;
-        self.tell(code, text, now);
+        self.tell(code, message, now);
     }
 
     /// Notes something that went wrong beside the worker.
-    pub(super) fn tell(&mut self, code: &str, text: String, now: Instant) {
+    pub(super) fn tell(&mut self, code: &str, message: Message, now: Instant) {
         self.last_error = Some(Failed {
             code: code.to_owned(),
-            text: excerpt(&text, MAX_MESSAGE).into(),
+            message: message.bounded(MAX_MESSAGE),
             at: now,
         });
     }
 
-    pub(super) fn last_error(&self, now: Instant) -> Option<LastError> {
+    pub(super) fn last_error(&self, now: Instant) -> Option<(LastError, Message)> {
         let failed = self.last_error.as_ref()?;
-        Some(LastError {
+        let error = LastError {
             code: failed.code.clone(),
-            text: failed.text.clone(),
+            text: failed.message.to_string(),
             ago: now.saturating_duration_since(failed.at),
-        })
+        };
+        Some((error, failed.message.clone()))
     }
 
     /// Takes a notice, when `committed` is the committed frontier.
@@ -164,7 +166,7 @@ impl Course {
                 error, failures, ..
             } => {
                 self.failures = *failures;
-                self.failed(error.code(), error.to_string(), now);
+                self.failed(error.code(), error.message(), now);
             }
             Notice::GapClosed(gap) => {
                 self.last_gap = Some(gap.clone());

@@ -15,7 +15,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
 use mz_sink_core::ledger::Gap;
+use mz_sink_core::message::Message;
 use mz_sink_core::session::{Notice, Outcome};
 use mz_sink_core::types::CLOSED;
 use mz_sink_health::{Activity, Observation};
@@ -214,7 +216,7 @@ impl Progress {
         let mut course = lock(&self.course);
         // An error of the worker itself says more.
         if let Some((_, message)) = failure.filter(|_| course.failing_since.is_none()) {
-            course.tell("names-unchecked", message.to_owned(), Instant::now());
+            course.tell("names-unchecked", Message::parse(message), Instant::now());
         }
         let since = failure.map(|(since, _)| since);
         std::mem::replace(&mut course.names_unchecked_since, since).is_none()
@@ -270,13 +272,28 @@ impl Progress {
 
     /// The last thing that went wrong. It may be over.
     pub fn last_error(&self) -> Option<LastError> {
+        Some(self.last_message()?.0)
+    }
+
+    /// [`Self::last_error`] with its remedy as data. Internal.
+    #[doc(hidden)]
+    pub fn last_message(&self) -> Option<(LastError, Message)> {
         lock(&self.course).last_error(Instant::now())
     }
 
     /// Notes something that went wrong outside of a worker, such as a change of a file that cannot be
     /// used. A worker that goes on does not count as failing.
     pub fn mention(&self, code: &str, text: &str) {
-        lock(&self.course).tell(code, text.to_owned(), Instant::now());
+        self.mention_message(
+            code,
+            Message::parse_error(code, &excerpt(text, MAX_MESSAGE)),
+        );
+    }
+
+    /// [`Self::mention`] with a typed remedy. Internal.
+    #[doc(hidden)]
+    pub fn mention_message(&self, code: &str, message: Message) {
+        lock(&self.course).tell(code, message, Instant::now());
     }
 
     /// A worker begins.
@@ -299,7 +316,7 @@ impl Progress {
         self.set_loading(None);
         if let Outcome::Failed(error) = outcome {
             let mut course = lock(&self.course);
-            course.failed(error.code(), error.to_string(), Instant::now());
+            course.failed(error.code(), error.message(), Instant::now());
             course.is_history_lost = error.code() == "history-lost";
         }
     }

@@ -20,6 +20,7 @@ use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_core::check::Level;
+use mz_sink_core::message::{Audience, Form, Message, Part};
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Builtin, UpstreamSlot, grants};
 
@@ -31,8 +32,6 @@ use crate::resources::SharedResources;
 use crate::shard::Shard;
 use crate::source::WritableDirectory;
 use files::SinkFiles;
-
-const ONLY_OPERATOR: &str = ". Only the operator can change grants";
 
 /// Implements `deploy`, `rollback` and `remove` of the admin API.
 pub struct Deployer {
@@ -202,12 +201,20 @@ impl Deployer {
         } else if !is_unchanged {
             outcome::replaced(&self.fleet, name, &sink).await;
         }
-        // The causes advise whoever runs the process.
-        let advice = if cause.detail.contains("resnapshot") {
-            ". To keep such a change: `pause` the sink, deploy it again, `resnapshot` it (which \
-             needs the operator or a recovery token), and `resume` it"
-        } else if cause.detail.contains("[grants]") {
-            ONLY_OPERATOR
+        // The sink has been rolled back, so a snapshot would be one of the previous version.
+        let message = Message::parse(&cause.detail);
+        let is_snapshot = |it: &Part| {
+            matches!(
+                it,
+                Part::Command {
+                    name: "resnapshot",
+                    ..
+                }
+            )
+        };
+        let advice = if message.parts().any(is_snapshot) {
+            ". To keep such a change, run `mz-wasm-sink pause`, deploy again, and run `mz-wasm-sink \
+             resnapshot` (which needs the operator or a recovery token) and `mz-wasm-sink resume`"
         } else {
             ""
         };
@@ -232,13 +239,9 @@ impl Deployer {
         };
         let worker = launcher.launch(sink.clone(), None, None).await;
         let mut worker = worker.map_err(|failure| {
-            let text = self.relative(failure.text());
-            let advice = if text.contains("[grants]") {
-                ONLY_OPERATOR
-            } else {
-                ""
-            };
-            Problem::bad_request(failure.code(), text + advice)
+            let audience = Audience::of_named(Form::Tenant, &name.to_string());
+            let text = self.relative(failure.message().text(&audience));
+            Problem::bad_request(failure.code(), text)
         })?;
         let findings = grants::check_imports(worker.deployment());
         match findings

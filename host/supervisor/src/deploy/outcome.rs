@@ -54,8 +54,9 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Prob
     let started = started?;
     let retries = progress.retries.saturating_sub(started.retries);
     if retries >= PROBATION_RETRIES || is_late && retries > 0 {
-        let error = record.progress.last_error()?;
-        return Some(Err(Problem::conflict(&error.code, error.text)));
+        let (error, message) = record.progress.last_message()?;
+        let text = message.text(&record.audience());
+        return Some(Err(Problem::conflict(&error.code, text)));
     }
     let has_claimed = progress.epoch != started.epoch;
     (is_late && has_claimed || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))

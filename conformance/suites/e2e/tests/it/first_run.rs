@@ -2,6 +2,7 @@
 //! runs these tests against an installed one.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod advice;
 mod flags;
 mod packages;
 mod typed_values;

@@ -31,7 +31,7 @@ pub struct Arguments {
 /// When a process cannot be asked.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let sinks = block_on(arguments.place.sinks())?;
-    let sinks: Vec<_> = sinks.into_iter().map(|(_, status)| status).collect();
+    let mut sinks: Vec<_> = sinks.into_iter().map(|(_, status)| status).collect();
     if arguments.json {
         let stale = block_on(stale_sinks(&arguments.place))?;
         let lines = sinks.iter().map(|sink| {
@@ -46,6 +46,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         return output::print("no sink is running\n");
     }
     let notes = block_on(notes(&arguments.place))?;
+    for sink in &mut sinks {
+        let selector = arguments.place.selector(&name(sink));
+        let error = sink.last_error.iter_mut().map(|it| &mut it.text);
+        for text in error.chain(sink.stuck.iter_mut().map(|it| &mut it.text)) {
+            *text = selector.qualify_text(text);
+        }
+    }
     output::print(&table(&sinks, &notes))
 }
 

@@ -39,8 +39,22 @@ impl Site {
         let deletes = gone.map(|row| (row, -1)).collect();
         self.control.apply("data.s", deletes).unwrap();
         self.control.start();
-        logged(host, "during the gap", 1).await;
+        logged(host, "claimed the sink", 2).await;
         self.committed(host).await;
+    }
+
+    /// Upgrades the server with its history, and then deletes the row whose key is respelled.
+    async fn upgrade_with_history(&self, host: &mut Host) {
+        self.committed(host).await;
+        self.control.stop();
+        self.control.set_new_spellings(true);
+        self.control.start();
+        logged(host, "may print other keys", 1).await;
+        let time = self.control.frontier("data.s").unwrap().unwrap() - 1;
+        let rows = self.control.fold("data.s", time).unwrap().into_keys();
+        let respelled = rows.filter(|row| row[1].as_deref() == Some("key"));
+        let deletes = respelled.map(|row| (row, -1)).collect();
+        self.control.apply("data.s", deletes).unwrap();
     }
 
     /// `OP KEY` for each new event, sorted.
@@ -91,6 +105,61 @@ async fn a_document_moves_to_the_id_of_its_new_spelling() {
     assert!(output.contains("2 rows are equal"), "{output}");
     site.sql(&["DELETE FROM data.s WHERE v = 'key'"]).await;
     until(&mut host, async |_| site.documents().await.len() == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn no_document_stays_under_its_old_id_if_the_history_is_retained() {
+    let site = Site::with_interval_key().await;
+    site.control.set_retention(ORDERS, 3_600_000).unwrap();
+    site.init_turbopuffer().await;
+    let mut host = site.start("run");
+    site.upgrade_with_history(&mut host).await;
+    until(&mut host, async |_| site.documents().await.len() == 2).await;
+    terminate(host).await;
+    let output = site.command("run --once", 0).await;
+    assert!(!output.contains("may print other keys"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn redis_keeps_no_key_in_the_old_spelling() {
+    let site = Site::with_interval_key().await;
+    site.control.set_retention(ORDERS, 3_600_000).unwrap();
+    let redis = redis_server::Server::start(&[]).await.unwrap();
+    site.init(
+        &format!("redis --from public.orders --key k --to {}", redis.url()),
+        "",
+    )
+    .await;
+    let mut host = site.start("run");
+    site.upgrade_with_history(&mut host).await;
+    site.committed(&mut host).await;
+    let output = site.command("verify", 0).await;
+    assert!(output.contains("2 rows are equal"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn opensearch_keeps_no_document_in_the_old_spelling() {
+    let site = Site::with_interval_key().await;
+    site.control.set_retention(ORDERS, 3_600_000).unwrap();
+    let server = opensearch_sim::Server::start(Default::default())
+        .await
+        .unwrap();
+    site.init(
+        &format!(
+            "opensearch --from public.orders --key k --to {}",
+            server.url()
+        ),
+        "",
+    )
+    .await;
+    let mut host = site.start("run");
+    site.upgrade_with_history(&mut host).await;
+    site.committed(&mut host).await;
+    let output = site.command("verify", 0).await;
+    assert!(output.contains("2 rows are equal"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -102,6 +102,14 @@ async fn a_project_that_is_also_deployed_is_told_which_sink_a_command_acts_on() 
     };
     run(RECOVERY, "run --once").await.assert_clean();
 
+    let home = directory.path("../home");
+    let mut local = Host::start_from(&home, &["run".as_ref()], &home, &[]).unwrap();
+    super::says(&mut local, "claimed the sink").await;
+    let paused = run(RECOVERY, "pause mine").await;
+    paused.assert(2, &["does not act on the sink run/mine"]);
+    local.terminate().unwrap();
+    local.end(PATIENCE).await.unwrap().assert_clean();
+
     let served = format!("the sink acme/s0 of the process at {url}");
     for words in [
         "status",
