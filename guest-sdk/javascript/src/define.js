@@ -153,6 +153,10 @@ class ChangedRow {
     return this._change.key;
   }
 
+  get time() {
+    return this._change.time;
+  }
+
   get values() {
     return this._change.row;
   }
@@ -204,10 +208,6 @@ class SinkEvent extends ChangedRow {
 
   get op() {
     return this._change.op;
-  }
-
-  get time() {
-    return this._change.time;
   }
 
   get idempotencyKey() {

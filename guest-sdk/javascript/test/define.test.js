@@ -39,6 +39,15 @@ test('rows have an id, a key and exact values', async () => {
   ]);
 });
 
+test('puts and deletes have the timestamp of their change', async () => {
+  const { sink, calls } = await recording();
+  await sink.write([put({ id: 1 }, { time: 7n }), remove({ id: 2 }, { time: 8n })]);
+  assert.deepEqual(
+    calls.map(({ rows }) => rows[0].time),
+    [8n, 7n],
+  );
+});
+
 test('a call has one view, at most 1,000 rows and about 1 MiB', async () => {
   const { sink, calls } = await recording();
   const many = Array.from({ length: 2001 }, (_, id) => put({ id }));

@@ -42,6 +42,12 @@ export interface RowKey {
   readonly key: (string | null)[];
 }
 
+/** What `put` and `delete` also get with each row. */
+export interface Timestamped {
+  /** Materialize timestamp of the change in milliseconds, for targets with versioned writes. */
+  readonly time: bigint;
+}
+
 /** `JSON.stringify` writes a row exactly, as an object with `mz_id` and its columns. */
 export interface KeyedRow<Typed = false> extends RowKey {
   readonly values: Typed extends true ? TypedRow : Row;
@@ -96,16 +102,19 @@ interface SinkDefinition<Types, Typed> {
 /** A leased sink. Each method must be idempotent, and finish only when its change is applied. */
 export interface KeyedSinkDefinition<Types, Typed = false> extends SinkDefinition<Types, Typed> {
   /** Creates or replaces rows. */
-  put(rows: KeyedRow<Typed>[], context: WriteContext<Types>): unknown;
+  put(rows: (KeyedRow<Typed> & Timestamped)[], context: WriteContext<Types>): unknown;
   /** Deletes rows, which may not exist. */
-  delete(keys: RowKey[], context: WriteContext<Types>): unknown;
+  delete(keys: (RowKey & Timestamped)[], context: WriteContext<Types>): unknown;
   /**
    * Deletes all rows of a view, which may have none. Called before every snapshot, including the
    * first, and by `retire`. Without it, any snapshot after the first attempt
    * fails with `snapshot-needs-clear`, unless `overwrite_on_snapshot` is set.
    */
   clear?(view: View, context: CallContext<Types>): unknown;
-  /** Returns at most `max` stored rows, for `verify` and `test`. */
+  /**
+   * Returns at most `max` stored rows, for `verify`, `check` and `test`. Returns `{ rows: [] }` while
+   * the view's table does not exist.
+   */
   list?(
     view: View,
     context: CallContext<Types> & { after: string | undefined; max: number },

@@ -18,6 +18,14 @@ class HttpTest(unittest.TestCase):
         self.assertEqual(request.headers, {"x-a": "b", "content-type": "application/json"})
         self.assertEqual(request.text, '{"a": "é"}')
 
+    def test_auth_sends_basic_authentication(self) -> None:
+        fake = FakeHttp(lambda request: Reply(204))
+        http.post(URL, auth=("user", "pass"), headers={"Authorization": "other"})
+        self.assertEqual(fake.requests[0].headers, {"authorization": "Basic dXNlcjpwYXNz"})
+        for wrong in ("ab", ("user", None), ("user",)):
+            with self.assertRaisesRegex(TypeError, "auth must be a pair"):
+                http.post(URL, auth=wrong)
+
     def test_what_is_no_text_is_told_by_its_name_and_not_its_value(self) -> None:
         with self.assertRaisesRegex(TypeError, "the header x-count must be a str, not a int"):
             http.get(URL, headers={"x-count": 5})  # type: ignore[dict-item]

@@ -108,7 +108,7 @@ pub trait DocumentStore: DeserializeOwned + JsonSchema {
 
 /// Lets `verify` and `test` read a [`DocumentStore`]: export [`ReadBack`] too.
 pub trait ListDocuments: DocumentStore {
-    /// See [`ReadBack::rows`].
+    /// See [`ReadBack::rows`]. The page is `[]` while the view's collection does not exist.
     fn list(&self, host: &impl Host, view: &str, after: Option<&[u8]>, max: u32) -> Result<Page>;
 }
 

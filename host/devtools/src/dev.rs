@@ -232,7 +232,7 @@ async fn read_back(sink: &mut ReadableSink, views: &[View]) -> Result<String, Si
     for (view, index) in views.iter().zip(0..) {
         let Some(page) = sink.rows(index, None, PAGE_ROWS).await? else {
             return Ok(
-                "the sink cannot read its target: export `read-back`, or set `test.read`\n".into(),
+                "the sink cannot read its target: add `list` or export `read-back`, or set `test.read`\n".into(),
             );
         };
         let more = page.next.map_or("", |_| " (first page)");

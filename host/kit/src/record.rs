@@ -52,6 +52,8 @@ pub(crate) struct Log {
     pub(crate) has_answer: bool,
     /// The first call that has failed although no fault was made, and how.
     pub(crate) outage: Option<String>,
+    /// The last call that has ended, and how.
+    pub(crate) last_call: Option<String>,
     /// What the host has denied first, for an operator.
     pub(crate) denial: Option<String>,
     /// The first warning of the host about each hazard.

@@ -267,6 +267,7 @@ impl Interposer for Tap {
         };
         let mut log = self.record.log();
         log.learn(&request, ending);
+        log.last_call = Some(format!("{} -> {ended}", request.text));
         if self.worker == 0 {
             return Box::pin(std::future::ready(()));
         }

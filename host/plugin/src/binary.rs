@@ -70,7 +70,9 @@ impl Binary {
     pub(crate) fn structure(&self, limits: &ComponentLimits) -> Result<Structure, LoadError> {
         self.check_header()?;
         structure::read(&self.bytes, limits).map_err(|refusal| match refusal {
-            Refusal::Invalid(reason) => self.invalid(&reason),
+            Refusal::Invalid(reason) => self.invalid(&format!(
+                "it is malformed (was it copied completely?): {reason}"
+            )),
             Refusal::Over {
                 found,
                 what,
@@ -94,7 +96,7 @@ impl Binary {
             Some([_, _, 1, 0]) => Ok(()),
             Some([_, _, 0, 0]) => Err(LoadError::CoreModule { path }),
             Some(_) => Err(self.invalid("the header has an unknown layer")),
-            None => Err(self.invalid("the file is truncated within its header")),
+            None => Err(self.invalid("it ends within its header (was it copied completely?)")),
         }
     }
 
@@ -103,6 +105,21 @@ impl Binary {
         LoadError::Invalid {
             path: self.path.clone(),
             reason: clean(reason, 1024),
+        }
+    }
+
+    /// The error for a component that the compiler refuses. It has been parsed to its end, so it is
+    /// not truncated.
+    pub(crate) fn refused(&self, reason: &str) -> LoadError {
+        // Only text comes back from a compiler process.
+        let words = ["feature", "proposal", "enabled", "support"];
+        if words.iter().any(|word| reason.contains(word)) {
+            LoadError::UnsupportedFeature {
+                path: self.path.clone(),
+                reason: clean(reason, 1024),
+            }
+        } else {
+            self.invalid(reason)
         }
     }
 
@@ -132,4 +149,29 @@ pub(crate) fn digest(bytes: &[u8]) -> String {
     // Every start hashes megabytes, and without SHA instructions ring is faster than sha2.
     let hash = ring::digest::digest(&ring::digest::SHA256, bytes);
     format!("sha256:{}", hex::encode(hash))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_complete_component_is_never_called_truncated() {
+        let engine = crate::runtime::new(None).expect("an engine");
+        let limits = ComponentLimits::default();
+        for (item, expected) in [
+            ("(type (future))", "--backend-qjs-disable-async"),
+            ("(core module (memory 1 1 shared))", "turn that feature off"),
+            ("(core module (func (result i32)))", "not a valid component"),
+        ] {
+            let bytes = wat::parse_str(format!("(component {item})")).expect("valid WAT");
+            let binary = Binary::new(Path::new("a.wasm"), bytes, &limits, None).expect("small");
+            binary.structure(&limits).expect("well formed");
+            let compiled = wasmtime::component::Component::from_binary(&engine, &binary.bytes);
+            let reason = format!("{:#}", compiled.map(drop).expect_err("refused"));
+            let error = binary.refused(&reason).to_string();
+            assert!(error.contains(expected), "{error}");
+            assert!(!error.contains("copied"), "{error}");
+        }
+    }
 }

@@ -79,7 +79,7 @@ impl Compiler {
     ) -> Result<Artifact, LoadError> {
         match self {
             Self::Here => Artifact::compile(engine, origin, &binary.bytes)
-                .map_err(|error| binary.invalid(&format!("{error:#}"))),
+                .map_err(|error| binary.refused(&format!("{error:#}"))),
             Self::Process(process) => process.compile(origin, binary),
         }
     }
@@ -125,7 +125,7 @@ impl CompilerProcess {
             Some(0) => Artifact::of_own_bytes(origin, ended.output)
                 .ok_or_else(|| failed("its output does not belong to this component".to_owned())),
             Some(code) if code == i32::from(REFUSED) => {
-                Err(binary.invalid(&String::from_utf8_lossy(&ended.output)))
+                Err(binary.refused(&String::from_utf8_lossy(&ended.output)))
             }
             _ if is_out_of_memory(&ended.errors) => Err(binary.over(
                 "needs too much memory to compile",

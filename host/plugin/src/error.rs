@@ -79,8 +79,18 @@ pub enum LoadError {
         /// The file.
         path: PathBuf,
     },
-    /// The file is a component, but damaged, cut short or not supported by the engine.
-    #[error("{path} is not a valid component (was it copied completely?): {reason}", path = path.display())]
+    /// The component uses a WebAssembly feature that the engine lacks.
+    #[doc(hidden)]
+    #[error("{path} uses a WebAssembly feature that this host lacks: {reason}; {}", feature_remedy(reason),
+            path = path.display())]
+    UnsupportedFeature {
+        /// The file.
+        path: PathBuf,
+        /// What the validator says.
+        reason: String,
+    },
+    /// The file is a component, but damaged, cut short or refused by the engine.
+    #[error("{path} is not a valid component: {reason}", path = path.display())]
     Invalid {
         /// The file.
         path: PathBuf,
@@ -141,6 +151,15 @@ fn some(names: &[String]) -> String {
     match names.len().saturating_sub(SHOWN) {
         0 => shown,
         more => format!("{shown} and {more} more"),
+    }
+}
+
+fn feature_remedy(reason: &str) -> &'static str {
+    if reason.contains("async") {
+        "build it without async features, which for `jco --backend quickjs` takes \
+         `--backend-qjs-disable-async`"
+    } else {
+        "turn that feature off in the compiler, and rebuild it"
     }
 }
 

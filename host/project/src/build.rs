@@ -5,12 +5,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::SystemTime;
 
 use crate::compiled::{self, Programs, starts};
 use crate::error::Error;
 use crate::inputs::Inputs;
 use crate::language::{Language, install};
-use crate::{manifest, rust};
+use crate::{manifest, rust, stale};
 
 /// A component that was just built.
 #[derive(Debug)]
@@ -47,6 +48,7 @@ pub fn build_with(
         Some(out) => std::path::absolute(out).map_err(Error::file(out))?,
         None => project.join(format!("{name}.wasm")),
     };
+    let started = SystemTime::now();
     match language {
         Language::Rust => rust::build(&project, &component)?,
         Language::JavaScript | Language::TypeScript => javascript(&project, &component)?,
@@ -55,12 +57,13 @@ pub fn build_with(
         Language::Go => compiled::go(&project, &component, programs)?,
         Language::Wit => compiled::any(&project, &component, programs)?,
     }
+    stale::mark_current(&component, started);
     Ok(Built { component, project })
 }
 
 /// The language of a project and its name, by its manifest. A Rust project may have a package.json
 /// for its tools, and any project a script, so the order matters.
-fn find(project: &Path) -> Result<(Language, String), Error> {
+pub(crate) fn find(project: &Path) -> Result<(Language, String), Error> {
     for (language, manifest, table) in [
         (Language::Rust, "Cargo.toml", "package"),
         (Language::JavaScript, "package.json", ""),

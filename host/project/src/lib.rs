@@ -19,9 +19,12 @@ mod language;
 mod manifest;
 mod name;
 mod rust;
+mod stale;
 mod template;
 
 pub use build::{Built, build, build_with};
 pub use create::{Created, create, create_with, quoted};
 pub use error::Error;
 pub use language::{Form, Language};
+#[doc(hidden)]
+pub use stale::StaleBuild;

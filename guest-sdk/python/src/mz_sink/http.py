@@ -6,6 +6,7 @@ arrive, `Unknown` if it may have arrived.
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -98,14 +99,19 @@ def start(
     data: str | bytes = b"",
     json: Any = None,
     timeout: float | None = None,
+    auth: tuple[str, str] | None = None,
 ) -> Exchange:
     """Starts a request. Any number may be started: when the host's limit of requests in flight
-    is reached, this first waits for the oldest. `timeout` is in seconds.
+    is reached, this first waits for the oldest. `timeout` is in seconds. `auth` is the user name
+    and password for Basic authentication, either of which may be `{{secret:NAME}}`.
 
     The header `authorization: Bearer {{secret:NAME}}`, or the one that the operator has set for this
     secret, gets its value when the host sends the request. `{{sign:NAME}}` stands for the signature
     by a rule of the operator."""
     sent = dict(headers or {})
+    if auth is not None:
+        sent = {name: value for name, value in sent.items() if name.lower() != "authorization"}
+        sent["authorization"] = _basic(auth)
     if params:
         url += ("&" if "?" in url else "?") + urlencode(params)
     if json is not None:
@@ -118,6 +124,13 @@ def start(
             raise TypeError(f"the {what} must be a str, not a {type(text).__name__}")
     body = data.encode() if isinstance(data, str) else bytes(data)
     return Exchange(method, url, Pending(method, url, list(sent.items()), body, timeout))
+
+
+def _basic(auth: object) -> str:
+    match auth:
+        case (str(user), str(password)):
+            return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
+    raise TypeError("auth must be a pair of strings: (user, password)")
 
 
 def request(method: str, url: str, **options: Any) -> Response:

@@ -123,6 +123,7 @@ class KeyedSink(_SimpleSink):
 
     Optional: `clear(view)` deletes all rows of a view, and is called before each of its snapshots.
     It also gives retirement. `list(view, after, limit)` returns a `Page` of stored rows for `verify` and `test`.
+    The page is empty if the view's table does not exist yet.
     """
 
     put: Callable[..., object]

@@ -42,7 +42,9 @@ class Description:
 class Column:
     name: str
     type: str
-    """As in the contract: `int64`, `numeric`, `timestamp-tz`, ..., or `other`."""
+    """One of `boolean`, `int16`, `int32`, `int64`, `uint16`, `uint32`, `uint64`, `float32`,
+    `float64`, `numeric`, `text`, `bytes`, `uuid`, `json`, `date`, `time`, `timestamp`,
+    `timestamp-tz`, `interval`, `mz-timestamp` and `other`."""
     nullable: bool = True
     scale: int | None = None
     """The scale of a `numeric`, if its type has a fixed one."""

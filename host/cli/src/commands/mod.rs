@@ -34,6 +34,7 @@ mod runtime;
 pub mod serve;
 mod settings;
 pub mod shell;
+mod stale;
 pub mod tail;
 mod target;
 #[cfg(not(server_only))]

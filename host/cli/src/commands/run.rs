@@ -13,6 +13,7 @@ use crate::commands::component;
 use crate::commands::endpoints::Endpoints;
 use crate::commands::overrides::OverrideArguments;
 use crate::commands::runtime::block_on;
+use crate::commands::stale;
 use crate::config::ComponentPlace;
 use crate::progress::{self, Style};
 use crate::telemetry::{self, LogFormat};
@@ -78,6 +79,11 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
     }
     let _published = sink.launch().and_then(|launch| launch.publish());
     let (component, config) = (sink.component()?, sink.config);
+    if let ComponentPlace::File(file) = &component
+        && let Some(warning) = stale::warning(file)
+    {
+        tracing::warn!("{warning}");
+    }
     // Lines for people would break a log for collectors.
     let style = match (arguments.log_format, arguments.progress) {
         (LogFormat::Json, Style::Auto) => Style::Events,

@@ -37,3 +37,33 @@ fn build_says_first_what_it_does() {
     assert!(text.starts_with("building the sink in /"), "{text}");
     assert!(text.contains("error[build]: "), "{text}");
 }
+
+#[test]
+fn deploy_rebuilds_a_stale_project_unless_a_component_is_named() {
+    let parent = tempfile::tempdir().unwrap();
+    let created = run(&["new", "my-sink", "--lang", "wit"], parent.path());
+    assert!(created.status.success(), "{created:?}");
+    let folder = parent.path().join("my-sink");
+    std::fs::write(folder.join("build.sh"), "#!/bin/sh\nexit 1\n").unwrap();
+    let config = "sink_id = 'a'\ncomponent.file = 'my-sink.wasm'\n";
+    std::fs::write(folder.join("mz-wasm-sink.toml"), config).unwrap();
+    let component = std::fs::File::create(folder.join("my-sink.wasm")).unwrap();
+    component.set_modified(std::time::UNIX_EPOCH).unwrap();
+
+    let output = run(&["deploy"], &folder);
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(
+        text.starts_with("rebuilding my-sink.wasm, because"),
+        "{text}"
+    );
+    assert!(text.contains("error[build]: "), "{text}");
+
+    // The missing file ends the command before it looks for a server.
+    let output = run(&["deploy", "my-sink.wasm", "-c", "missing.toml"], &folder);
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(
+        text.starts_with("warning: my-sink.wasm is older than"),
+        "{text}"
+    );
+}

@@ -218,6 +218,15 @@ impl Form {
         self.values(&self.columns[self.key..], rest)
     }
 
+    /// The names of the columns in which two rows differ, given their values beside the key.
+    #[doc(hidden)]
+    pub fn differing<'a>(&'a self, view: &'a [u8], target: &'a [u8]) -> Vec<&'a str> {
+        let view = self.rest(view);
+        let target = self.rest(target).into_iter().enumerate();
+        let differing = target.filter(|(at, value)| view.get(*at) != Some(value));
+        differing.map(|(_, (name, _))| name).collect()
+    }
+
     fn values<'a>(
         &self,
         columns: &'a [(usize, Column)],

@@ -143,7 +143,7 @@ async fn check_unused(
             .rows(index, None, 1)
             .await
             .map_err(|error| failed("read-back", error))?;
-        let page = page.ok_or("the target may be in use, and the sink cannot read it: export `read-back`, or set `test.read`")?;
+        let page = page.ok_or("the target may be in use, and the sink cannot read it: add `list` or export `read-back`, or set `test.read`")?;
         if mz_sink_core::verify::count(&page.rows) != Ok(0) {
             return Err(format!(
                 "the target is in use: it has rows of {}",

@@ -108,7 +108,7 @@ pub enum VerifyFailure {
     NoView(String, String),
     /// The component does not export `read-back`.
     #[error(
-        "this sink cannot read its target back, so there is nothing to compare; use a sink that exports `read-back`"
+        "this sink cannot read its target back, so there is nothing to compare; add `list` to the sink, or export `read-back` if it has the full interface"
     )]
     NotReadable,
     /// The target is not read back as the contract says.

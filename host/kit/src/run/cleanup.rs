@@ -27,6 +27,19 @@ impl<T: Target> Run<'_, T> {
         let is_retired = self.retire().await;
         let views = self.views().await.unwrap_or_default();
         let is_cleaned = self.target.clean(&self.place, &views).await;
+        // The short form retires with `clear`, which need not drop what it has emptied.
+        if is_retired
+            && !is_cleaned
+            && self.target.is_leased()
+            && let Some(view) = views.first()
+        {
+            let prefix = view.name.split_inclusive('x').next().unwrap_or(&view.name);
+            self.notes.push(format!(
+                "the test cleaned up through the sink, whose `clear` may only empty a table. If so, \
+                 every run has left its tables behind, with names that begin with `{prefix}`; set \
+                 `test.clean` to a command that drops them"
+            ));
+        }
         // Events cannot be taken back.
         if is_retired || is_cleaned || self.target.facts().guarantee == Guarantee::AtLeastOnce {
             return None;

@@ -179,12 +179,8 @@ impl<T: Target> Run<'_, T> {
             return Ok(());
         }
         let mut sink = self.instance(None)?;
-        let unreachable = |error: SinkError| {
-            let error = told(&error, &self.config.sink_id);
-            let other = || Problem::Unusable(format!("the target cannot be used: {error}"));
-            self.unusable(Some(&error)).unwrap_or_else(other)
-        };
-        let stored = sink.open(&views).await.map_err(unreachable)?;
+        let stored = sink.open(&views).await;
+        let stored = stored.map_err(|error| self.first_check_failed("`open`", &error, ""))?;
         let taken = |what: String| {
             Problem::Unusable(format!(
                 "the target is in use: {what}. This run wrote nothing to it. Give each run its \
@@ -197,7 +193,16 @@ impl<T: Target> Run<'_, T> {
         }
         if self.target.facts().guarantee != Guarantee::AtLeastOnce {
             for (view, index) in views.iter().zip(0..) {
-                let page = sink.rows(index, None, 1).await.map_err(unreachable)?;
+                let page = sink.rows(index, None, 1).await.map_err(|error| {
+                    let call = if self.target.is_leased() {
+                        "`list`"
+                    } else {
+                        "`read-back`"
+                    };
+                    let advice =
+                        ". It must return an empty page while the view's table does not exist";
+                    self.first_check_failed(call, &error, advice)
+                })?;
                 // Without this, nobody could see that the place holds rows of somebody else.
                 let page = page.ok_or_else(unreadable)?;
                 let rows = mz_sink_core::verify::count(&page.rows).ok();
@@ -208,6 +213,29 @@ impl<T: Target> Run<'_, T> {
         }
         sink.close().await;
         Ok(())
+    }
+
+    /// Explains a failure before the first write, for which no trace is shown.
+    fn first_check_failed(&self, call: &str, error: &SinkError, advice: &str) -> Problem {
+        let error = told(error, &self.config.sink_id);
+        if let Some(problem) = self.unusable(Some(&error)) {
+            return problem;
+        }
+        let log = self.record.log();
+        let mut text = format!("the target cannot be used: {call} failed before the first write");
+        if let Some(request) = &log.last_call {
+            text += &format!(", after {request}");
+        }
+        // The message is followed by the frames of the trace.
+        let is_frame = |line: &str| line.starts_with("Traceback") || line.starts_with("at ");
+        let lines = log.traceback.iter().map(|line| line.trim());
+        let exception: Vec<_> = lines.take_while(|line| !is_frame(line)).collect();
+        let cause = if exception.is_empty() || self.scenario.is_recorded {
+            error
+        } else {
+            exception.join(" ")
+        };
+        Problem::Unusable(format!("{text}: {cause}{advice}"))
     }
 
     /// The views as the sink gets them.
@@ -288,19 +316,62 @@ fn line(view: &str, form: &Form, difference: &Difference) -> String {
         values.collect::<Vec<_>>().join(" ")
     };
     let key = joined(form.key(&difference.key));
+    let differing = match (&difference.view, &difference.target) {
+        (Some(view), Some(target)) => form.differing(view, target),
+        _ => Vec::new(),
+    };
     let rest = |rest: &Option<Vec<u8>>| match rest {
         Some(rest) if rest.is_empty() => "there".to_owned(),
-        Some(rest) => joined(form.rest(rest)),
+        Some(rest) => {
+            let mut values = form.rest(rest);
+            values.sort_by_key(|(name, _)| !differing.contains(name));
+            joined(values)
+        }
         None => "absent".into(),
     };
     let fault = match difference.fault {
-        Fault::Missing => "missing",
-        Fault::Extra => "unexpected",
-        Fault::Different => "different",
+        Fault::Missing => "missing".to_owned(),
+        Fault::Extra => "unexpected".to_owned(),
+        Fault::Different if differing.is_empty() => "different".to_owned(),
+        Fault::Different => format!("different in {}", differing.join(", ")),
     };
     format!(
         "{view} {key}: {fault} (view: {}; target: {})",
         rest(&difference.view),
         rest(&difference.target)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use mz_sink_core::types::{Column, ColumnType, Envelope};
+
+    use super::*;
+
+    #[test]
+    fn a_difference_names_its_column_first() {
+        let column = |name: &str| Column {
+            name: name.into(),
+            ty: ColumnType::Text,
+            nullable: true,
+        };
+        let view = View {
+            name: "v".into(),
+            columns: ["k", "a", "b"].map(column).into(),
+            key: vec![0],
+        };
+        let form = Form::new(&view, Envelope::Upsert, "[]").expect("a form");
+        let page = r#"[{"k":"1","a":"x","b":"y"},{"k":"1","a":"x","b":null}]"#;
+        let rows = form.of_page(page).expect("rows");
+        let difference = Difference {
+            key: rows[0].key.clone(),
+            fault: Fault::Different,
+            view: Some(rows[0].rest.clone()),
+            target: Some(rows[1].rest.clone()),
+        };
+        assert_eq!(
+            line("v", &form, &difference),
+            "v k=1: different in b (view: b=y a=x; target: b=NULL a=x)"
+        );
+    }
 }

@@ -83,9 +83,9 @@ pub(crate) async fn play<T: Target>(
             );
             let result = run.whole().await;
             let problem = run.verdict(result);
-            notes = std::mem::take(&mut run.notes);
             traceback = std::mem::take(&mut record.log().traceback);
             leftover = run.clean_up().await;
+            notes = std::mem::take(&mut run.notes);
             problem
         }
     };

@@ -1,5 +1,6 @@
 //! Preflight checks of a deployment, its source and its target.
 
+mod credentials;
 mod http;
 mod local;
 pub(crate) mod plan;

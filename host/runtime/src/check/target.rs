@@ -37,6 +37,12 @@ pub(super) async fn check(
         Ok(_) => sink.sink.0.diagnose().await,
         Err(_) => Ok(Vec::new()),
     };
+    let is_leased = crate::checkpoints::is_leased(&deployment.inspection);
+    let credentials = if is_leased && opened.is_ok() && diagnosed.is_ok() {
+        Some(super::credentials::check(&mut sink).await)
+    } else {
+        None
+    };
     sink.close().await;
     for finding in sink.sink.0.capabilities_mut().findings() {
         report.add(finding)?;
@@ -54,6 +60,9 @@ pub(super) async fn check(
         }
     };
     report.add(Finding::ok("target", "", "the sink can be opened"))?;
+    if let Some(finding) = credentials {
+        report.add(finding)?;
+    }
     match diagnosed {
         Ok(warnings) => {
             for warning in warnings {

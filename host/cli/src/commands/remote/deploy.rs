@@ -15,6 +15,7 @@ use super::advice::Selector;
 use super::client::{Process, part, refusal};
 use crate::commands::component;
 use crate::commands::runtime::block_on;
+use crate::commands::stale;
 use crate::commands::target::Intent;
 use crate::config::Document;
 use crate::config::tenants::LONGEST;
@@ -137,6 +138,11 @@ impl Upload {
             }
             other => (arguments.config.clone(), other.clone()),
         };
+        if let Some(ComponentPlace::File(file)) = &component
+            && let Some(warning) = stale::warning(file)
+        {
+            drop(output::tell(&format!("warning: {warning}")));
+        }
         let config = read(&path, LONGEST, "a sink's configuration")?;
         let config = String::from_utf8(config).map_err(|_| {
             let text = format!("{} is not UTF-8; save it as plain text", path.display());
@@ -169,6 +175,7 @@ impl Upload {
                 let text = format!("there is no {}; run `mz-wasm-sink build`", file.display());
                 return Err(Failure::usage("component", text));
             }
+            stale::rebuild(&file)?;
             self.component = Some(ComponentPlace::File(file));
         }
         let (config, omitted) = document.for_tenant();
