@@ -1,6 +1,6 @@
 """Keeps views of Materialize in a key-value store over HTTP."""
 
-from mz_sink import Change, KeyedSink, View, http
+from mz_sink import Change, KeyedSink, Page, View, http
 
 
 class Sink(KeyedSink):
@@ -16,6 +16,12 @@ class Sink(KeyedSink):
 
     def clear(self, view: View) -> http.Response:
         return self.post(delete_prefix=[f"{view.name}/"])
+
+    def list(self, view: View, after: str | None, limit: int) -> Page:
+        query = {"prefix": f"{view.name}/", "after": after or "", "limit": limit}
+        response = http.get(self.config["url"], params=query).raise_for_status(404)
+        page = response.json() if response.ok else {"items": [], "next": None}
+        return Page([item["value"] for item in page["items"]], page["next"])
 
     def post(self, **change: object) -> http.Response:
         return http.post(self.config["url"], json=change)

@@ -1,4 +1,4 @@
-import { defineSink } from 'mz-wasm-sink-sdk';
+import { defineSink, http } from 'mz-wasm-sink-sdk';
 
 /** @type {(url: string, body: object) => Promise<Response>} */
 const post = (url, body) => fetch(url, { method: 'POST', body: JSON.stringify(body) });
@@ -12,4 +12,10 @@ export default defineSink({
   put: (rows, { settings, view }) => set(settings.url, rows.map((row) => [`${view.name}/${row.id}`, row])),
   delete: (keys, { settings, view }) => set(settings.url, keys.map(({ id }) => [`${view.name}/${id}`, null])),
   clear: (view, { settings }) => post(settings.url, { delete_prefix: [`${view.name}/`] }),
+  list(view, { settings, after = '', max }) {
+    const query = new URLSearchParams({ prefix: `${view.name}/`, after, limit: `${max}` });
+    const response = http.send({ url: `${settings.url}?${query}` }).expect(404);
+    const { items, next } = response.ok ? response.json() : { items: [], next: null };
+    return { rows: items.map((/** @type {{ value: object }} */ item) => item.value), next };
+  },
 });

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_guest::documents::{Document, DocumentSink, DocumentStore, Host};
+use mz_sink_guest::documents::{Document, DocumentSink, DocumentStore, Host, ListDocuments};
 use mz_sink_guest::*;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
-export!(DocumentSink<Imports, Store>, Retire);
+export!(DocumentSink<Imports, Store>, ReadBack, Retire);
 
 /// The settings in `[sink]`.
-#[derive(serde::Deserialize, schemars::JsonSchema)]
+#[derive(Deserialize, schemars::JsonSchema)]
 #[schemars(extend("mz:typed-values" = true))]
 pub struct Store {
     url: String,
@@ -32,6 +33,31 @@ impl DocumentStore for Store {
     fn clear(&self, host: &impl Host, view: &str) -> Result {
         self.post(host, "delete_prefix", [format!("{view}/")])
     }
+}
+
+impl ListDocuments for Store {
+    fn list(&self, host: &impl Host, view: &str, after: Option<&[u8]>, max: u32) -> Result<Page> {
+        let encode = |text: &[u8]| String::from_iter(text.iter().map(|it| format!("%{it:02X}")));
+        let (view, after) = (encode(view.as_bytes()), encode(after.unwrap_or_default()));
+        let url = format!("{}?prefix={view}/&after={after}&limit={max}", self.url);
+        let response = host.send(Request::new("GET", url))?;
+        let listing: Listing = match response.status {
+            404 => Listing::default(),
+            _ => response.success()?.json()?,
+        };
+        let rows = Vec::from_iter(listing.items.iter().map(|item| &item["value"]));
+        Ok(Page {
+            rows: serde_json::to_string(&rows)?,
+            next: listing.next.map(String::into_bytes),
+        })
+    }
+}
+
+/// A page of the store. The values stay unparsed, so that numbers keep their digits.
+#[derive(Default, Deserialize)]
+struct Listing {
+    items: Vec<BTreeMap<String, Box<RawValue>>>,
+    next: Option<String>,
 }
 
 impl Store {

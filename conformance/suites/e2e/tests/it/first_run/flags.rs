@@ -47,6 +47,32 @@ async fn the_first_command_of_the_readme_runs_its_sink_in_an_empty_folder() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn check_calls_list_and_fails_only_on_refused_credentials() {
+    let shell = Shell::new().await;
+    shell.copy_component("minimal-typescript");
+    let store = kv_sim::Server::start(Default::default()).await.unwrap();
+    let check = format!(
+        "check sink.wasm --from totals --to {}/stores/s",
+        store.url()
+    );
+    for (status, exit_code, says) in [
+        (404, 0, "the sink can list"),
+        (400, 0, "`list` failed with http-400"),
+        (401, 1, "http-401"),
+    ] {
+        store.add_faults([kv_sim::FaultRule {
+            method: Some("GET".into()),
+            ..kv_sim::FaultRule::next_change(kv_sim::Fault::Status {
+                code: status,
+                retry_after_s: None,
+            })
+        }]);
+        shell.expect(&check, exit_code, says).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_killed_component_continues_after_a_rebuild_from_the_file_of_init() {
     let shell = Shell::new().await;
     shell.copy_component("kv-rust");

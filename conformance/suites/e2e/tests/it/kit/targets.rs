@@ -122,3 +122,36 @@ async fn what_a_sink_cannot_remove_is_listed() {
         );
     }
 }
+
+/// The starter's configuration for a real store.
+fn starter(server: &kv_sim::Server) -> Kit {
+    let url = server.url();
+    let config = format!(
+        "sink_id = 'kit'\nsource = {{ object = 'materialize.public.items', key = ['id'] }}\n\
+         checkpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']\nsink.url = '{url}/stores/s'\n"
+    );
+    Kit::new("minimal-typescript", &config)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_short_form_on_a_real_target_explains_its_list_and_its_cleanup() {
+    let server = kv_sim::Server::start(kv_sim::Options::default());
+    let server = server.await.unwrap();
+    let kit = starter(&server);
+    let ended = kit.run(&["--only", "snapshot"]).await;
+    super::says(&ended, 0, &["may only empty a table", "`test.clean`"]);
+
+    // The body is empty, so `list` throws when it parses it.
+    server.add_faults([kv_sim::FaultRule {
+        method: Some("GET".into()),
+        times: u64::MAX,
+        ..kv_sim::FaultRule::next_change(kv_sim::Fault::Status {
+            code: 204,
+            retry_after_s: None,
+        })
+    }]);
+    let ended = kit.run(&["--only", "snapshot"]).await;
+    let says = ["`list` failed", "/stores/s?… -> 204", "SyntaxError: "];
+    super::says(&ended, 2, &says);
+}
