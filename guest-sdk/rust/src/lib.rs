@@ -94,6 +94,8 @@ mod http;
 mod http_types;
 pub mod json;
 mod json_rows;
+#[doc(hidden)]
+pub mod mistyped;
 pub mod nested;
 mod panics;
 pub mod postgres;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use mz_sink_guest::json::PlainText;
+use mz_sink_guest::mistyped;
 use mz_sink_guest::nested::{self, Node};
 use mz_sink_guest::text::Type;
 use mz_sink_guest::{Clock, ColumnType, Error, Http, Log, Page, ReadBack, Response};
@@ -125,6 +126,9 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
         let normalizations = normalizations(&self.tables[view]);
         if let Some(first) = rows.first_mut().filter(|_| !normalizations.is_empty()) {
             first.insert("mz:normalize", to_raw_value(&normalizations)?);
+        }
+        if let Some(first) = rows.first_mut() {
+            first.insert("mz:rejected", to_raw_value("absent")?);
         }
         Ok(Page {
             rows: serde_json::to_string(&rows)?,
@@ -270,6 +274,10 @@ fn row<'t>(
     {
         let column = &table.columns[field.column];
         let value = match source.get(&field.name).copied() {
+            // A repair must be able to find the key.
+            Some(stored) if !table.key.contains(&field.column) && is_mistyped(field, stored) => {
+                to_raw_value(&mistyped::marked(stored.get()))?
+            }
             // Parsing would round the numbers in `jsonb` elements.
             Some(stored) if field.encoding == Encoding::Typed => stored.to_owned(),
             stored => to_raw_value(&stored.map(|stored| of_column(table, field, stored)))?,
@@ -277,6 +285,19 @@ fn row<'t>(
         row.insert(column.name.as_str(), value);
     }
     Ok(row)
+}
+
+/// Whether the sink would have written this value with another JSON type.
+fn is_mistyped(field: &Field, stored: &RawValue) -> bool {
+    let check = |ty: &Type| mistyped::is_mistyped(ty, stored.get());
+    match field.encoding {
+        // As for floats, only a value that is not finite is a string.
+        Encoding::Number(_) => check(&Type::Float64),
+        Encoding::Bool => check(&Type::Boolean),
+        Encoding::Text(_) => check(&Type::Text),
+        Encoding::Typed => field.value_type.as_ref().is_some_and(check),
+        _ => false,
+    }
 }
 
 /// The value in the form of the contract's JSON rows.

@@ -150,7 +150,11 @@ impl<H: Postgres + Log> TableSink<H> {
             let known = known.map_or(0, |after| after.returned.min(count));
             let taken = (count - known).min(room);
             for _ in 0..taken {
+                let is_first = json.len() == 1;
                 json.push(b'{');
+                if is_first && !table.keeps_stale_rows {
+                    json.extend_from_slice(br#""mz:rejected":"absent","#);
+                }
                 if let Some(all) = normalizations.take() {
                     json.extend(
                         format!("\"{NORMALIZE}\":{},", serde_json::Value::Object(all)).bytes(),

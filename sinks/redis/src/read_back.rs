@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mz_sink_guest::json::push_text;
 use mz_sink_guest::redis::{Command, Redis, RedisError, Reply};
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, Result};
+use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, Result, mistyped};
 use redis_fence::{Cursor, SCAN_COUNT};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -18,6 +18,9 @@ use crate::sweep;
 
 /// Stands for every value of a key that has another type, no JSON object or a wrong expiry, so that the row differs.
 const UNREADABLE: &[u8] = b"(unreadable)";
+
+/// The most names of extra fields that a row reports.
+const MAX_EXTRA: usize = 8;
 
 /// Reads a value together with its expiry, so that a running worker cannot change one of them in between.
 const READ_WITH_EXPIRY: &str = "local time = redis.call('TIME')
@@ -83,7 +86,7 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
         if after.is_none() && layout.expiry.is_set() {
             serde_json::to_writer(&mut rows, &self.expiry_declaration(layout)?)?;
         }
-        let mut normalizations = normalizations(layout);
+        let mut declarations = Some(declarations(layout));
         for (key, reply) in position.keys.drain(..count).zip(replies) {
             let (reply, expiry) = if layout.expiry.is_set() {
                 split_expiry(reply)?
@@ -99,9 +102,9 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
             };
             rows.extend((rows.len() > 1).then_some(b','));
             push_row(layout, &key, reply, expiry, &mut rows);
-            if let Some(all) = normalizations.take() {
+            if let Some(members) = declarations.take() {
                 rows.pop();
-                rows.extend(format!(r#","mz:normalize":{all}}}"#).bytes());
+                rows.extend(format!(",{members}}}").bytes());
             }
         }
         rows.push(b']');
@@ -128,6 +131,15 @@ impl<H: Redis> RedisSink<H> {
             "column": layout.expiry.column_name(&layout.view),
             "default_ms": layout.expiry.ttl_ms.map(|ttl| since_ms + ttl),
         } }))
+    }
+}
+
+/// The members that the first row of a page has in addition.
+fn declarations(layout: &Layout) -> String {
+    let rejected = r#""mz:rejected":"absent""#;
+    match normalizations(layout) {
+        Some(all) => format!(r#"{rejected},"mz:normalize":{all}"#),
+        None => rejected.into(),
     }
 }
 
@@ -167,7 +179,8 @@ fn push_row(
     out: &mut Vec<u8>,
 ) {
     let key_values = layout.pattern.parse(key).unwrap_or_default();
-    let mut stored = reply.and_then(|reply| stored_values(layout, reply));
+    let mut extra = Vec::new();
+    let mut stored = reply.and_then(|reply| stored_values(layout, reply, &mut extra));
     let mut from_key = BTreeMap::new();
     for (&column, value) in layout.key_columns.iter().zip(key_values) {
         let mut json = Vec::new();
@@ -196,6 +209,11 @@ fn push_row(
         }
     }
     let start = out.len();
+    if !extra.is_empty() {
+        extra.sort();
+        extra.truncate(MAX_EXTRA);
+        out.extend(format!(r#"{{"mz:extra":{}"#, serde_json::json!(extra)).bytes());
+    }
     for (column, codec) in layout.codecs.iter().enumerate() {
         if matches!(layout.format, Format::Column(only) if only != column)
             && !from_key.contains_key(&column)
@@ -222,13 +240,19 @@ fn unquoted(json: &[u8]) -> &[u8] {
 }
 
 /// The values by column, in the JSON form of the contract. `None` if the sink cannot have written them.
-fn stored_values(layout: &Layout, reply: Reply) -> Option<BTreeMap<usize, Vec<u8>>> {
-    let column = |name: &[u8]| {
-        layout
-            .view
-            .columns
-            .iter()
-            .position(|column| column.name.as_bytes() == name)
+/// Adds the names of fields that are no columns to `extra`.
+fn stored_values(
+    layout: &Layout,
+    reply: Reply,
+    extra: &mut Vec<String>,
+) -> Option<BTreeMap<usize, Vec<u8>>> {
+    let mut column = |name: &[u8]| {
+        let mut columns = layout.view.columns.iter();
+        let found = columns.position(|column| column.name.as_bytes() == name);
+        if found.is_none() {
+            extra.push(String::from_utf8_lossy(name).into_owned());
+        }
+        found
     };
     let plain = |column: usize, stored: &[u8]| {
         let mut json = Vec::new();
@@ -243,23 +267,30 @@ fn stored_values(layout: &Layout, reply: Reply) -> Option<BTreeMap<usize, Vec<u8
                 .into_iter()
                 .filter_map(Reply::into_bytes)
                 .collect();
-            fields
-                .chunks_exact(2)
-                .map(|pair| Some(plain(column(&pair[0])?, &pair[1])))
-                .collect()
+            let pairs = fields.chunks_exact(2);
+            Some(
+                pairs
+                    .filter_map(|pair| Some(plain(column(&pair[0])?, &pair[1])))
+                    .collect(),
+            )
         }
         Format::Row(RowFormat::Json) => {
             let bytes = reply.into_bytes()?;
             let members: BTreeMap<String, &RawValue> = serde_json::from_slice(&bytes).ok()?;
             let value = |(name, json): (String, &RawValue)| {
-                let (column, json) = (column(name.as_bytes())?, json.get().as_bytes());
-                Some(if layout.codecs[column].ty == ColumnType::Json {
-                    plain(column, json)
+                let (column, json) = (column(name.as_bytes())?, json.get());
+                let codec = &layout.codecs[column];
+                Some(if codec.ty == ColumnType::Json {
+                    plain(column, json.as_bytes())
+                } else if codec.is_mistyped(json) {
+                    let mut marked = Vec::new();
+                    push_text(mistyped::marked(json).as_bytes(), &mut marked);
+                    (column, marked)
                 } else {
-                    (column, json.into())
+                    (column, json.as_bytes().to_vec())
                 })
             };
-            members.into_iter().map(value).collect()
+            Some(members.into_iter().filter_map(value).collect())
         }
     }
 }

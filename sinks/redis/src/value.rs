@@ -2,7 +2,7 @@
 
 use mz_sink_guest::json::{PlainText, push_bool, push_plain, push_text};
 use mz_sink_guest::text::{self, Type};
-use mz_sink_guest::{Column, ColumnType, ValueRef, View};
+use mz_sink_guest::{Column, ColumnType, ValueRef, View, mistyped};
 use serde::de::IgnoredAny;
 
 /// The largest integer that every JSON reader keeps exact.
@@ -110,6 +110,23 @@ impl Codec {
             (ColumnType::Bytes, _) => self.push_bytes(stored, out),
             (ColumnType::Boolean, b"true" | b"false") => out.extend_from_slice(stored),
             _ => push_text(String::from_utf8_lossy(stored).as_bytes(), out),
+        }
+    }
+
+    /// Whether [`Self::push_member`] would have written this value with another JSON type.
+    pub fn is_mistyped(&self, json: &str) -> bool {
+        let check = |ty: &Type| mistyped::is_mistyped(ty, json);
+        match self.ty {
+            ColumnType::Boolean => check(&Type::Boolean),
+            ColumnType::Int16
+            | ColumnType::Int32
+            | ColumnType::Int64
+            | ColumnType::Uint16
+            | ColumnType::Uint32
+            | ColumnType::Uint64 => check(&Type::Int64),
+            ColumnType::Float32 | ColumnType::Float64 => check(&Type::Float64),
+            ColumnType::Text | ColumnType::Numeric(_) => check(&Type::Text),
+            _ => self.is_typed_container() && self.value_type.as_ref().is_some_and(check),
         }
     }
 

@@ -7,4 +7,5 @@ mod events;
 mod guard;
 mod http;
 mod json_rows;
+mod mistyped;
 mod versioned;

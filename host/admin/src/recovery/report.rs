@@ -91,8 +91,10 @@ impl RowDifference {
     fn new(form: &Form, difference: &Difference, with_values: bool) -> Self {
         let [view, target] = [&difference.view, &difference.target]
             .map(|values| values.as_ref().map(|values| form.rest(values)));
-        let both = view.iter().flatten().zip(target.iter().flatten());
-        let differing = both.filter(|(view, target)| view != target);
+        let differing = match (&difference.view, &difference.target) {
+            (Some(view), Some(target)) => form.differing(view, target),
+            _ => Vec::new(),
+        };
         let shows_values = with_values && form.has_key();
         Self {
             kind: match difference.fault {
@@ -103,7 +105,7 @@ impl RowDifference {
             .into(),
             is_in_both: view.is_some() && target.is_some(),
             key: (form.has_key() || with_values).then(|| object(&form.key(&difference.key))),
-            columns: differing.map(|((name, _), _)| (*name).to_owned()).collect(),
+            columns: differing.into_iter().map(str::to_owned).collect(),
             view: view.as_deref().filter(|_| shows_values).map(object),
             target: target.as_deref().filter(|_| shows_values).map(object),
         }

@@ -21,12 +21,18 @@ const NULL: u32 = u32::MAX;
 /// The member of a page's first row in which a sink lists the normalizations of each column.
 const NORMALIZE: &str = "mz:normalize";
 
+/// The member of a page's first row in which a sink declares what a rejected row leaves behind.
+const REJECTED: &str = "mz:rejected";
+
+/// The first member of a row that has fields which are no columns. It lists their names.
+const EXTRA: &str = "mz:extra";
+
 /// The values of a row, as texts one after another, each with its length before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Row {
     /// Those of the key. Without a key, all of them.
     pub key: Vec<u8>,
-    /// The others.
+    /// The others, followed by the names of any extra fields.
     pub rest: Vec<u8>,
 }
 
@@ -44,6 +50,8 @@ pub struct Form {
     expiry: Option<Expiry>,
     /// The type of each of `columns` that is read back as typed JSON.
     types: Vec<Option<Type>>,
+    /// Whether the sink deletes the older row of a key when it rejects the new one.
+    pub(super) deletes_rejected: bool,
 }
 
 impl Form {
@@ -97,6 +105,8 @@ impl Form {
         }
         Ok(Self {
             types,
+            deletes_rejected: rows.first().and_then(|row| row.get(REJECTED, 0))
+                == Some("\"absent\""),
             normalizations,
             expiry: expiry.and_then(|json| Expiry::parse(view, json)),
             key: if has_key { key.len() } else { columns.len() },
@@ -174,6 +184,14 @@ impl Form {
                     }
                 }
             });
+            if let Some(json) = row.first(EXTRA)
+                && self.columns.iter().all(|(_, column)| column.name != EXTRA)
+            {
+                for name in serde_json::from_str::<Vec<String>>(json).unwrap_or_default() {
+                    scratch.rest.extend((name.len() as u32).to_le_bytes());
+                    scratch.rest.extend_from_slice(name.as_bytes());
+                }
+            }
             each(&scratch);
         };
         page::for_each_row(page, of_json).map(drop)
@@ -243,7 +261,9 @@ impl Form {
         let named = columns
             .iter()
             .map(|(_, column)| (column.name.as_str(), next()));
-        named.collect()
+        let mut values: Vec<_> = named.collect();
+        values.extend(std::iter::from_fn(next).map(|name| (name, Some("(not in the view)"))));
+        values
     }
 
     /// Normalizes the value at the end of `out`.

@@ -36,6 +36,13 @@ impl<'a> PageRow<'a> {
             .filter(|json| self.0.len() == 1 && json.starts_with('{'))
     }
 
+    /// The JSON of the first member, if it has this name.
+    #[inline]
+    pub(super) fn first(&self, name: &str) -> Option<&'a str> {
+        let (found, value) = self.0.first()?;
+        (found == name).then_some(*value)
+    }
+
     /// The JSON of a member. The search begins at the position where it usually is.
     #[inline]
     pub(super) fn get(&self, name: &str, hint: usize) -> Option<&'a str> {

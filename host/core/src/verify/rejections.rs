@@ -4,7 +4,7 @@
 //!
 //! | dead letter | explains |
 //! | --- | --- |
-//! | a put of a row that the view still has | that row is missing, or an older one is in its place |
+//! | a put of a row that the view still has | that row is missing, or an older one is in its place unless the sink deletes that |
 //! | a delete | an extra row, while the view has none for the key |
 //! | one of the category [`Rejections::AWAITS_REPLAY`] | a missing row, whatever its values |
 //!
@@ -13,7 +13,7 @@
 use std::collections::HashMap;
 
 use super::{Form, Known};
-use crate::dead_letter::Entry;
+use crate::dead_letter::{Entry, KEY_VIOLATION};
 
 /// The rejected changes of one view.
 #[derive(Debug)]
@@ -28,6 +28,8 @@ struct Rejected {
     puts: Vec<(Vec<u8>, u64)>,
     deletes: u64,
     awaits_replay: bool,
+    /// Whether the target can still have an older row, whose values are not known.
+    keeps_older_row: bool,
 }
 
 impl Rejections {
@@ -43,8 +45,10 @@ impl Rejections {
             };
             if entry.change.op == "put" {
                 if let Some(row) = form.row_of(texts) {
-                    let puts = &mut keys.entry(row.key).or_default().puts;
-                    puts.push((row.rest, count));
+                    let rejected = keys.entry(row.key).or_default();
+                    rejected.puts.push((row.rest, count));
+                    rejected.keeps_older_row |=
+                        !form.deletes_rejected || is_of_host(&entry.category);
                 }
             // The host's letter for a duplicate key is a delete too, but that one is delivered.
             } else if entry.category != "key-violation"
@@ -70,9 +74,17 @@ impl Rejections {
             return true;
         }
         if self.has_key {
-            return known.found <= 1 && (puts > 0 || rejected.deletes > 0 && known.least == 0);
+            let is_foreign = known.wrong.is_some() && !rejected.keeps_older_row;
+            return known.found <= 1
+                && (puts > 0 && !is_foreign || rejected.deletes > 0 && known.least == 0);
         }
         known.least.saturating_sub(known.found) <= puts
             && known.found.saturating_sub(known.most) <= rejected.deletes
     }
+}
+
+/// Whether the host wrote this dead letter, as for a skipped batch, so that the sink deleted nothing.
+fn is_of_host(category: &str) -> bool {
+    let prefixes = ["sink-", "mz-", "mz:"];
+    category == KEY_VIOLATION || prefixes.iter().any(|it| category.starts_with(it))
 }

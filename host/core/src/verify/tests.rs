@@ -391,3 +391,39 @@ fn a_dead_letter_explains_only_the_change_that_it_holds() {
         );
     }
 }
+
+#[test]
+fn a_dead_letter_excuses_no_row_of_a_sink_that_deletes_what_it_rejects() {
+    let view = view(&[("k", ColumnType::Int32), ("v", ColumnType::Text)]);
+    let page = r#"[{"k":1,"v":"foreign","mz:rejected":"absent"}]"#;
+    let form = Form::new(&view, Envelope::Upsert, page).unwrap();
+    for (category, target, is_explained) in [
+        ("refused", "[]", true),
+        ("refused", page, false),
+        ("sink-retryable", page, true),
+    ] {
+        let letter = serde_json::from_value(json!({
+            "id": "", "sink_id": "", "view": "v", "key": "", "category": category, "message": "",
+            "change": { "ts": 1, "ord": 0, "op": "put", "n": 1, "row": {} },
+            "text": { "k": "1", "v": "a" },
+        }));
+        let mut comparison = Comparison::default();
+        let in_view = form.of_chunk(&streamed(&view, &[Some("1"), Some("a")]), 0);
+        comparison.change(in_view, Change::Before(1));
+        for row in form.of_page(target).unwrap() {
+            comparison.found(row);
+        }
+        let (counts, _) = comparison.finish_with(&Rejections::new(&form, [&letter.unwrap()]), 0);
+        assert_eq!(counts.is_right(), is_explained, "{category}: {target}");
+    }
+}
+
+#[test]
+fn an_extra_field_is_the_only_column_that_differs() {
+    let view = view(&[("k", ColumnType::Int32), ("v", ColumnType::Text)]);
+    let page = r#"[{"k":1,"v":null},{"mz:extra":["added"],"k":1,"v":null}]"#;
+    let form = Form::new(&view, Envelope::Upsert, page).unwrap();
+    let rows = form.of_page(page).unwrap();
+    assert_eq!(rows[0].key, rows[1].key);
+    assert_eq!(form.differing(&rows[0].rest, &rows[1].rest), ["added"]);
+}

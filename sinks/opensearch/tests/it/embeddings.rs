@@ -110,6 +110,7 @@ fn only_changed_text_is_embedded_by_updates_restarts_and_snapshots() {
         json!([[2.5, 1.5], null, [1.5, 0.5]])
     );
     let page = worker.sink.rows(0, None, 9).expect("a page").rows;
+    let page = page.replace(r#""mz:rejected":"absent","#, "");
     assert!(page.contains(r#"{"k":"1","v":"aab"}"#), "{page}");
 }
 

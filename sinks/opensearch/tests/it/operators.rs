@@ -54,6 +54,15 @@ fn a_repair_removes_documents_that_the_sink_did_not_write() {
     );
 }
 
+#[test]
+fn a_value_with_another_json_type_is_read_back_as_different() {
+    let (search, mut worker) = loaded();
+    let (status, answer) = search.ask("PUT", "/docs/_doc/1", json!({ "k": "c", "v": 1 }));
+    assert_eq!(status, 201, "{answer}");
+    let rows = read_back(&mut worker);
+    assert_eq!(rows[2], r#""c"="1 (wrong JSON type)""#);
+}
+
 /// Without its filter, an alias shows deleted rows.
 #[test]
 fn an_alias_that_has_lost_its_filter_shows_when_rows_are_read_back_and_gets_it_again() {

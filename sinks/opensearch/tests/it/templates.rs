@@ -121,7 +121,7 @@ fn aliases_are_right_after_crashes() {
 
 #[test]
 fn mappings_do_not_damage_the_checkpoint() {
-    let only_key = Ok(r#"[{"k":"a"}]"#);
+    let only_key = Ok(r#"[{"k":"a","mz:rejected":"absent"}]"#);
     for (path, source, read_back) in [
         (COMPOSABLE, json!({ "includes": ["k"] }), only_key),
         (COMPOSABLE, json!({ "excludes": ["v", "*_at"] }), only_key),

@@ -171,7 +171,8 @@ impl World {
         let (mut rows, mut after) = (Vec::new(), None);
         loop {
             let found = sink.rows(view, after.as_deref(), page).unwrap();
-            let found_rows: Vec<Value> = serde_json::from_str(&found.rows).unwrap();
+            let json = found.rows.replacen(r#""mz:rejected":"absent","#, "", 1);
+            let found_rows: Vec<Value> = serde_json::from_str(&json).unwrap();
             assert!(found_rows.len() <= page as usize);
             rows.extend(found_rows);
             after = found.next;

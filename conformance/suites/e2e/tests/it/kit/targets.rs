@@ -142,16 +142,16 @@ async fn a_short_form_on_a_real_target_explains_its_list_and_its_cleanup() {
     let ended = kit.run(&["--only", "snapshot"]).await;
     super::says(&ended, 0, &["may only empty a table", "`test.clean`"]);
 
-    // The body is empty, so `list` throws when it parses it.
+    // The body is not JSON, so `list` throws when it parses it.
     server.add_faults([kv_sim::FaultRule {
         method: Some("GET".into()),
         times: u64::MAX,
         ..kv_sim::FaultRule::next_change(kv_sim::Fault::Status {
-            code: 204,
+            code: 200,
             retry_after_s: None,
         })
     }]);
     let ended = kit.run(&["--only", "snapshot"]).await;
-    let says = ["`list` failed", "/stores/s?… -> 204", "SyntaxError: "];
+    let says = ["`list` failed", "/stores/s?… -> 200", "SyntaxError"];
     super::says(&ended, 2, &says);
 }

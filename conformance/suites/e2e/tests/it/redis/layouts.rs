@@ -73,6 +73,14 @@ async fn rows_are_plain_strings_and_hashes_that_verify_reads_back() {
     redis.committed(&tables[1], &mut host).await.unwrap();
     assert!(!fields("h:b").await.contains_key("n"));
     redis.ends("verify", &config, 0).await.unwrap();
+
+    let mistyped = r#"{"k":"\\x62","n":"1","j":null,"b":false,"f":0.5,"raw":"\\x"}"#;
+    node.cli(&["SET", "j:b", mistyped]).await.unwrap();
+    node.cli(&["HSET", "h:b", "added", "x"]).await.unwrap();
+    let verify = redis.spawn("verify", &config).unwrap();
+    let report = verify.end(e2e::PATIENCE).await.unwrap();
+    contains(&report.output, "different values in n\n");
+    contains(&report.output, "different values in added\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
