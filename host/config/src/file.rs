@@ -24,6 +24,7 @@ use super::signing::SigningSection;
 use super::source::SourceSection;
 use super::test::Test;
 use super::values::{bytes, duration};
+use super::verify::VerifySettings;
 
 /// Most retries in a row.
 pub(crate) const MOST_ATTEMPTS: u32 = 1000;
@@ -46,6 +47,8 @@ pub(super) struct File {
     pub(super) buffer: Buffer,
     #[serde(default)]
     pub(super) retry: Retry,
+    #[serde(default)]
+    pub(super) verify: VerifySettings,
     #[serde(default)]
     pub(super) dead_letter: DeadLetterSection,
     #[serde(default)]

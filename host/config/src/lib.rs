@@ -43,6 +43,7 @@ mod test;
 #[cfg(test)]
 mod tests;
 mod values;
+mod verify;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -75,6 +76,8 @@ pub use signing::{SigningRule, SigningScheme};
 pub use source::{HistoryLoss, KeyViolation, NewColumns, Source, SourceView};
 pub use test::{Emulator, Test};
 pub use values::{bytes as deserialize_size, duration as deserialize_duration, parse_duration};
+#[doc(hidden)]
+pub use verify::VerifySettings;
 
 /// A configuration with every setting, its default and its meaning.
 pub const EXAMPLE: &str = include_str!("example.toml");
@@ -138,6 +141,9 @@ pub struct Config {
     /// Where the host keeps the ledger. Internal.
     #[doc(hidden)]
     pub ledger: LedgerSettings,
+    /// When the worker compares and repairs its target. Internal.
+    #[doc(hidden)]
+    pub verify: VerifySettings,
     /// The limits of the sandbox.
     pub limits: Limits,
     /// How operators reach the process.
@@ -294,6 +300,7 @@ impl Config {
             registries: file.registries,
             checkpoint: file.checkpoint,
             ledger: file.ledger,
+            verify: file.verify,
             limits: file.limits,
             admin: file.admin,
             named_component: file
@@ -326,6 +333,8 @@ impl Config {
         if let Value::Object(sink) = &mut self.sink {
             sink.extend(settings);
         }
+        // A real target can have rows that the test's views lack, and a repair would delete them.
+        self.verify = VerifySettings::off();
         Ok(self)
     }
 

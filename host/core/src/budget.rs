@@ -66,7 +66,7 @@ impl MemoryBudget {
 }
 
 /// The server's memory that a result of this size occupies.
-pub(crate) fn memory_of(result_bytes: u64) -> u64 {
+pub fn memory_of(result_bytes: u64) -> u64 {
     result_bytes.saturating_mul(AMPLIFICATION)
 }
 

@@ -10,9 +10,11 @@
 
 mod pacing;
 
+use crate::classify::{is_bound_on_constant, is_dropped_id};
 use crate::decode::Fields;
 use crate::release::Start;
 use crate::server_error::ServerError;
+use crate::slice::ranges::{self, Ranges};
 use crate::slice::{Relation, Slice};
 use crate::text::parse_unsigned;
 use crate::types::{CLOSED, Frontier, Timestamp};
@@ -99,6 +101,31 @@ impl Scan {
                 .relation
                 .split(Slice::WHOLE, slices)
                 .unwrap_or_default();
+        }
+    }
+
+    /// [`Self::slice_snapshot`] by ranges, each of which scans only a part of the object. Internal.
+    #[doc(hidden)]
+    pub fn slice_snapshot_by(&mut self, ranges: Ranges) {
+        if let Start::SnapshotAt(as_of) = self.start {
+            self.window = Some(as_of.saturating_add(1));
+            self.slices = ranges.slices().collect();
+            self.relation.ranges = Some(ranges);
+        }
+    }
+
+    /// Whether the current piece has yet to deliver its part of the snapshot. Internal.
+    #[doc(hidden)]
+    pub fn is_at_snapshot(&self) -> bool {
+        self.start.is_snapshot()
+    }
+
+    /// Removes the text of a fatal error if the current piece has bounds, which it may quote. Internal.
+    #[doc(hidden)]
+    pub fn redact(&self, error: &mut ServerError) {
+        let has_bounds = self.slices.last().is_some_and(|it| it.range.is_some());
+        if has_bounds && !is_dropped_id(error) && !is_bound_on_constant(error) {
+            ranges::redact(error);
         }
     }
 

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
+use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::Table;
 use mz_sink_core::classify::{ErrorClass, Phase};
 use mz_sink_core::decode::Fields;
 use mz_sink_core::scan::Scan;
+use mz_sink_core::server_error::ServerError;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements;
 use mz_sink_core::types::Timestamp;
 use tokio::time::Instant;
 
+use crate::budget::{BudgetShare, Reserved};
 use crate::disk::blocking;
 use crate::look_up::{run, server_error};
 use crate::source::{BlockEnd, RowBlock, Source};
@@ -32,9 +35,19 @@ pub(crate) trait Consumer {
     fn row(&mut self, row: &impl Fields) -> Result<(), Self::Error>;
 }
 
+/// What each piece of a snapshot reserves of a memory budget.
+pub(crate) struct SnapshotCost {
+    pub(crate) share: BudgetShare,
+    pub(crate) environment: String,
+    pub(crate) budget: MemoryBudget,
+    pub(crate) memory: u64,
+}
+
 pub(crate) struct Cursor<'a, S: Source> {
     source: &'a mut S,
     scan: Scan,
+    cost: Option<SnapshotCost>,
+    reserved: Option<Reserved>,
     names: Vec<String>,
     /// The start of the scan's clock.
     opened: Instant,
@@ -50,9 +63,20 @@ pub(crate) struct Cursor<'a, S: Source> {
 
 impl<'a, S: Source> Cursor<'a, S> {
     pub(crate) async fn open(source: &'a mut S, scan: Scan) -> Result<Self, SessionError> {
+        Self::open_within(source, scan, None).await
+    }
+
+    /// [`Self::open`] for a read that queues with those of workers.
+    pub(crate) async fn open_within(
+        source: &'a mut S,
+        scan: Scan,
+        cost: Option<SnapshotCost>,
+    ) -> Result<Self, SessionError> {
         let mut cursor = Self {
             source,
             scan,
+            cost,
+            reserved: None,
             names: Vec::new(),
             opened: Instant::now(),
             since: Instant::now(),
@@ -84,14 +108,31 @@ impl<'a, S: Source> Cursor<'a, S> {
     }
 
     async fn declare(&mut self) -> Result<(), SessionError> {
+        // Workers get their turn between two slices.
+        self.reserved = None;
+        if let Some(cost) = self.cost.as_ref().filter(|_| self.scan.is_at_snapshot()) {
+            let share = &cost.share;
+            let reserve = share.reserve(&cost.environment, cost.budget, cost.memory, false);
+            self.reserved = Some(reserve.await);
+        }
         self.scan.fit(self.opened.elapsed(), true);
         for statement in self.scan.statements() {
-            self.source
-                .run(&statement)
-                .await
-                .map_err(|error| server_error(Phase::Declare, error))?;
+            let declared = self.source.run(&statement).await;
+            declared.map_err(|error| self.error(Phase::Declare, error))?;
         }
         self.fetch(true).await
+    }
+
+    fn error(&self, phase: Phase, error: ServerError) -> SessionError {
+        let mut failure = server_error(phase, error);
+        if let SessionError::Server {
+            class: ErrorClass::Fatal,
+            error,
+        } = &mut failure
+        {
+            self.scan.redact(error);
+        }
+        failure
     }
 
     async fn fetch(&mut self, proves_end: bool) -> Result<(), SessionError> {
@@ -111,7 +152,7 @@ impl<'a, S: Source> Cursor<'a, S> {
     pub(crate) async fn step<C: Consumer>(&mut self, consumer: &mut C) -> Result<bool, C::Error> {
         let mut block = S::Block::default();
         let end = self.source.next_block(&mut block, SILENCE).await;
-        let end = match end.map_err(|error| server_error(Phase::Fetch, error)) {
+        let end = match end.map_err(|error| self.error(Phase::Fetch, error)) {
             Err(SessionError::Server { class, error })
                 if self.scan.drop_refused_bound(&error)
                     || (class == ErrorClass::ResultTooLarge && self.scan.narrow().is_ok()) =>
@@ -134,6 +175,9 @@ impl<'a, S: Source> Cursor<'a, S> {
                     .filter(|row| self.scan.accepts(row))
                     .try_for_each(|row| consumer.row(&row))
             })?;
+        }
+        if !self.scan.is_at_snapshot() {
+            self.reserved = None;
         }
         if end == BlockEnd::More {
             return Ok(true);

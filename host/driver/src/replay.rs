@@ -50,6 +50,8 @@ pub struct ReplayOptions {
     pub pairs_rows: bool,
     /// Whether nothing is written.
     pub is_rehearsal: bool,
+    /// For a worker's own repair: its epoch. Nothing is written if another writer has come since.
+    pub owner_epoch: Option<u64>,
 }
 
 /// Reads what is to be written for `entries` and, unless `is_rehearsal`, writes it. `seed` must
@@ -129,7 +131,7 @@ async fn attempt<S: Sink, R: PageReader<S>>(
         let opened = opened.ok_or(ReplayError::NothingCommitted)?;
         return read_all::<S, R>(source, writer, config, &opened, entries, options).await;
     }
-    let (opened, writes) = hold(source, writer, config, seed).await?;
+    let (opened, writes) = hold(source, writer, config, seed, options.owner_epoch).await?;
     let mut held = writes.claim.clone();
     let outcome = async {
         let mut replayed =
@@ -222,11 +224,15 @@ async fn hold(
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
     seed: u64,
+    owner_epoch: Option<u64>,
 ) -> Result<(Opened, Writes), ReplayFailure> {
     let mut attempt = 0;
     loop {
         let opened = open(source, writer, config).await?;
         let mut opened = opened.ok_or(ReplayError::NothingCommitted)?;
+        if owner_epoch.is_some_and(|epoch| epoch != opened.found.epoch) {
+            return Err(CommandFailure::Overtaken.into());
+        }
         writer.annotate(&mut opened.found);
         writer
             .plan_ledger(&opened.stored, &mut opened.found, config)

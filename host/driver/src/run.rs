@@ -64,6 +64,9 @@ pub async fn run_spec<S: Source>(
     services: Services,
 ) -> Outcome {
     let (mut run, mut session) = Run::spawn(sources, sink, options, spec, services);
+    if run.shared.services.keeps_hold {
+        session.finish_within_hold();
+    }
     session.start(run.start.elapsed());
     loop {
         run.shared.advance(session.resume_point());
@@ -284,7 +287,7 @@ impl<B: RowBlock> Run<B> {
         self.prepare.spill.discard_all();
         self.disk.close(until).await;
         match (&outcome, &self.shared.services.lease) {
-            (Outcome::Finished, Some(lease)) => lease.release(),
+            (Outcome::Finished, Some(lease)) if !self.shared.services.keeps_hold => lease.release(),
             (Outcome::Failed(SessionError::Fenced { .. }), Some(lease))
                 if lease.is_holding() && !*self.shutdown.borrow() =>
             {

@@ -192,6 +192,7 @@ pub(crate) fn spawn<S: Sink>(
                 }
                 Command::ReadCheckpoint => Event::CheckpointRead(writer.checkpoint().await),
                 Command::Write(batch) => {
+                    let _no_repair = progress.between_repairs().await;
                     let payload = Payload::Batch {
                         batch: &batch,
                         plan: plan.as_ref(),

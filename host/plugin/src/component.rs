@@ -181,6 +181,12 @@ impl SinkComponent {
         self.maintenance.is_some()
     }
 
+    /// Whether it exports `read-back`. Internal.
+    #[doc(hidden)]
+    pub fn has_read_back(&self) -> bool {
+        self.read_back.is_some()
+    }
+
     /// Whether it exports `retirement`.
     pub fn has_retirement(&self) -> bool {
         self.retirement.is_some()

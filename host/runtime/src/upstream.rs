@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mz_sink_driver::budget::{BudgetPools, BudgetShare};
 use mz_sink_driver::{HistoryHolds, HoldLease, NameWatch, Services, SharedCatalog, SourceOptions};
+use tokio::sync::Semaphore;
 
 use crate::deployment::Deployment;
 use crate::random_seed;
@@ -28,6 +29,8 @@ struct Upstream {
 pub struct UpstreamPool {
     upstreams: Arc<Mutex<Vec<Weak<Upstream>>>>,
     budget: BudgetShare,
+    /// Lets one of the tenant's workers compare its target at a time.
+    comparisons: Arc<Semaphore>,
 }
 
 impl Default for UpstreamPool {
@@ -35,6 +38,7 @@ impl Default for UpstreamPool {
         Self {
             upstreams: Arc::default(),
             budget: BUDGETS.share(),
+            comparisons: Arc::new(Semaphore::new(1)),
         }
     }
 }
@@ -85,6 +89,11 @@ impl UpstreamSlot {
             });
         }
         services
+    }
+
+    /// What the tenant's comparisons wait for: its share of the memory budget, and each other.
+    pub(crate) fn comparisons(&self) -> (BudgetShare, Arc<Semaphore>) {
+        (self.pool.budget.clone(), self.pool.comparisons.clone())
     }
 
     fn upstream(&self, deployment: &Deployment) -> Arc<Upstream> {

@@ -1,5 +1,7 @@
 //! Compares a deployed sink's target with its views, and repairs rows that differ.
 
+mod cycle;
+mod schedule;
 mod spawned;
 
 use std::collections::BTreeMap;
@@ -11,10 +13,16 @@ use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::Guarantee;
 use mz_sink_core::verify::Fault;
-use mz_sink_driver::{Verified, VerifyFailure, VerifyOptions, VerifyProgress};
+use mz_sink_driver::{ReplayOptions, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress};
 
 use crate::{Deployment, Failure, dead_letters, random_seed};
+#[doc(hidden)]
+pub use schedule::is_enabled;
+pub(crate) use schedule::{Verifier, checks_at_start};
 use spawned::SpawnedReadBack;
+
+/// Stands for [`VerifyFailure::TooLarge`], which only the check at startup can get. It is never shown.
+const TOO_LARGE: &str = "too-large";
 
 /// What to compare.
 pub struct VerifyRequest {
@@ -37,7 +45,7 @@ pub async fn compare(
     request: VerifyRequest,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, Failure> {
-    boxed(deployment, request, progress).await
+    boxed(deployment, request, VerifyLimits::default(), progress).await
 }
 
 /// Keeps the data path in this crate. An `async fn` is compiled in its callers, which are optimised for size.
@@ -45,14 +53,16 @@ pub async fn compare(
 fn boxed<'a>(
     deployment: &'a Deployment,
     request: VerifyRequest,
+    limits: VerifyLimits,
     progress: &'a VerifyProgress,
 ) -> Pin<Box<dyn Future<Output = Result<Vec<Verified>, Failure>> + Send + 'a>> {
-    Box::pin(compare_views(deployment, request, progress))
+    Box::pin(compare_views(deployment, request, limits, progress))
 }
 
 async fn compare_views(
     deployment: &Deployment,
     request: VerifyRequest,
+    limits: VerifyLimits,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, Failure> {
     let config = &deployment.config;
@@ -78,12 +88,13 @@ async fn compare_views(
         SpawnedReadBack::new(deployment.sink()?),
         deployment.session(),
     );
-    mz_sink_driver::verify(
+    mz_sink_driver::verify_within(
         &mut source,
         &mut side,
         &mut sink,
         &session,
         &options,
+        &limits,
         progress,
     )
     .await
@@ -145,11 +156,9 @@ pub async fn repair(
     wrong: Vec<Entry>,
     dry_run: bool,
 ) -> Result<Repaired, Failure> {
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-    let session = deployment.session();
-    let seed = random_seed();
-    let replayed = mz_sink_driver::replay(&mut source, &mut sink, &session, seed, wrong, dry_run);
-    let replayed = replayed.await.map_err(dead_letters::replay_failure)?;
+    let mut options = ReplayOptions::default();
+    options.is_rehearsal = dry_run;
+    let replayed = write_rows(deployment, wrong, options).await?;
     let mut left = BTreeMap::new();
     for (view, entry) in dead_letters::replayed_entries(&replayed) {
         if let Some(why) = view.stays(entry) {
@@ -158,6 +167,17 @@ pub async fn repair(
     }
     let written: usize = replayed.iter().map(Replayed::rows_written).sum();
     Ok(Repaired { written, left })
+}
+
+async fn write_rows(
+    deployment: &Deployment,
+    wrong: Vec<Entry>,
+    options: ReplayOptions,
+) -> Result<Vec<Replayed>, Failure> {
+    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let (session, seed) = (deployment.session(), random_seed());
+    let replayed = mz_sink_driver::replay_with(&mut source, &mut sink, &session, seed, wrong, options);
+    replayed.await.map_err(dead_letters::replay_failure)
 }
 
 /// Converts an error of reading a target or its views.
@@ -187,6 +207,7 @@ pub fn failure(error: VerifyFailure) -> Failure {
         VerifyFailure::NotReadable => return Failure::usage("component", error),
         VerifyFailure::HistoryLost(_) => "history-lost",
         VerifyFailure::NothingCommitted => "nothing-committed",
+        VerifyFailure::TooLarge => TOO_LARGE,
         VerifyFailure::Disk(_) => "spill",
         _ => "verify",
     };

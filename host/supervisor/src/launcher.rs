@@ -61,6 +61,7 @@ impl Launcher {
             progress: Some(self.record.progress.clone()),
             upstream: self.upstream.clone(),
         };
+        let sessions = self.shares.sessions.clone();
         run_blocking(permit, move || {
             if let Some(folder) = &sink.config.buffer.dir {
                 std::fs::create_dir_all(folder).map_err(|error| {
@@ -70,6 +71,7 @@ impl Launcher {
             }
             let worker = Worker::prepare(&sink.component, sink.config.clone(), context);
             let mut worker = Handle::current().block_on(worker)?;
+            worker.set_sessions(sessions);
             if is_new {
                 grants::require(&mut worker)?;
             }

@@ -14,6 +14,7 @@ use mz_sink_admin::recovery::{Command, VerifyOptions, ViewReport};
 use mz_sink_driver::VerifyProgress;
 use mz_sink_runtime::Failure;
 
+use crate::commands::catch_up;
 use crate::commands::chosen::ChosenSink;
 use crate::commands::remote::ProcessArguments;
 use crate::commands::runtime::block_on;
@@ -83,32 +84,42 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         executor.keeps_differences = repairs;
     }
     block_on(async {
-        let views = verify(&mut target, arguments).await?;
-        print(&views, arguments)?;
-        if is_right(&views) {
-            return Ok(());
+        match verify_and_repair(&mut target, arguments).await {
+            Err(failure) if arguments.repair && !arguments.dry_run => {
+                catch_up::offer(&mut target, failure, arguments.yes).await?;
+                verify_and_repair(&mut target, arguments).await
+            }
+            result => result,
         }
-        if !repairs {
-            return Err(Failure::failed(
-                "different",
-                "the target differs from its view; check for other writers and duplicate keys, and use \
-                 --repair to correct it",
-            ));
-        }
-        repair::repair(&mut target, &views, arguments).await?;
-        // The target can have rows that no write replaces, for example without a key.
-        let views = verify(&mut target, arguments).await?;
-        if is_right(&views) {
-            return output::print(if views.iter().any(|view| view.rejected > 0) {
-                "the target now matches except for dead letters\n"
-            } else {
-                "the target now matches\n"
-            });
-        }
-        print(&views, arguments)?;
-        let text = "the target still differs from its view; use `resnapshot` to rewrite all rows";
-        Err(target.advise(Failure::failed("different", text)))
     })
+}
+
+async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result<(), Failure> {
+    let views = verify(target, arguments).await?;
+    print(&views, arguments)?;
+    if is_right(&views) {
+        return Ok(());
+    }
+    if !arguments.repair && !arguments.dry_run {
+        return Err(Failure::failed(
+            "different",
+            "the target differs from its view; check for other writers and duplicate keys, and use \
+             --repair to correct it",
+        ));
+    }
+    repair::repair(target, &views, arguments).await?;
+    // The target can have rows that no write replaces, for example without a key.
+    let views = verify(target, arguments).await?;
+    if is_right(&views) {
+        return output::print(if views.iter().any(|view| view.rejected > 0) {
+            "the target now matches except for dead letters\n"
+        } else {
+            "the target now matches\n"
+        });
+    }
+    print(&views, arguments)?;
+    let text = "the target still differs from its view; use `resnapshot` to rewrite all rows";
+    Err(target.advise(Failure::failed("different", text)))
 }
 
 fn is_right(views: &[ViewReport]) -> bool {

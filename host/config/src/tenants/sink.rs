@@ -26,7 +26,7 @@ use crate::json_schema::AnyTable;
 use crate::ledger::LedgerStore;
 use crate::signing::SigningSection;
 use crate::source::{Source, SourceSection};
-use crate::{ComponentPlace, Config, HttpRate, Image, Test, parse, registry};
+use crate::{ComponentPlace, Config, HttpRate, Image, Test, VerifySettings, parse, registry};
 
 /// A setting that tenants may not make. It is named here so that the error says who may.
 #[derive(Debug, Default)]
@@ -60,6 +60,8 @@ pub(super) struct SinkFile {
     commit: Commit,
     #[serde(default)]
     retry: Retry,
+    #[serde(default)]
+    verify: VerifySettings,
     /// The settings of the component. `mz-wasm-sink inspect` lists them.
     #[serde(default)]
     #[schemars(with = "AnyTable")]
@@ -253,6 +255,7 @@ impl SinkFile {
                 dir: Some(folder.clone()),
             },
             retry: self.retry,
+            verify: self.verify,
             dead_letter: DeadLetterSection {
                 path: letters.is_none().then(|| folder.join("dead-letters.jsonl")),
                 store: letters,

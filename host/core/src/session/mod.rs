@@ -98,6 +98,8 @@ pub struct Session {
     /// The time from which history is held.
     held_from: Option<Timestamp>,
     has_flushed_progress: bool,
+    /// See [`Self::finish_within_hold`].
+    finishes_within_hold: bool,
     now: Now,
     /// How the session ends, once this is known.
     ending: Option<Outcome>,
@@ -154,6 +156,7 @@ impl Session {
             stored: None,
             held_from: None,
             has_flushed_progress: false,
+            finishes_within_hold: false,
             now: Duration::ZERO,
             ending: None,
             ends_by: None,

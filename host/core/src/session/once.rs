@@ -4,8 +4,21 @@
 //! time. The session runs as any other, and only its end differs.
 
 use super::Session;
+use crate::hold;
 
 impl Session {
+    /// Makes a session that ends once it has caught up also wait until its hold protects the committed
+    /// frontier, so that a comparison or a repair can read there afterwards. Internal.
+    #[doc(hidden)]
+    pub fn finish_within_hold(&mut self) {
+        self.finishes_within_hold = true;
+    }
+
+    fn awaits_hold(&self) -> bool {
+        let held = self.held_from.zip(self.writer.committed());
+        self.finishes_within_hold && held.is_some_and(|(time, at)| !hold::protects(time, at))
+    }
+
     /// Finishes if the goal is committed and no recovery is under way.
     pub(super) fn finish_if_caught_up(&mut self) {
         let Some(goal) = self.reader.goal else {
@@ -15,6 +28,7 @@ impl Session {
             && !self.must_reopen
             && self.writer.is_ready()
             && self.writer.is_complete(goal)
+            && !self.awaits_hold()
             && !self.writer.has_unrecorded_gap()
             && self.reader.is_following()
             && !(self.writer.lacks_ledger() && self.reader.may_rebuild());

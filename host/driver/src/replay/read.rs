@@ -87,7 +87,7 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         let (_, slices) = match budget {
             // The subscription works without an estimate, or reports the cause itself.
             Some(_) => estimate(source, &found.object).await.unwrap_or_default(),
-            None => (0, 1),
+            None => Default::default(),
         };
         let scan = |as_of| {
             let relation = Relation::new(&found.object, view, config);

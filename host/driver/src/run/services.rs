@@ -31,6 +31,8 @@ pub struct Services {
     pub budget: BudgetShare,
     /// Whether the run ends once it has caught up.
     pub is_once: bool,
+    /// Whether history stays held after such an end, for as long as the lease exists.
+    pub keeps_hold: bool,
     /// How far earlier workers got.
     pub prior: Option<PriorRun>,
 }

@@ -89,6 +89,14 @@ pub(super) struct Expired {
     pub(super) rows: AtomicU64,
 }
 
+/// Which differences a comparison returns.
+#[derive(Clone, Copy)]
+pub(super) struct Listing {
+    pub(super) most: usize,
+    /// Whether they have only their keys, so that wide rows take no memory.
+    pub(super) omits_values: bool,
+}
+
 impl Parts {
     /// Keeps so many bytes in memory, and the others in `folder`.
     pub(super) fn new(memory: usize, folder: &Path, sample: &Sample) -> Self {
@@ -226,20 +234,20 @@ pub(super) fn compare(
     end: Frontier,
     rejected: &Rejections,
     expired: &Expired,
-    most: usize,
+    listing: Listing,
 ) -> io::Result<(Counts, Vec<Difference>)> {
     let halves = (of_view.split_off(), of_target.split_off());
     std::thread::scope(|scope| {
         let other =
-            scope.spawn(move || compare_serially(halves.0, halves.1, end, rejected, expired, most));
+            scope.spawn(move || compare_serially(halves.0, halves.1, end, rejected, expired, listing));
         let (mut counts, mut differences) =
-            compare_serially(of_view, of_target, end, rejected, expired, most)?;
+            compare_serially(of_view, of_target, end, rejected, expired, listing)?;
         let other = other
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         counts.add(other.0);
         differences.extend(other.1);
-        differences.truncate(most);
+        differences.truncate(listing.most);
         Ok((counts, differences))
     })
 }
@@ -250,7 +258,7 @@ fn compare_serially(
     end: Frontier,
     rejected: &Rejections,
     expired: &Expired,
-    most: usize,
+    listing: Listing,
 ) -> io::Result<(Counts, Vec<Difference>)> {
     let Parts {
         files,
@@ -271,10 +279,13 @@ fn compare_serially(
             view = finished(of_view.files.remove(0))?;
             target = finished(of_target.files.remove(0))?;
         }
-        let left = most - differences.len();
+        let left = Listing {
+            most: listing.most - differences.len(),
+            ..listing
+        };
 
         let size = (view.bytes + target.bytes) * OVERHEAD;
-        let (these, found) = if size > memory as u64 && depth < DEEPEST {
+        let (these, mut found) = if size > memory as u64 && depth < DEEPEST {
             let parts = (2 * size).div_ceil(memory.max(1) as u64).min(PARTS as u64) as usize;
             let deeper = || Parts::at_depth(depth + 1, parts, memory, &folder, &sample);
             let (mut of_view, mut of_target) = (deeper(), deeper());
@@ -304,8 +315,13 @@ fn compare_serially(
             if expired.by_ms > 0 {
                 expired.rows.fetch_add(comparison.expired(), Relaxed);
             }
-            comparison.finish_with(rejected, left)
+            comparison.finish_with(rejected, left.most)
         };
+        if listing.omits_values {
+            for difference in &mut found {
+                (difference.view, difference.target) = (None, None);
+            }
+        }
         counts.add(these);
         differences.extend(found);
     }
@@ -371,7 +387,11 @@ mod tests {
                 by_ms: 0,
                 rows: AtomicU64::new(0),
             };
-            let mut actual = compare(of_view, of_target, 1, &rejected, &expired, usize::MAX)?;
+            let all = Listing {
+                most: usize::MAX,
+                omits_values: false,
+            };
+            let mut actual = compare(of_view, of_target, 1, &rejected, &expired, all)?;
             let mut expected = model.finish_with(&rejected, usize::MAX);
             for (_, differences) in [&mut actual, &mut expected] {
                 differences.sort_by(|a, b| a.key.cmp(&b.key));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mz_sink_core::budget::memory_of;
 use mz_sink_core::catalog::{self, Object, ResolvedObject, Table};
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::classify::{ErrorClass, Phase};
@@ -9,6 +10,7 @@ use mz_sink_core::decode::{Decoded, Decoder, Fields};
 use mz_sink_core::release::{Start, StreamError};
 use mz_sink_core::scan::Scan;
 use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::slice::ranges::{RangePlanner, Ranges};
 use mz_sink_core::slice::{self, Relation, Size};
 use mz_sink_core::statements;
 use mz_sink_core::types::{CLOSED, Envelope, Frontier, Op, Timestamp, View};
@@ -17,7 +19,8 @@ use tokio::sync::watch;
 
 use super::parts::Parts;
 use super::{VerifyFailure, VerifyProgress, before};
-use crate::cursor::{Consumer, Cursor};
+use crate::budget::BudgetShare;
+use crate::cursor::{Consumer, Cursor, SnapshotCost};
 use crate::look_up::{connect, run, server_error};
 use crate::source::{BlockEnd, RowBlock, Source};
 
@@ -59,6 +62,7 @@ pub(super) struct ViewRows<'a> {
 impl<'a, S: Source> Reading<'a, S> {
     /// Opens the stream just before the committed frontier, or else at the present. `is_worker_still` says that
     /// no worker is committing.
+    #[allow(clippy::too_many_arguments, reason = "they are those of its only caller")]
     pub(super) async fn begin(
         source: &'a mut S,
         side: &mut S,
@@ -67,19 +71,35 @@ impl<'a, S: Source> Reading<'a, S> {
         config: &SessionConfig,
         committed: Frontier,
         is_worker_still: bool,
+        share: Option<&BudgetShare>,
     ) -> Result<Self, VerifyFailure> {
         // This also ends what an earlier view has left.
         connect(source, config.cluster.as_deref()).await?;
         // The subscription works without an estimate, or reports the cause itself.
-        let (estimated_rows, slices) = estimate(source, &found.object).await.unwrap_or((0, 1));
+        let (size, slices) = estimate(source, &found.object).await.unwrap_or_default();
         let relation = Relation::new(&found.object, rows.view, config);
         let is_sliced = slices > 1;
+        let ranges = match plan_ranges(source, RangePlanner::new(&relation, size, slices, None)).await {
+            Ok(ranges) => ranges,
+            // Ranges only save work. The error may quote their bounds.
+            Err(_) => connect(source, config.cluster.as_deref()).await.map(|_| None)?,
+        };
+        let cost = share.zip(source.memory_budget());
+        let cost = cost.map(|(share, budget)| SnapshotCost {
+            share: share.clone(),
+            environment: found.environment.clone().unwrap_or_default(),
+            budget,
+            memory: memory_of(size.bytes / slices.max(1)),
+        });
         // Windows need history between them, which is arranged for slices anyway.
         let has_history = is_sliced || found.resumable_for() >= config.commit_lag();
         let budget = source.memory_budget().filter(|_| has_history);
         let scan = |start| {
             let mut scan = Scan::new(relation.clone(), start, None);
-            scan.slice_snapshot(slices);
+            match &ranges {
+                Some(ranges) => scan.slice_snapshot_by(ranges.clone()),
+                None => scan.slice_snapshot(slices),
+            }
             if let Some(budget) = budget {
                 scan.pace(budget, found, Duration::ZERO, None);
             }
@@ -98,9 +118,9 @@ impl<'a, S: Source> Reading<'a, S> {
             Start::SnapshotAt(before(committed))
         };
         let mut reading = Self {
-            cursor: Cursor::open(source, scan(start)).await?,
+            cursor: Cursor::open_within(source, scan(start), cost).await?,
             rows,
-            estimated_rows,
+            estimated_rows: size.rows,
             is_held: is_sliced && reads_present,
         };
         match reading.first_row().await {
@@ -269,27 +289,67 @@ async fn present(
     Ok(Start::SnapshotAt(catalog::timestamp(&held)?))
 }
 
-/// Estimates the object's rows, and how many slices its snapshot needs.
+/// Estimates the object's size, and how many slices its snapshot needs.
 pub(crate) async fn estimate<S: Source>(
     source: &mut S,
     object: &Object,
-) -> Result<(u64, u64), SessionError> {
+) -> Result<(Size, u64), SessionError> {
     let limit = slice::result_limit(&run(source, statements::RESULT_LIMIT).await?)?;
-    let failed = |error| server_error(Phase::Declare, error);
     let sql = statements::size(&statements::by_id(&object.id, &object.full_name), None);
-    source.fetch(&sql).await.map_err(failed)?;
-    let mut size = None;
+    let mut size: Option<Size> = None;
+    select(source, &sql, |block: &S::Block| {
+        size = size.or_else(|| Size::parse(&block.rows().next()?));
+    })
+    .await?;
+    let size = size.unwrap_or_default();
+    let fitting = source.memory_budget().map_or(0, |it| it.slices(size));
+    Ok((size, size.slices(limit).max(fitting)))
+}
+
+/// Runs a planner. Returns `None` if slices by hash are as good. Internal.
+///
+/// # Errors
+/// Returns the server's error, which may quote a key.
+#[doc(hidden)]
+pub async fn plan_ranges<S: Source>(
+    source: &mut S,
+    planner: Option<RangePlanner>,
+) -> Result<Option<Ranges>, SessionError> {
+    let Some(mut planner) = planner else {
+        return Ok(None);
+    };
+    loop {
+        let (sql, mut is_valid) = (planner.statement(), true);
+        select(source, &sql, |block: &S::Block| {
+            is_valid &= block.rows().all(|row| planner.push(&row).is_some());
+        })
+        .await?;
+        if !is_valid {
+            return Ok(None);
+        }
+        if !planner.advance() {
+            return Ok(planner.finish());
+        }
+    }
+}
+
+/// Runs a query that may scan a whole object.
+async fn select<S: Source>(
+    source: &mut S,
+    sql: &str,
+    mut each: impl FnMut(&S::Block),
+) -> Result<(), SessionError> {
+    let failed = |error| server_error(Phase::Declare, error);
+    source.fetch(sql).await.map_err(failed)?;
     loop {
         let mut block = S::Block::default();
         let end = source
             .next_block(&mut block, statements::SIZE_TIMEOUT)
             .await
             .map_err(failed)?;
-        size = size.or_else(|| Size::parse(&block.rows().next()?));
+        each(&block);
         if end == BlockEnd::Complete {
-            let size: Size = size.unwrap_or_default();
-            let fitting = source.memory_budget().map_or(0, |it| it.slices(size));
-            return Ok((size.rows, size.slices(limit).max(fitting)));
+            return Ok(());
         }
     }
 }

@@ -110,6 +110,7 @@ pub fn add_to_sink(spec: &mut Value) {
         ("retry", "min_backoff"),
         ("retry", "max_backoff"),
         ("retry", "reset_after"),
+        ("verify", "interval"),
     ] {
         let schema = &mut sections[section]["properties"][field];
         require(

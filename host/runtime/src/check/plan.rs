@@ -14,7 +14,7 @@ use mz_sink_core::slice::ranges::{RangePlanner, Ranges};
 use mz_sink_core::slice::{self, Relation, Size};
 use mz_sink_core::statements;
 use mz_sink_core::types::{Envelope, Guarantee, View};
-use mz_sink_driver::{Source as _, look_up};
+use mz_sink_driver::{look_up, plan_ranges};
 use tokio::time::timeout;
 
 use crate::materialize::Materialize;
@@ -61,7 +61,7 @@ pub(super) async fn check(
             if ranges.is_err() {
                 abandon_query(source, cluster).await;
             }
-            let ranges = ranges.ok().flatten();
+            let ranges = ranges.ok().and_then(Result::ok).flatten();
             (
                 finding(&name, size, plan, ranges, budget, object.has_own_timeline),
                 plan.slices > 1,
@@ -110,19 +110,6 @@ async fn abandon_query(source: &mut Materialize, cluster: Option<&str>) {
 
 fn fields(row: &[Option<String>]) -> Vec<Option<&[u8]>> {
     row.iter().map(|it| Some(it.as_ref()?.as_bytes())).collect()
-}
-
-/// `None` if a run would slice by hash.
-async fn plan_ranges(source: &mut Materialize, planner: Option<RangePlanner>) -> Option<Ranges> {
-    let mut planner = planner?;
-    loop {
-        for row in source.run(&planner.statement()).await.ok()?.rows {
-            planner.push(fields(&row).as_slice())?;
-        }
-        if !planner.advance() {
-            return planner.finish();
-        }
-    }
 }
 
 /// The size of the object, and `max_result_size`.

@@ -8,6 +8,7 @@
 //! A [`Command`] has the same effect and the same result on both paths. The command line only prompts
 //! and prints, and the admin API only authorizes, limits, and stops the worker where that is needed.
 
+mod catch_up;
 mod dead_letters;
 
 use std::path::PathBuf;
@@ -40,6 +41,7 @@ pub struct Executor {
     differences: Option<Vec<Verified>>,
     progress: Arc<VerifyProgress>,
     notes: Vec<String>,
+    catch_up: catch_up::CatchUp,
 }
 
 enum Subject {
@@ -114,6 +116,7 @@ impl Executor {
             differences: None,
             progress: Arc::default(),
             notes: Vec::new(),
+            catch_up: catch_up::CatchUp::default(),
         }
     }
 

@@ -1,13 +1,16 @@
 //! `dlq replay`.
 
-use mz_sink_admin::recovery::{Command, ReplayReport};
+use std::collections::BTreeSet;
+
+use mz_sink_admin::recovery::{Command, DeadLetterSummary, ReplayReport};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
 
 use super::{Chosen, NONE, SinkArguments};
+use crate::commands::catch_up;
 use crate::commands::confirm::confirm;
 use crate::commands::runtime::block_on;
-use crate::commands::target::Intent;
+use crate::commands::target::{Intent, Target};
 use crate::output;
 
 /// Arguments of `dlq replay`.
@@ -49,7 +52,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
         }
         let mut is_complete = true;
         for ids in requests {
-            let mut report: ReplayReport = target.execute(Command::Replay { ids, dry_run }).await?;
+            let mut report = replay(&mut target, ids, dry_run, arguments.yes).await?;
             if report.lines.is_empty() {
                 report.lines.push(report.message);
             }
@@ -64,4 +67,34 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
         let text = "some dead letters could not be replayed; `dlq list` shows them";
         Err(target.advise(Failure::failed("dead-letter", text)))
     })
+}
+
+async fn replay(
+    target: &mut Target,
+    mut ids: Vec<String>,
+    dry_run: bool,
+    yes: bool,
+) -> Result<ReplayReport, Failure> {
+    let first = Command::Replay {
+        ids: ids.clone(),
+        dry_run,
+    };
+    match target.execute(first).await {
+        Err(failure) if !dry_run => catch_up::offer(target, failure, yes).await?,
+        result => return result,
+    }
+    // Catching up can settle dead letters, and no ids would select all.
+    if !ids.is_empty() {
+        let stored: Vec<DeadLetterSummary> = target.execute(Command::ListDeadLetters).await?;
+        let stored: BTreeSet<_> = stored.into_iter().map(|letter| letter.id).collect();
+        ids.retain(|id| stored.contains(id));
+        if ids.is_empty() {
+            return Ok(ReplayReport {
+                message: "catching up has settled the selected dead letters".into(),
+                lines: Vec::new(),
+                is_incomplete: false,
+            });
+        }
+    }
+    target.execute(Command::Replay { ids, dry_run }).await
 }

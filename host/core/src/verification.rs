@@ -1,0 +1,359 @@
+//! The result of a worker's own comparisons, and the rules for when it compares and repairs. Internal to
+//! the host; not a stable API.
+//!
+//! ```text
+//!   due ─> compare ─differs─> compare again ─confirmed─> withheld? ─no─> repair ─> compare again
+//! ```
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::plural::counted;
+
+/// The most differences of one view that a worker repairs.
+pub const MAX_REPAIRS: usize = 100_000;
+
+/// The largest total size of the views that is compared at startup.
+pub const MAX_STARTUP_BYTES: u64 = 32 << 20;
+
+/// How many repaired keys are remembered. If others differ again, the next repair remembers those.
+const REMEMBERED_KEYS: usize = 1000;
+
+/// The wait after a first failure, and before differences that a command may have fixed are checked.
+const RETRY: Duration = Duration::from_secs(60);
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    #[default]
+    Matches,
+    /// The target differed, and matches now.
+    Repaired,
+    Differs,
+    /// The comparison or the repair could not run.
+    Failed,
+    /// The views are too large for the check at startup.
+    Skipped,
+}
+
+impl Verdict {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Matches => "matches",
+            Self::Repaired => "repaired",
+            Self::Differs => "differs",
+            Self::Failed => "failed",
+            Self::Skipped => "skipped",
+        }
+    }
+}
+
+/// Why differences remain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Unrepaired {
+    Disabled,
+    NoKey,
+    TooManyRows,
+    TooManyDeletes,
+    Referenced,
+    OtherSink,
+    Recurring,
+    ShortHistory,
+    Ineffective,
+}
+
+impl Unrepaired {
+    /// The cause, and the command that helps.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::Disabled => "run `mz-wasm-sink verify --repair`, or set verify.repair = true",
+            Self::NoKey => {
+                "rows without a key cannot be repaired individually, so run `mz-wasm-sink resnapshot`"
+            }
+            Self::TooManyRows => {
+                "these are too many to repair individually, so run `mz-wasm-sink resnapshot`"
+            }
+            Self::TooManyDeletes => {
+                "a repair would delete more rows than verify.max_deletes allows; if nobody needs \
+                 them, run `mz-wasm-sink verify --repair`"
+            }
+            Self::Referenced => {
+                "a repair would delete rows that other data may depend on; if nobody needs them, \
+                 run `mz-wasm-sink verify --repair`"
+            }
+            Self::OtherSink => {
+                "another sink has written to this target; retire it or give it another target, then \
+                 run `mz-wasm-sink verify --repair`"
+            }
+            Self::Recurring => {
+                "repaired rows differ again; stop whatever changes them, then run \
+                 `mz-wasm-sink verify --repair`"
+            }
+            Self::ShortHistory => {
+                "the view keeps too little history for the worker to wait during a repair, so run \
+                 `mz-wasm-sink resnapshot`"
+            }
+            Self::Ineffective => "a repair did not correct them, so run `mz-wasm-sink resnapshot`",
+        }
+    }
+}
+
+/// The latest result. It is stored as JSON, and contains no keys or values.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Verification {
+    /// When it ended, in milliseconds since the Unix epoch.
+    pub time: u64,
+    pub verdict: Verdict,
+    /// The keys that are known to differ. A failure keeps the earlier numbers.
+    pub missing: u64,
+    pub extra: u64,
+    pub different: u64,
+    /// The rows that the repair wrote.
+    pub repaired: u64,
+    pub unrepaired: Option<Unrepaired>,
+    /// The code of the failure. Its message may quote the target, so it is only logged.
+    pub error: Option<String>,
+    /// Consecutive failures.
+    pub failures: u32,
+    /// The worker's epoch. Every command that writes leads to another one.
+    pub epoch: u64,
+    /// When the views were last found too large for the check at startup.
+    pub large_at: Option<u64>,
+    /// Digests of the keys that were repaired since a comparison last found nothing.
+    pub repaired_keys: BTreeSet<u64>,
+}
+
+impl Verification {
+    pub fn differences(&self) -> u64 {
+        (self.missing.saturating_add(self.extra)).saturating_add(self.different)
+    }
+
+    /// Whether the next comparison is due at `now`, for a worker with this epoch.
+    pub fn is_due(&self, interval: Option<Duration>, epoch: u64, now: u64) -> bool {
+        let longest = interval.unwrap_or(DAY);
+        let wait = match (self.verdict, interval) {
+            (Verdict::Failed, _) => {
+                let doublings = self.failures.saturating_sub(1).min(20);
+                (RETRY * (1_u32 << doublings)).min(longest)
+            }
+            (Verdict::Differs, _) if epoch != self.epoch => RETRY.min(longest),
+            (_, None) => return false,
+            (Verdict::Skipped, Some(_)) => return true,
+            // Up to a tenth early, so that sinks that start together drift apart.
+            (_, Some(interval)) => interval - interval / 10_000 * (self.time % 1000) as u32,
+        };
+        // A clock that was set back must not postpone it.
+        Duration::from_millis(now.abs_diff(self.time)) >= wait
+    }
+
+    /// Whether the views were too large recently. Measuring them again would scan them at every start.
+    pub fn is_known_large(&self, now: u64) -> bool {
+        self.large_at
+            .is_some_and(|then| Duration::from_millis(now.abs_diff(then)) < DAY)
+    }
+
+    /// This result after an attempt that failed with `code`.
+    pub fn failed(self, code: &str) -> Self {
+        Self {
+            verdict: Verdict::Failed,
+            error: Some(code.into()),
+            failures: self.failures.saturating_add(1),
+            ..self
+        }
+    }
+
+    /// Records the digests of repaired keys, in place of earlier ones.
+    pub fn remember(&mut self, keys: impl IntoIterator<Item = u64>) {
+        self.repaired_keys = keys.into_iter().take(REMEMBERED_KEYS).collect();
+    }
+
+    /// What an operator should do, if anything.
+    pub fn advice(&self) -> Option<&'static str> {
+        match self.verdict {
+            Verdict::Matches | Verdict::Repaired => None,
+            Verdict::Differs => Some(
+                self.unrepaired
+                    .map_or("run `mz-wasm-sink verify` to check the repair", Unrepaired::advice),
+            ),
+            Verdict::Failed if self.differences() > 0 => {
+                Some("see the log, and run `mz-wasm-sink verify --repair`")
+            }
+            Verdict::Failed => Some("see the log, or run `mz-wasm-sink verify`"),
+            Verdict::Skipped => Some("set verify.interval, or run `mz-wasm-sink verify`"),
+        }
+    }
+}
+
+/// The result without its time and its advice.
+impl fmt::Display for Verification {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let rows = |count: u64| counted(count, "row", "rows");
+        let differs = format!(
+            "the target differs from its view in {} ({} missing, {} extra, {} different)",
+            rows(self.differences()),
+            self.missing,
+            self.extra,
+            self.different
+        );
+        let code = self.error.as_deref().unwrap_or_default();
+        match self.verdict {
+            Verdict::Matches => f.write_str("the target matches its view"),
+            Verdict::Repaired => write!(f, "repaired {} in the target", rows(self.repaired)),
+            Verdict::Differs => f.write_str(&differs),
+            Verdict::Failed if self.differences() > 0 => {
+                write!(f, "{differs}, and the last attempt failed ({code})")
+            }
+            Verdict::Failed => write!(f, "the comparison could not run ({code})"),
+            Verdict::Skipped => write!(
+                f,
+                "views of more than {} MiB are not compared at startup",
+                MAX_STARTUP_BYTES >> 20
+            ),
+        }
+    }
+}
+
+/// What is known about confirmed differences before a repair.
+#[derive(Clone, Debug, Default)]
+pub struct RepairPlan {
+    pub is_enabled: bool,
+    pub lacks_key: bool,
+    /// Whether a view has more than [`MAX_REPAIRS`] differences.
+    pub is_truncated: bool,
+    pub deletes: u64,
+    pub max_deletes: u64,
+    /// Whether the sink says that other data depends on a table with rows to delete.
+    pub deletes_referenced: bool,
+    pub has_other_sink: bool,
+    /// Whether the worker could lose its history while it waits for the repair.
+    pub has_short_history: bool,
+    /// Digests of the keys that can be written.
+    pub keys: BTreeSet<u64>,
+}
+
+impl RepairPlan {
+    /// Why the worker must leave the differences to an operator, given the previous result.
+    pub fn refusal(&self, last: &Verification) -> Option<Unrepaired> {
+        use Unrepaired::*;
+        let recurs = !self.keys.is_disjoint(&last.repaired_keys);
+        let was_ineffective = last.unrepaired == Some(Ineffective);
+        let reasons = [
+            (self.lacks_key, NoKey),
+            (self.has_other_sink, OtherSink),
+            (self.is_truncated, TooManyRows),
+            (!self.is_enabled, Disabled),
+            (self.keys.is_empty() || (recurs && was_ineffective), Ineffective),
+            (recurs, Recurring),
+            (self.deletes_referenced, Referenced),
+            (self.deletes > self.max_deletes, TooManyDeletes),
+            (self.has_short_history, ShortHistory),
+        ];
+        let mut reasons = reasons.into_iter();
+        reasons.find_map(|(applies, reason)| applies.then_some(reason))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: u64 = 60_000;
+    const HOUR: Option<Duration> = Some(Duration::from_secs(3600));
+
+    #[test]
+    fn a_comparison_is_due_after_its_interval_and_sooner_after_a_failure_or_a_command() {
+        use Verdict::*;
+        let start = 1_000 * MINUTE;
+        for (verdict, failures, interval, epoch, expected) in [
+            (Matches, 0, HOUR, 1, Some(60)),
+            (Matches, 0, HOUR, 2, Some(60)),
+            (Repaired, 0, None, 2, None),
+            (Differs, 0, HOUR, 1, Some(60)),
+            (Differs, 0, HOUR, 2, Some(1)),
+            (Differs, 0, None, 1, None),
+            (Differs, 0, None, 2, Some(1)),
+            (Failed, 1, HOUR, 1, Some(1)),
+            (Failed, 4, HOUR, 1, Some(8)),
+            (Failed, u32::MAX, HOUR, 1, Some(60)),
+            (Failed, u32::MAX, None, 1, Some(24 * 60)),
+            (Skipped, 0, None, 2, None),
+            (Skipped, 0, HOUR, 1, Some(0)),
+        ] {
+            let last = Verification {
+                time: start,
+                verdict,
+                failures,
+                epoch: 1,
+                ..Verification::default()
+            };
+            let due = (0..2000_u64).find(|it| last.is_due(interval, epoch, start + it * MINUTE));
+            assert_eq!(due, expected, "{verdict:?} {failures} {interval:?} {epoch}");
+        }
+    }
+
+    #[test]
+    fn comparisons_drift_apart_and_a_clock_that_goes_back_does_not_stop_them() {
+        let last = Verification {
+            time: 1_000 * MINUTE + 999,
+            ..Verification::default()
+        };
+        assert!(!last.is_due(HOUR, 0, last.time + 54 * MINUTE));
+        assert!(last.is_due(HOUR, 0, last.time + 55 * MINUTE));
+        assert!(last.is_due(HOUR, 0, 0));
+    }
+
+    #[test]
+    fn a_repair_that_could_do_harm_is_left_to_a_command() {
+        use Unrepaired::*;
+        let mut last = Verification::default();
+        last.remember([7]);
+        let refusal = |last: &Verification, edit: fn(&mut RepairPlan)| {
+            let mut plan = RepairPlan {
+                is_enabled: true,
+                deletes: 3,
+                max_deletes: 3,
+                keys: [1, 2].into(),
+                ..RepairPlan::default()
+            };
+            edit(&mut plan);
+            plan.refusal(last)
+        };
+        assert_eq!(refusal(&last, |_| {}), None);
+        let check = |reason: Unrepaired, edit: fn(&mut RepairPlan)| {
+            assert_eq!(refusal(&last, edit), Some(reason));
+            assert!(reason.advice().contains("`mz-wasm-sink "));
+        };
+        check(Disabled, |it| it.is_enabled = false);
+        check(NoKey, |it| it.lacks_key = true);
+        check(TooManyRows, |it| it.is_truncated = true);
+        check(TooManyDeletes, |it| it.deletes = 4);
+        check(Referenced, |it| it.deletes_referenced = true);
+        check(OtherSink, |it| it.has_other_sink = true);
+        check(Recurring, |it| it.keys.extend([7]));
+        check(ShortHistory, |it| it.has_short_history = true);
+        check(Ineffective, |it| it.keys.clear());
+        last.unrepaired = Some(Ineffective);
+        assert_eq!(refusal(&last, |it| it.keys.extend([7])), Some(Ineffective));
+    }
+
+    #[test]
+    fn a_failure_does_not_hide_known_differences() {
+        let differs = Verification {
+            verdict: Verdict::Differs,
+            missing: 2,
+            ..Verification::default()
+        };
+        assert_eq!(
+            differs.failed("connection").to_string(),
+            "the target differs from its view in 2 rows (2 missing, 0 extra, 0 different), and the \
+             last attempt failed (connection)"
+        );
+    }
+}

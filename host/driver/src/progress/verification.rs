@@ -1,0 +1,46 @@
+//! What a worker shares with the task that verifies its target.
+
+use std::sync::{Arc, Mutex};
+
+use mz_sink_core::verification::Verification;
+use mz_sink_health::Activity;
+use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use super::{Progress, lock};
+
+#[derive(Debug, Default)]
+pub(super) struct VerificationState {
+    last: Mutex<Option<Arc<Verification>>>,
+    /// Shared by the worker's writes, and exclusive during its repair. It only orders them: the
+    /// checkpoint fences both.
+    writes: RwLock<()>,
+}
+
+/// Internal.
+#[doc(hidden)]
+impl Progress {
+    /// The result of the worker's last comparison, if it makes any.
+    pub fn verification(&self) -> Option<Arc<Verification>> {
+        lock(&self.verification.last).clone()
+    }
+
+    pub fn set_verification(&self, last: Option<Verification>) {
+        *lock(&self.verification.last) = last.map(Arc::new);
+    }
+
+    /// Whether the worker owns the sink and follows its stream, without a snapshot or an error.
+    pub fn is_running(&self) -> bool {
+        let course = lock(&self.course);
+        course.activity == Activity::Running && course.failures == 0
+    }
+
+    /// Waits for the batch in flight, and delays the next one until the guard is dropped.
+    pub async fn between_batches(&self) -> RwLockWriteGuard<'_, ()> {
+        self.verification.writes.write().await
+    }
+
+    /// Waits for a repair in progress, and delays the next one until the guard is dropped.
+    pub async fn between_repairs(&self) -> RwLockReadGuard<'_, ()> {
+        self.verification.writes.read().await
+    }
+}

@@ -1,0 +1,45 @@
+//! Stores the result of a worker's last comparison beside its record, so that each copy of a sink has its
+//! own.
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+use mz_sink_core::verification::Verification;
+
+use super::State;
+use super::decision::decide;
+use super::home::Home;
+use super::record::{self, Record};
+
+pub(super) const EXTENSION: &str = "verified";
+
+impl State {
+    fn verification_file(&self) -> PathBuf {
+        let owner = self.selected().decision.owner;
+        let record = Home::read(&self.config).record_file(owner);
+        record.with_extension(EXTENSION)
+    }
+
+    /// The stored result. A damaged one counts as missing, which only causes a comparison. Blocks.
+    pub fn verification(&self) -> Option<Verification> {
+        serde_json::from_slice(&fs::read(self.verification_file()).ok()?).ok()
+    }
+
+    /// Blocks.
+    pub(crate) fn store_verification(&self, result: &Verification) -> io::Result<()> {
+        record::replace(&self.verification_file(), &serde_json::to_vec(result)?[..])
+    }
+
+    /// Whether this machine or tenant has another sink that writes the same rows, or whose rows a
+    /// repair that `deletes` could take for extra ones. Blocks.
+    pub(crate) fn has_other_writer(&self, deletes: bool) -> bool {
+        let mut facts = self.selected().facts.clone();
+        // A sink may have started since this one did.
+        facts.neighbors = Home::read(&self.config).neighbors();
+        let sink = &facts.sink;
+        // Nothing says that a leased sink keeps the rows of different views apart.
+        let shares_target = |it: &Record| it.location == Some(sink.location);
+        (deletes && sink.is_leased && facts.neighbors.iter().any(shares_target))
+            || !decide(&facts).rivals.is_empty()
+    }
+}

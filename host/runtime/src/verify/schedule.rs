@@ -1,0 +1,254 @@
+//! Runs a worker's own comparisons: beside its session, or under `--once` after it.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_core::recovery::Runner;
+use mz_sink_core::verification::MAX_STARTUP_BYTES;
+use mz_sink_driver::Progress;
+use mz_sink_scheduler::Share;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::cycle::{Cycle, now_ms};
+use crate::deployment::Deployment;
+use crate::upstream::UpstreamSlot;
+use crate::{Failure, checkpoints, random_seed};
+
+/// The connections to Materialize that a comparison opens.
+const CONNECTIONS: usize = 2;
+
+/// How long a comparison waits for them. Sinks that start meanwhile wait behind it.
+const CONNECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The shortest and the longest time between two checks of whether a comparison is due.
+const POLL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// A worker that always has changes to write counts as caught up after running this long.
+const CATCH_UP: Duration = Duration::from_secs(30);
+
+/// The sinks of a server start together, so their overdue comparisons are spread over this time.
+const SPREAD: Duration = Duration::from_secs(600);
+
+/// Whether a worker compares its target after each start.
+pub(crate) fn checks_at_start(deployment: &Deployment) -> bool {
+    let by_default = checkpoints::is_leased(&deployment.inspection) && deployment.can_read_back();
+    deployment.config.verify.on_start.unwrap_or(by_default)
+}
+
+/// Whether a worker ever compares its target. Internal.
+#[doc(hidden)]
+pub fn is_enabled(deployment: &Deployment) -> bool {
+    deployment.config.verify.interval.is_some() || checks_at_start(deployment)
+}
+
+/// The comparisons of one worker.
+pub(crate) struct Verifier {
+    cycle: Cycle,
+    can_read_back: bool,
+    /// Whether the check at startup has yet to run.
+    is_starting: bool,
+    has_loaded: bool,
+    not_before: Instant,
+    /// Lets one sink of the tenant compare at a time.
+    turns: Arc<Semaphore>,
+    sessions: Option<Share>,
+}
+
+impl Verifier {
+    /// `None` if the worker makes no comparisons. `sessions` is the tenant's share of connections.
+    pub(crate) fn new(
+        deployment: &Deployment,
+        progress: &Arc<Progress>,
+        upstream: &UpstreamSlot,
+        sessions: Option<Share>,
+        shutdown: &watch::Receiver<bool>,
+    ) -> Result<Option<Self>, Failure> {
+        let (config, state) = (&deployment.config, deployment.state()?);
+        if !is_enabled(deployment) {
+            progress.set_verification(None);
+            return Ok(None);
+        }
+        if progress.verification().is_none() {
+            // Only the claim shows for certain whose state this is, and a failing worker makes none.
+            progress.set_verification(state.verification());
+        }
+        let is_served = config.source_settings().runner == Runner::Supervisor;
+        let spread = config.verify.interval.filter(|_| is_served);
+        let spread = spread.unwrap_or_default().min(SPREAD);
+        let (budget, turns) = upstream.comparisons();
+        Ok(Some(Self {
+            cycle: Cycle {
+                config: Arc::new(config.clone()),
+                loaded: deployment.loaded(),
+                accounting: deployment.accounting.clone(),
+                budget,
+                state: state.clone(),
+                progress: progress.clone(),
+                shutdown: shutdown.clone(),
+                is_stopped: false,
+            },
+            can_read_back: deployment.can_read_back(),
+            is_starting: checks_at_start(deployment),
+            has_loaded: false,
+            not_before: Instant::now() + spread / 1000 * (random_seed() % 1000) as u32,
+            turns,
+            sessions,
+        }))
+    }
+
+    /// Compares while `session` runs. Its end cancels a comparison, but waits for a repair, because the
+    /// next worker would wait a minute for an abandoned one.
+    pub(crate) async fn beside<T>(&mut self, session: impl Future<Output = T>) -> T {
+        let (progress, limit) = (self.cycle.progress.clone(), self.stop_within());
+        let session = async {
+            let outcome = session.await;
+            (outcome, timeout(limit, progress.between_repairs()).await)
+        };
+        // The guard outlives the round, which therefore starts no repair before it is cancelled.
+        let (outcome, _guard) = tokio::select! {
+            biased;
+            ended = session => ended,
+            never = self.watch() => match never {},
+        };
+        outcome
+    }
+
+    /// Runs the comparison that is due at the end of `--once`. Returns false if a shutdown came first.
+    ///
+    /// # Errors
+    /// Returns an error if differences remain, unless the configuration has not asked for comparisons.
+    pub(crate) async fn before_exit(&mut self) -> Result<bool, Failure> {
+        (self.cycle.is_stopped, self.not_before) = (true, Instant::now());
+        let (progress, limit) = (self.cycle.progress.clone(), self.stop_within());
+        let mut shutdown = self.cycle.shutdown.clone();
+        let stopped = async {
+            if shutdown.wait_for(|is_asked| *is_asked).await.is_err() {
+                pending::<()>().await;
+            }
+            timeout(limit, progress.between_repairs()).await
+        };
+        let is_complete = tokio::select! {
+            is_complete = self.run_if_due() => is_complete,
+            _guard = stopped => false,
+        };
+        let last = self.cycle.last();
+        if is_complete && last.differences() > 0 && self.cycle.config.verify.is_requested() {
+            let advice = last.advice().unwrap_or_default();
+            return Err(Failure::failed("different", format!("{last}; {advice}")));
+        }
+        Ok(is_complete)
+    }
+
+    fn stop_within(&self) -> Duration {
+        self.cycle.config.limits.stop_within
+    }
+
+    async fn watch(&mut self) -> Infallible {
+        let interval = self.cycle.config.verify.interval.unwrap_or(Duration::MAX);
+        let poll = (interval / 4).clamp(POLL.0, POLL.1);
+        loop {
+            let is_waiting = self.is_starting || !self.has_loaded;
+            sleep(if is_waiting { POLL.0 } else { poll }).await;
+            if self.has_caught_up() {
+                self.run_if_due().await;
+            }
+        }
+    }
+
+    fn has_caught_up(&self) -> bool {
+        let progress = &self.cycle.progress;
+        let now = progress.snapshot();
+        let is_drained = now.read >= now.committed && now.seen.unwritten.is_none();
+        progress.is_running()
+            && now.committed > 0
+            && (is_drained || now.seen.since >= CATCH_UP)
+            && !*self.cycle.shutdown.borrow()
+    }
+
+    /// Returns false if a round has to be repeated.
+    async fn run_if_due(&mut self) -> bool {
+        if !std::mem::replace(&mut self.has_loaded, true) {
+            self.on_thread(async |cycle: Cycle| {
+                cycle.progress.set_verification(cycle.state.verification());
+                true
+            })
+            .await;
+        }
+        let (interval, now) = (self.cycle.config.verify.interval, now_ms());
+        let last = self.cycle.progress.verification();
+        let is_due = last.as_ref().map_or(interval.is_some(), |last| {
+            // No run of `--once` may succeed over differences that it has not checked.
+            last.is_due(interval, self.cycle.epoch(), now)
+                || (self.cycle.is_stopped && last.differences() > 0)
+        });
+        let is_due = is_due && self.not_before <= Instant::now();
+        self.is_starting &= !last.is_some_and(|last| last.is_known_large(now));
+        if !is_due && !self.is_starting {
+            return true;
+        }
+        let max_view_bytes = (!is_due || interval.is_none()).then_some(MAX_STARTUP_BYTES);
+        let is_complete = self.run(max_view_bytes).await;
+        self.is_starting &= !is_complete;
+        is_complete
+    }
+
+    async fn run(&self, max_view_bytes: Option<u64>) -> bool {
+        if !self.can_read_back {
+            let error = super::failure(mz_sink_driver::VerifyFailure::NotReadable);
+            return self.fail(error).await;
+        }
+        let _turn = self.turns.acquire().await;
+        let permit = self.sessions.as_ref().map(|it| it.wait(CONNECTIONS));
+        let _permit = match permit {
+            None => None,
+            Some(permit) => match timeout(CONNECTIONS_TIMEOUT, permit).await {
+                Ok(permit) => Some(permit),
+                Err(_) => {
+                    let text = format!(
+                        "a comparison needs {CONNECTIONS} more connections to Materialize; raise \
+                         `sessions` in the tenant's file or in serve.toml"
+                    );
+                    return self.fail(Failure::failed("sessions", text)).await;
+                }
+            },
+        };
+        // The wait for other sinks may have been long.
+        if !self.cycle.is_stopped && !self.cycle.progress.is_running() {
+            return false;
+        }
+        self.on_thread(async move |cycle: Cycle| cycle.run(max_view_bytes).await)
+            .await
+    }
+
+    async fn fail(&self, error: Failure) -> bool {
+        self.on_thread(async move |cycle: Cycle| {
+            cycle.fail(cycle.last(), &error);
+            true
+        })
+        .await
+    }
+
+    /// Runs `work` on a blocking thread. Dropping the future cancels it.
+    async fn on_thread(&self, work: impl AsyncFnOnce(Cycle) -> bool + Send + 'static) -> bool {
+        let cycle = self.cycle.clone();
+        let (_waiting, abandoned) = oneshot::channel::<()>();
+        let done = tokio::task::spawn_blocking(move || {
+            Handle::current().block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = abandoned => false,
+                    is_complete = Box::pin(work(cycle)) => is_complete,
+                }
+            })
+        });
+        done.await.unwrap_or_else(|error| {
+            let error = Failure::failed("panicked", error);
+            self.cycle.fail(self.cycle.last(), &error);
+            true
+        })
+    }
+}

@@ -1,0 +1,100 @@
+//! Brings a stopped sink up to date, so that a command can read its views at the committed frontier.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use mz_sink_config::VerifySettings;
+use mz_sink_runtime::once::OnceGuard;
+use mz_sink_runtime::{Deployment, Failure, UpstreamSlot, Worker, WorkerContext, checkpoint_ops};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{Executor, Subject};
+use crate::names::PAUSED;
+
+/// How much longer than its commit interval a running worker may take for a commit.
+const COMMIT_MARGIN: Duration = Duration::from_secs(3);
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps history readable, and makes runs of `--once` wait, until the command ends.
+#[derive(Default)]
+pub(super) struct CatchUp {
+    upstream: Arc<UpstreamSlot>,
+    once: Option<OnceGuard>,
+}
+
+impl Executor {
+    /// The sink's id, unless a server's state says that it is paused.
+    pub fn unpaused_sink_id(&self) -> Option<&str> {
+        let Subject::Sink(sink) = &self.subject else {
+            return None;
+        };
+        let mut folder = sink.config.buffer.dir.iter();
+        (!folder.any(|it| it.join(PAUSED).exists())).then_some(sink.config.sink_id.as_str())
+    }
+
+    /// Waits for a `run --once` on this machine, and makes later ones wait for this executor.
+    pub async fn exclude_once(&mut self) {
+        if let Subject::Sink(sink) = &self.subject {
+            self.catch_up.once = OnceGuard::acquire(&sink.config, true).await;
+        }
+    }
+
+    /// Whether the sink has a checkpoint that stays unchanged for longer than a worker would leave it.
+    ///
+    /// # Errors
+    /// Returns an error if the checkpoint cannot be read.
+    pub async fn is_stopped(&mut self) -> Result<bool, Failure> {
+        let deployment = self.deployment().await?;
+        let Some(first) = checkpoint(&deployment).await? else {
+            return Ok(false);
+        };
+        let silence = deployment.session().idle_interval() + COMMIT_MARGIN;
+        tracing::info!("waiting {silence:.0?} to see whether a worker commits");
+        let started = Instant::now();
+        while started.elapsed() < silence {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if checkpoint(&deployment).await?.as_ref() != Some(&first) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Runs the sink as `run --once` does, and holds its history until this executor is dropped.
+    ///
+    /// # Errors
+    /// Returns the worker's error. A sink that was retired meanwhile is not started again.
+    pub async fn catch_up(&mut self) -> Result<(), Failure> {
+        let deployment = self.deployment().await?;
+        let Subject::Sink(sink) = &self.subject else {
+            return Ok(());
+        };
+        let mut config = sink.config.clone();
+        // The command decides what is compared and written.
+        config.verify = VerifySettings::off();
+        let context = WorkerContext {
+            loaded: Some(deployment.loaded()),
+            upstream: self.catch_up.upstream.clone(),
+            ..WorkerContext::default()
+        };
+        let mut worker = Worker::prepare(&sink.component()?, config, context).await?;
+        worker.set_once(Arc::<AtomicBool>::default());
+        worker.precede_command();
+        if let Some(guard) = &self.catch_up.once {
+            guard.watch(&worker);
+        }
+        let (_running, shutdown) = watch::channel(false);
+        self.differences = None;
+        worker.run(shutdown).await
+    }
+}
+
+async fn checkpoint(deployment: &Deployment) -> Result<Option<String>, Failure> {
+    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let standing = mz_sink_driver::standing(&mut source, &mut sink, &deployment.session()).await;
+    let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
+    Ok(standing.stored)
+}
