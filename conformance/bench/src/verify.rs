@@ -18,6 +18,9 @@ pub struct Arguments {
     /// Rows of 8 columns.
     #[arg(long, default_value_t = 5_000_000)]
     rows: u64,
+    /// Rows of the view that a running worker compares while it changes.
+    #[arg(long, default_value_t = 1_000_000)]
+    changing_rows: u64,
     /// Folder with the release binaries.
     #[arg(long, hide = true)]
     binaries: PathBuf,
@@ -40,7 +43,10 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
         "peak MiB"
     );
     postgres(arguments, &url).await?;
-    turbopuffer(arguments, &url).await
+    turbopuffer(arguments, &url).await?;
+    let component = arguments.guests.join("postgres.wasm");
+    crate::postgres::comparison::measure(&arguments.binaries, &component, arguments.changing_rows)
+        .await
 }
 
 async fn postgres(arguments: &Arguments, materialize: &str) -> anyhow::Result<()> {

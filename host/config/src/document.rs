@@ -8,7 +8,15 @@ use toml::{Table, Value};
 use crate::{Config, ConfigError, parse, shape, tenants};
 
 /// The sections of a standalone sink that a tenant can also set.
-const TENANT_SECTIONS: [&str; 7] = ["version", "component", "source", "commit", "retry", "verify", "sink"];
+const TENANT_SECTIONS: [&str; 7] = [
+    "version",
+    "component",
+    "source",
+    "commit",
+    "retry",
+    "verify",
+    "sink",
+];
 
 /// The TOML of a configuration, and the edits that were made to it. Internal.
 #[doc(hidden)]

@@ -85,13 +85,15 @@ impl Program<'_> {
             .context("cannot start mz-wasm-sink")
     }
 
+    /// The log of the latest worker.
+    pub fn log(&self) -> Result<String> {
+        Ok(fs::read_to_string(self.folder.join(LOG))?)
+    }
+
     /// Fails with the worker's log if it has exited.
     pub fn ensure_running(&self, worker: &mut Child) -> Result<()> {
         if let Some(status) = worker.try_wait()? {
-            bail!(
-                "the worker exited with {status}: {}",
-                fs::read_to_string(self.folder.join(LOG))?
-            );
+            bail!("the worker exited with {status}: {}", self.log()?);
         }
         Ok(())
     }

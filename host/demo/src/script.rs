@@ -153,6 +153,19 @@ impl Demo {
             .lines()
             .filter(|line| line.starts_with("last gap"))
             .for_each(report);
+        stop(worker).await?;
+
+        let (_, namespace) = self.committed().await?;
+        let id = self.target.oldest(&namespace).await?;
+        self.target.delete(&namespace, &id).await?;
+        report("");
+        report(&format!(
+            "stopped the worker, and deleted the document {id} behind its back"
+        ));
+        let verifying = "run --set verify.interval=24h --set verify.repair=true";
+        let [command] = announce(verifying);
+        worker = program.spawn(&Vec::from_iter(command.split(' ')))?;
+        await_repair(&program, &mut worker, report).await?;
         program
             .output(&announce("verify"))
             .await?
@@ -219,6 +232,34 @@ impl Demo {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
+}
+
+/// Waits until the worker has repaired the target, and reports what it says about that.
+async fn await_repair(
+    program: &Program<'_>,
+    worker: &mut Child,
+    report: &dyn Fn(&str),
+) -> Result<()> {
+    let started = Instant::now();
+    while !program.log()?.contains("verification: ") {
+        program.ensure_running(worker)?;
+        let is_hopeful =
+            started.elapsed() < TIMEOUT && !program.log()?.contains("could not be verified");
+        ensure!(
+            is_hopeful,
+            "the worker made no comparison: {}",
+            program.log()?
+        );
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let log = program.log()?;
+    for start in ["the target differs", "repaired "] {
+        let (at, _) = (log.match_indices(start).next())
+            .with_context(|| format!("the worker did not repair the target: {log}"))?;
+        let message = log[at..].lines().next().unwrap_or_default();
+        report(message.split(" sink_id=").next().unwrap_or(message));
+    }
+    Ok(())
 }
 
 async fn stop(mut worker: Child) -> Result<()> {

@@ -56,6 +56,30 @@ impl Target {
         }
     }
 
+    /// Deletes a document, as another writer might.
+    pub async fn delete(&self, namespace: &str, id: &str) -> anyhow::Result<()> {
+        let request = self
+            .client
+            .post(format!("{}/v2/namespaces/{namespace}", self.url));
+        let request = request
+            .bearer_auth(API_KEY)
+            .json(&json!({ "deletes": [id] }));
+        request.send().await?.error_for_status()?;
+        Ok(())
+    }
+
+    /// The id of the live document that has been unchanged for longest.
+    pub async fn oldest(&self, namespace: &str) -> anyhow::Result<String> {
+        let query = json!({
+            "rank_by": ["mz_timestamp", "asc"],
+            "filters": ["deleted", "Eq", false],
+            "limit": 1,
+        });
+        let found = self.query(namespace, &query).await?.unwrap_or_default();
+        let id = found.first().and_then(|it| it["id"].as_str());
+        Ok(id.context("the target is empty")?.to_owned())
+    }
+
     /// The committed frontier and the namespace that readers should use; `None` before the first
     /// commit.
     pub async fn committed(&self) -> anyhow::Result<Option<(u64, String)>> {

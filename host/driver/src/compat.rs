@@ -85,6 +85,7 @@ pub async fn run_with<S: Source>(
         ledger: source_options.ledger,
         budget: source_options.budget,
         is_once: false,
+        keeps_hold: false,
         prior: policy.has_connected.then_some(PriorRun::Connected),
     };
     policy.keeps_ledger &= services.ledger.is_some();

@@ -13,7 +13,9 @@ use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::Guarantee;
 use mz_sink_core::verify::Fault;
-use mz_sink_driver::{ReplayOptions, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress};
+use mz_sink_driver::{
+    ReplayOptions, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress,
+};
 
 use crate::{Deployment, Failure, dead_letters, random_seed};
 #[doc(hidden)]
@@ -176,7 +178,8 @@ async fn write_rows(
 ) -> Result<Vec<Replayed>, Failure> {
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let (session, seed) = (deployment.session(), random_seed());
-    let replayed = mz_sink_driver::replay_with(&mut source, &mut sink, &session, seed, wrong, options);
+    let replayed =
+        mz_sink_driver::replay_with(&mut source, &mut sink, &session, seed, wrong, options);
     replayed.await.map_err(dead_letters::replay_failure)
 }
 

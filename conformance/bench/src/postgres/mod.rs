@@ -12,6 +12,7 @@
 //! them already. What the server can do at most is measured with data that is ready to be sent.
 
 mod changes;
+pub mod comparison;
 mod latency;
 pub mod reload;
 pub mod scale;

@@ -238,8 +238,8 @@ pub(super) fn compare(
 ) -> io::Result<(Counts, Vec<Difference>)> {
     let halves = (of_view.split_off(), of_target.split_off());
     std::thread::scope(|scope| {
-        let other =
-            scope.spawn(move || compare_serially(halves.0, halves.1, end, rejected, expired, listing));
+        let other = scope
+            .spawn(move || compare_serially(halves.0, halves.1, end, rejected, expired, listing));
         let (mut counts, mut differences) =
             compare_serially(of_view, of_target, end, rejected, expired, listing)?;
         let other = other

@@ -62,7 +62,10 @@ pub(super) struct ViewRows<'a> {
 impl<'a, S: Source> Reading<'a, S> {
     /// Opens the stream just before the committed frontier, or else at the present. `is_worker_still` says that
     /// no worker is committing.
-    #[allow(clippy::too_many_arguments, reason = "they are those of its only caller")]
+    #[allow(
+        clippy::too_many_arguments,
+        reason = "they are those of its only caller"
+    )]
     pub(super) async fn begin(
         source: &'a mut S,
         side: &mut S,
@@ -79,11 +82,14 @@ impl<'a, S: Source> Reading<'a, S> {
         let (size, slices) = estimate(source, &found.object).await.unwrap_or_default();
         let relation = Relation::new(&found.object, rows.view, config);
         let is_sliced = slices > 1;
-        let ranges = match plan_ranges(source, RangePlanner::new(&relation, size, slices, None)).await {
-            Ok(ranges) => ranges,
-            // Ranges only save work. The error may quote their bounds.
-            Err(_) => connect(source, config.cluster.as_deref()).await.map(|_| None)?,
-        };
+        let ranges =
+            match plan_ranges(source, RangePlanner::new(&relation, size, slices, None)).await {
+                Ok(ranges) => ranges,
+                // Ranges only save work. The error may quote their bounds.
+                Err(_) => connect(source, config.cluster.as_deref())
+                    .await
+                    .map(|_| None)?,
+            };
         let cost = share.zip(source.memory_budget());
         let cost = cost.map(|(share, budget)| SnapshotCost {
             share: share.clone(),

@@ -205,7 +205,8 @@ impl Cycle {
             is_truncated: found.iter().any(is_truncated),
             deletes,
             max_deletes: self.config.verify.max_deletes.into(),
-            deletes_referenced: differing().any(|it| it.counts.extra > 0 && it.form.is_referenced()),
+            deletes_referenced: differing()
+                .any(|it| it.counts.extra > 0 && it.form.is_referenced()),
             has_other_sink: self.state.has_other_writer(deletes > 0),
             has_short_history: !self.is_stopped && margin_ms.is_some_and(|it| it < MIN_MARGIN_MS),
             keys: wrong.iter().map(digest).collect(),

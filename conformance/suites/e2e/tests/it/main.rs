@@ -53,6 +53,7 @@ mod turbopuffer_targets;
 mod turbopuffer_typed;
 mod types;
 mod upgrade;
+mod verification;
 mod verify;
 mod views;
 mod what_readers_see;

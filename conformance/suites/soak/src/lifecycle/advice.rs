@@ -24,7 +24,7 @@ pub enum Advice {
 }
 
 /// `retire` is missing, because it must never be the only way forward.
-const COMMANDS: [(&str, &str); 6] = [
+const COMMANDS: [(&str, &str); 7] = [
     (
         "resnapshot --accept-environment`",
         "resnapshot --accept-environment --yes",
@@ -33,6 +33,7 @@ const COMMANDS: [(&str, &str); 6] = [
     ("resnapshot --view notes`", "resnapshot --view notes --yes"),
     ("resnapshot`", "resnapshot --yes"),
     ("checkpoint reset`", "checkpoint reset --yes"),
+    ("verify --repair`", "verify --repair --yes"),
     ("use --repair", "verify --repair --yes"),
 ];
 

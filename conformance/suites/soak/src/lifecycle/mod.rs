@@ -16,6 +16,7 @@
 
 mod advice;
 mod checks;
+mod damage;
 mod deployments;
 mod edits;
 mod flags;
@@ -38,7 +39,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use futures::{StreamExt, stream};
 
-use plan::Plan;
+use plan::{Action, Plan};
 use scenario::{Failure, RunOptions};
 use targets::SinkKind;
 
@@ -64,6 +65,13 @@ pub struct Options {
     /// Play every seed against this sink, instead of each against its own.
     #[arg(long, value_name = "NAME", value_parser = SinkKind::named)]
     sink: Option<&'static SinkKind>,
+    /// Make every step damage the target of a sink that verifies itself.
+    #[arg(long)]
+    damage: bool,
+    /// Instead of the steps, let each worker compare an undamaged target this often, under constant
+    /// changes, swaps and restarts.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "damage")]
+    comparisons: Option<usize>,
     /// Seeds that run at the same time.
     #[arg(long, default_value_t = 8)]
     jobs: usize,
@@ -93,6 +101,11 @@ pub async fn run(options: &Options) -> Result<()> {
         .collect();
     for plan in &mut plans {
         plan.sink = options.sink.unwrap_or(plan.sink);
+        if let Some(count) = options.comparisons {
+            plan.repeat(Action::Undamaged(count), 1);
+        } else if options.damage {
+            plan.repeat(Action::Damage, options.length);
+        }
     }
     if let Some(kept) = &options.steps {
         for plan in &mut plans {
@@ -136,8 +149,13 @@ async fn run_seed(plan: Plan, options: &Options) -> Option<u64> {
     } else {
         format!(" --steps {}", numbers.join(","))
     };
+    let mode = match options.comparisons {
+        Some(count) => format!(" --comparisons {count}"),
+        None if options.damage => " --damage".into(),
+        None => String::new(),
+    };
     println!(
-        "FAILED {plan}\n{:#}\nrepeat with: cargo xtask soak lifecycle --sink {} --length {} --seed {seed}{steps} --verbose\n",
+        "FAILED {plan}\n{:#}\nrepeat with: cargo xtask soak lifecycle --sink {} --length {} --seed {seed}{steps}{mode} --verbose\n",
         failure.error, plan.sink.name, options.length
     );
     Some(seed)

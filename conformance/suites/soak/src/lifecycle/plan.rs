@@ -122,6 +122,10 @@ pub enum Action {
     UserData,
     /// The user overwrites a row of the sink.
     Tamper,
+    /// Rows are deleted, changed, added or restored in the target of a sink that verifies itself.
+    Damage,
+    /// The sink compares its intact target this many times.
+    Undamaged(usize),
 }
 
 /// An action with its own randomness, so that removing a step does not change the others.
@@ -189,6 +193,15 @@ impl Plan {
             };
             steps.insert(random.below(steps.len() as u64 + 1) as usize, step);
         }
+        if random.below(2) == 0 {
+            let step = Step {
+                number: length + 3,
+                action: Action::Damage,
+                is_offline: false,
+                seed: random.below(1 << 40),
+            };
+            steps.insert(random.below(steps.len() as u64 + 1) as usize, step);
+        }
         steps.push(Step {
             number: length,
             action: Action::Resync,
@@ -204,6 +217,15 @@ impl Plan {
             follows,
             starts_empty,
             steps,
+        }
+    }
+
+    /// Gives the first `count` steps this action, and removes the others.
+    pub fn repeat(&mut self, action: Action, count: usize) {
+        (self.follows, self.uses_flags) = (true, false);
+        self.steps.truncate(count);
+        for step in &mut self.steps {
+            step.action = action;
         }
     }
 }

@@ -43,7 +43,7 @@ impl Sink {
         for line in self.config(target).lines() {
             match line.split(['.', ' ']).next() {
                 Some("sink_id" | "checkpoint") => {}
-                Some("component" | "source" | "commit" | "retry" | "sink") => {
+                Some("component" | "source" | "commit" | "retry" | "verify" | "sink") => {
                     own += &format!("{line}\n")
                 }
                 _ => granted += &format!("{line}\n"),

@@ -51,6 +51,8 @@ pub struct Sink {
     pub ledger: String,
     pub follows: bool,
     pub skips_gaps: bool,
+    /// Whether it compares and repairs its target all the time.
+    pub verifies: bool,
     /// Whether rows above the size limit are rejected.
     pub rejects_bad_rows: bool,
     /// Whether it may replace what is already at its place.
@@ -199,6 +201,9 @@ impl Sink {
         }
         if self.skips_gaps {
             lines.push("source.on_history_loss = 'skip-to-now'\nsource.hold_limit = '15m'".into());
+        }
+        if self.verifies {
+            lines.push("verify.interval = '100ms'\nverify.repair = true".into());
         }
         if self.mode == Mode::RunWithPaths {
             lines.push(format!("dead_letter.path = '{}.letters'", self.label));

@@ -116,6 +116,8 @@ impl<T: Target> Scenario<T> {
                 self.user_data = self.target.user_data().await?;
             }
             Action::Tamper => self.tamper(random).await?,
+            Action::Damage => self.damage(random).await?,
+            Action::Undamaged(count) => self.undamaged(count, random).await?,
         }
         Ok(())
     }

@@ -70,7 +70,7 @@ async fn a_leased_sink_does_not_resume_into_another_target() {
     let (url, component) = (site.receiver.url(), guest("minimal-rust").unwrap());
     let config = format!(
         "sink_id = 's'\ncomponent.file = {component:?}\ncheckpoint.store = 'file:checkpoint'\n\
-         grants.http = ['{url}']\nsink.url = '{url}/first'\n{FAST}\n\
+         grants.http = ['{url}']\nsink.url = '{url}/first'\nverify.on_start = false\n{FAST}\n\
          [source]\nobject = 'public.orders'\nkey = 'k'\n"
     );
     fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();

@@ -83,6 +83,16 @@ async fn ranges_keep_the_budget_and_yield_to_hashes_if_they_are_refused() {
     assert!(control.take_peak_buffered_bytes() <= 384 << 10);
     let is_split = |sql: &String| sql.contains("crc32") && sql.contains(">= '2 ");
     assert!(control.statements().iter().any(is_split));
+    let splits = || {
+        control
+            .statements()
+            .iter()
+            .filter(|it| is_split(it))
+            .count()
+    };
+    let before = splits();
+    s.command("verify", 0).await;
+    assert!(splits() > before, "`verify` has not read by range");
     for refused in ["seahash", "FILTER PUSHDOWN", "IS NULL)) ENVELOPE"] {
         control.fail_statements(refused, Some(Failure::new("42601", "near 'confidential'")));
         s.corrupt("r").await;

@@ -1,7 +1,7 @@
 //! The Meilisearch example, which is leased, on a fake with one set of indexes for each sink id.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Result, ensure};
 use emulator::{Answer, Api, Call, Server};
@@ -12,14 +12,20 @@ use crate::lifecycle::row::{KEY, VALUE};
 
 type Documents = BTreeMap<String, Value>;
 
-/// The documents by sink id and index. Every task is applied at once.
+/// The documents by sink id and index.
+type Contents = BTreeMap<(String, String), Documents>;
+
+/// Every task is applied at once.
 #[derive(Default)]
-struct Indexes(Mutex<BTreeMap<(String, String), Documents>>);
+struct Indexes(Mutex<Contents>);
 
 impl Indexes {
+    fn all(&self) -> MutexGuard<'_, Contents> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn with<T>(&self, id: &str, index: &str, action: impl FnOnce(&mut Documents) -> T) -> T {
-        let mut indexes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        action(indexes.entry((id.into(), index.into())).or_default())
+        action(self.all().entry((id.into(), index.into())).or_default())
     }
 }
 
@@ -66,6 +72,7 @@ impl Api for Indexes {
 
 pub struct Leased {
     indexes: Arc<Indexes>,
+    backup: Contents,
     gate: Gate,
     _server: Server,
 }
@@ -77,6 +84,7 @@ impl Leased {
         let gate = Gate::start(emulated::address(&server)?).await?;
         Ok(Self {
             indexes,
+            backup: Contents::new(),
             gate,
             _server: server,
         })
@@ -162,12 +170,33 @@ sink.url = '{origin}/{version}/{id}'",
         Ok(())
     }
 
-    // The checkpoint is not in the target, so the sink promises nothing about a restored one.
-    async fn back_up(&mut self) -> Result<()> {
+    async fn delete_row(&self, sink: &Sink, key: i64) -> Result<()> {
+        self.indexes.with(&sink.id, sink.view_name(), |documents| {
+            documents.retain(|_, it| it[KEY] != key);
+        });
         Ok(())
     }
 
+    async fn copy_row(&self, sink: &Sink, _: i64, to: i64) -> Result<()> {
+        let document = json!({ "mz_id": to.to_string(), KEY: to, VALUE: "tampered" });
+        self.indexes.with(&sink.id, sink.view_name(), |documents| {
+            documents.insert(document["mz_id"].to_string(), document);
+        });
+        Ok(())
+    }
+
+    async fn back_up(&mut self) -> Result<()> {
+        self.backup.clone_from(&self.indexes.all());
+        Ok(())
+    }
+
+    // The checkpoint is not in the target, so only a sink that verifies itself notices a restore.
     async fn restore(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn restore_rows(&mut self) -> Result<()> {
+        self.indexes.all().clone_from(&self.backup);
         Ok(())
     }
 }

@@ -197,6 +197,16 @@ pub trait Target {
         Ok(())
     }
 
+    /// Deletes a stored row.
+    async fn delete_row(&self, _sink: &Sink, _key: i64) -> Result<()> {
+        bail!("the target has no rows to delete")
+    }
+
+    /// Stores a row under the key `to`, as if the sink had written it.
+    async fn copy_row(&self, _sink: &Sink, _key: i64, _to: i64) -> Result<()> {
+        bail!("the target has no rows to copy")
+    }
+
     /// Applies [`Sink::rejects_bad_rows`], if that is not a setting of the sink.
     async fn enforce_size_limit(&self, _sink: &Sink) -> Result<()> {
         Ok(())
@@ -221,6 +231,11 @@ pub trait Target {
 
     /// Returns to the last backup.
     async fn restore(&mut self) -> Result<()>;
+
+    /// [`Self::restore`], even if the checkpoint is elsewhere and so cannot show it.
+    async fn restore_rows(&mut self) -> Result<()> {
+        self.restore().await
+    }
 
     /// Frees what the seed has used in a shared server.
     async fn close(&mut self) -> Result<()> {

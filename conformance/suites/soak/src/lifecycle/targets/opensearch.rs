@@ -84,6 +84,15 @@ impl Target for OpenSearch {
             .await
     }
 
+    async fn delete_row(&self, sink: &Sink, key: i64) -> Result<()> {
+        let path = format!("/{}/_doc/{key}?refresh=true", qualified("items", sink));
+        self.0.request("DELETE", &path, &json!({})).await.map(drop)
+    }
+
+    async fn copy_row(&self, sink: &Sink, _: i64, to: i64) -> Result<()> {
+        self.tamper(sink, to).await
+    }
+
     async fn back_up(&mut self) -> Result<()> {
         self.0.back_up();
         Ok(())

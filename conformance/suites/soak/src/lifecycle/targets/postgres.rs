@@ -168,6 +168,19 @@ impl Target for Postgres {
         Ok(self.client.batch_execute(&update).await?)
     }
 
+    async fn delete_row(&self, _: &Sink, key: i64) -> Result<()> {
+        let delete = format!("DELETE FROM items WHERE {KEY} = {key}");
+        Ok(self.client.batch_execute(&delete).await?)
+    }
+
+    async fn copy_row(&self, _: &Sink, key: i64, to: i64) -> Result<()> {
+        let insert = format!(
+            "INSERT INTO items SELECT (jsonb_populate_record(t, '{{\"{KEY}\": {to}}}')).* \
+             FROM items t WHERE {KEY} = {key} ON CONFLICT DO NOTHING"
+        );
+        Ok(self.client.batch_execute(&insert).await?)
+    }
+
     async fn enforce_size_limit(&self, sink: &Sink) -> Result<()> {
         let mut alter = "ALTER TABLE IF EXISTS items DROP CONSTRAINT IF EXISTS small".to_owned();
         if sink.rejects_bad_rows {

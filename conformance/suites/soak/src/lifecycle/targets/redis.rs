@@ -128,6 +128,18 @@ impl Target for Redis {
         }
     }
 
+    async fn delete_row(&self, _: &Sink, key: i64) -> Result<()> {
+        self.server.query(&["DEL", &format!("items:{key}")]).await
+    }
+
+    async fn copy_row(&self, sink: &Sink, _: i64, to: i64) -> Result<()> {
+        if sink.has(Edit::Setting) {
+            let (name, key) = (format!("items:{to}"), to.to_string());
+            self.server.query::<()>(&["HSET", &name, KEY, &key]).await?;
+        }
+        self.tamper(sink, to).await
+    }
+
     async fn flush(&mut self) -> Result<bool> {
         self.server.query::<()>(&["FLUSHALL"]).await?;
         Ok(true)

@@ -9,7 +9,7 @@ use turbopuffer_sim::{Options, Server};
 
 use super::emulated::{Emulated, qualified, value_field};
 use super::{Edit, Gate, Row, Sink, Target, Traits};
-use crate::lifecycle::row::{EXTRA, ROUNDED_DIGITS};
+use crate::lifecycle::row::{EXTRA, KEY, ROUNDED_DIGITS};
 
 /// The sink derives its names from the first, and must write to neither.
 const USER_NAMESPACES: [&str; 2] = ["items", "items-archive"];
@@ -42,6 +42,11 @@ impl Turbopuffer {
         let documents = self.documents("items-control").await?;
         let document = documents.iter().find(|it| it["id"] == sink.id.as_str());
         Ok(document.and_then(|it| Some(it[attribute].as_str()?.to_owned())))
+    }
+
+    async fn active(&self, sink: &Sink) -> Result<String> {
+        let active = self.control(sink, &qualified("active", sink)).await?;
+        active.context("no rows")
     }
 
     fn namespace_of(&self, active: &str, key: i64) -> String {
@@ -152,16 +157,35 @@ impl Target for Turbopuffer {
     }
 
     async fn tamper(&self, sink: &Sink, key: i64) -> Result<()> {
-        let active = self
-            .control(sink, &qualified("active", sink))
-            .await?
-            .context("no rows")?;
+        let active = self.active(sink).await?;
         let patch = json!({ "id": key.to_string(), value_field(sink): "tampered" });
         self.write(
             &self.namespace_of(&active, key),
             &json!({ "patch_rows": [patch] }),
         )
         .await
+    }
+
+    async fn delete_row(&self, sink: &Sink, key: i64) -> Result<()> {
+        let namespace = self.namespace_of(&self.active(sink).await?, key);
+        self.write(&namespace, &json!({ "deletes": [key.to_string()] }))
+            .await
+    }
+
+    async fn copy_row(&self, sink: &Sink, key: i64, to: i64) -> Result<()> {
+        // Another key is another tenant, whose namespace would not be the sink's.
+        if matches!(self.1, Layout::Tenants) {
+            return self.tamper(sink, key).await;
+        }
+        let (active, id) = (self.active(sink).await?, key.to_string());
+        let mut documents = self.documents(&active).await?.into_iter();
+        let mut copy = documents
+            .find(|it| it["id"] == id.as_str())
+            .context("no such row")?;
+        let fields = copy.as_object_mut().context("no document")?;
+        fields.retain(|name, _| !name.starts_with('$'));
+        (copy["id"], copy[KEY]) = (to.to_string().into(), to.into());
+        self.write(&active, &json!({ "upsert_rows": [copy] })).await
     }
 
     async fn flush(&mut self) -> Result<bool> {

@@ -1,0 +1,397 @@
+//! A worker compares its target by itself, and repairs it or names the command that does.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use std::ffi::OsStr;
+use std::time::{Duration, Instant};
+
+use e2e::{Directory, Ended, Host, PATIENCE, Postgres, Table, World, edited, guest};
+use serde_json::{Value, json};
+use turbopuffer_sim::{Fault, FaultRule, Match};
+
+use crate::turbopuffer_targets::asked;
+
+const MATCHES: &str = "verification: the target matches its view";
+const REPAIRS: &str = "--set verify.interval=100ms --set verify.repair=true";
+
+/// The turbopuffer sink after a first `--once` of a table with three rows.
+struct Fixture {
+    world: World,
+    table: Table,
+    namespace: String,
+}
+
+impl Fixture {
+    /// On a server with default flags, which keeps history only while a worker holds it.
+    async fn without_history() -> Self {
+        Self::new(true, "").await
+    }
+
+    async fn with_history() -> Self {
+        Self::new(false, "WITH (RETAIN HISTORY FOR '1h')").await
+    }
+
+    async fn new(stock: bool, retention: &str) -> Self {
+        let options = materialize_sim::Options {
+            stock,
+            ..Default::default()
+        };
+        let world = World::simulated(options).await.unwrap();
+        let create = format!("CREATE TABLE t (k int NOT NULL, v text) {retention}");
+        let insert = "INSERT INTO t VALUES (1, 'one'), (2, 'two'), (3, 'three')";
+        world.sql(&[&create, insert]).await.unwrap();
+        let table = Table {
+            name: "t".into(),
+            columns: vec!["k".into(), "v".into()],
+        };
+        let config = world.config(&table).unwrap();
+        let config = edited(
+            &config,
+            "[component]\n",
+            "[component]\nfile = 'turbopuffer'\n",
+        );
+        world.config_file(&config).unwrap();
+        ended(&world, "run --once").await.assert_clean();
+        let namespace = world.target.committed().await.unwrap().unwrap().namespace;
+        Self {
+            world,
+            table,
+            namespace,
+        }
+    }
+
+    async fn write(&self, body: Value) {
+        asked(&self.world, "POST", &self.namespace, &body).await;
+    }
+
+    async fn tamper(&self) {
+        let patch = json!({ "patch_rows": [{ "id": "1", "v": "tampered" }] });
+        self.write(patch).await;
+    }
+
+    /// Adds a document for a key that the view does not have.
+    async fn add(&self, key: i64) {
+        let mut copy = self.documents().await.swap_remove(0);
+        let fields = copy.as_object_mut().unwrap();
+        fields.retain(|name, _| !name.starts_with('$'));
+        (copy["id"], copy["k"]) = (json!(key.to_string()), json!(key));
+        self.write(json!({ "upsert_rows": [copy] })).await;
+    }
+
+    async fn documents(&self) -> Vec<Value> {
+        let documents = self.world.target.documents(&self.namespace, false);
+        documents.await.unwrap()
+    }
+
+    async fn values(&self) -> Vec<String> {
+        let documents = self.documents().await;
+        let values = documents.iter().filter_map(|it| it["v"].as_str());
+        values.map(String::from).collect()
+    }
+
+    async fn epoch(&self) -> u64 {
+        self.world.target.committed().await.unwrap().unwrap().epoch
+    }
+
+    /// Applies a fault to every request for this path below the namespace.
+    fn fail(&self, path: &str, fault: Fault) {
+        self.world.turbopuffer.add_faults([FaultRule {
+            matches: Match {
+                path: Some(format!("/v2/namespaces/{}{path}", self.namespace)),
+                ..Match::default()
+            },
+            times: u64::MAX,
+            ..FaultRule::next(fault)
+        }]);
+    }
+}
+
+/// Starts a command in the folder of the configuration.
+fn start(world: &World, line: &str) -> Host {
+    let words: Vec<_> = line.split(' ').map(OsStr::new).collect();
+    Host::start_from(&world.file(""), &words, &world.file(""), &[]).unwrap()
+}
+
+async fn ended(world: &World, line: &str) -> Ended {
+    start(world, line).end(PATIENCE).await.unwrap()
+}
+
+async fn until(host: &mut Host, condition: impl AsyncFn(&Host) -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !condition(host).await {
+        let is_alive = host.runs().unwrap() && Instant::now() < deadline;
+        assert!(is_alive, "{}", host.output());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn logged(host: &mut Host, text: &str) {
+    until(host, async |host| host.output().contains(text)).await;
+}
+
+/// Waits until the log has `text` once more than now.
+async fn logged_again(host: &mut Host, text: &str) {
+    let count = |host: &Host| host.output().matches(text).count();
+    let before = count(host);
+    until(host, async |host| count(host) > before).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_repairs_deleted_changed_and_added_rows_and_keeps_delivering() {
+    let fixture = Fixture::without_history().await;
+    let world = &fixture.world;
+    let check = ended(world, &format!("check {REPAIRS}")).await;
+    check.assert(0, &["compares every 100ms", "in 3 rows", "a day"]);
+    fixture.add(7).await;
+    fixture.tamper().await;
+    fixture.write(json!({ "deletes": ["2"] })).await;
+
+    let mut host = start(world, &format!("run {REPAIRS}"));
+    logged(&mut host, "(1 missing, 1 extra, 1 different); repairing").await;
+    logged(&mut host, "verification: repaired 3 rows").await;
+    world
+        .sql(&["INSERT INTO t VALUES (4, 'four')"])
+        .await
+        .unwrap();
+    let all = ["one", "two", "three", "four"];
+    until(&mut host, async |_| fixture.values().await == all).await;
+    logged(&mut host, MATCHES).await;
+    let sinks = ended(world, "sinks --json").await;
+    sinks.assert(0, &["\"last_verification\":{", "\"result\":\"matches\""]);
+    assert!(!host.output().contains("tampered"), "{}", host.output());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn once_compares_when_it_is_due_and_fails_until_the_differences_are_gone() {
+    let fixture = Fixture::without_history().await;
+    let world = &fixture.world;
+    let daily = "run --once --set verify.interval=24h";
+    fixture.tamper().await;
+    for _ in 0..2 {
+        let failed = ended(world, daily).await;
+        failed.assert(1, &["error[different]", "1 different", "verify --repair"]);
+    }
+    let status = ended(world, "status --set verify.interval=24h").await;
+    status.assert(0, &["differs from its view in 1 row"]);
+
+    let repaired = ended(world, &format!("{daily} --set verify.repair=true")).await;
+    repaired.assert(0, &["verification: repaired 1 row"]);
+    assert_eq!(fixture.values().await, ["one", "two", "three"]);
+    let log = ended(world, daily).await.assert_clean();
+    assert!(!log.contains("verification"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn too_many_deletes_and_rows_that_differ_again_are_left_to_a_command() {
+    let fixture = Fixture::with_history().await;
+    let once = "run --once --set verify.interval=1ms --set verify.repair=true";
+    fixture.add(7).await;
+    let limited = format!("{once} --set verify.max_deletes=0");
+    let limited = ended(&fixture.world, &limited).await;
+    limited.assert(1, &["verify.max_deletes", "verify --repair"]);
+    assert_eq!(fixture.documents().await.len(), 4);
+
+    fixture.tamper().await;
+    let repaired = ended(&fixture.world, once).await;
+    repaired.assert(0, &["repaired 2 rows"]);
+    fixture.tamper().await;
+    let again = ended(&fixture.world, once).await;
+    again.assert(1, &["repaired rows differ again", "verify --repair"]);
+    assert_eq!(fixture.values().await, ["tampered", "two", "three"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_comparison_that_cannot_run_is_reported_and_stops_nothing() {
+    let fixture = Fixture::with_history().await;
+    let world = &fixture.world;
+    let refusal = materialize_sim::Failure::new("53300", "too many connections");
+    let mut host = start(world, &format!("run {REPAIRS}"));
+    logged(&mut host, MATCHES).await;
+    // The worker has its subscription already.
+    world
+        .control()
+        .unwrap()
+        .fail_statements("SUBSCRIBE", Some(refusal));
+    logged(&mut host, "the target could not be verified").await;
+    world
+        .sql(&["INSERT INTO t VALUES (4, 'four')"])
+        .await
+        .unwrap();
+    world.caught_up(&fixture.table, &mut host).await.unwrap();
+    let sinks = ended(world, "sinks").await;
+    sinks.assert(0, &["the comparison could not run"]);
+    world.control().unwrap().fail_statements("SUBSCRIBE", None);
+    logged_again(&mut host, MATCHES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_was_replaced_without_noticing_repairs_nothing() {
+    let fixture = Fixture::with_history().await;
+    let world = &fixture.world;
+    let idle = format!("run {REPAIRS} --set commit.idle_interval=10min");
+    let mut replaced = start(world, &idle);
+    logged(&mut replaced, MATCHES).await;
+    let mut successor = start(world, "run");
+    logged(&mut successor, "claimed the sink").await;
+    let epoch = fixture.epoch().await;
+    fixture.tamper().await;
+    logged(&mut replaced, "nothing was written, because a worker").await;
+    assert_eq!(fixture.values().await, ["tampered", "two", "three"]);
+    assert_eq!(fixture.epoch().await, epoch);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_during_a_repair_loses_nothing() {
+    let fixture = Fixture::with_history().await;
+    let world = &fixture.world;
+    let mut host = start(world, &format!("run {REPAIRS}"));
+    logged(&mut host, MATCHES).await;
+    let late = Fault {
+        hold: true,
+        ..Fault::default()
+    };
+    host.pause(true).unwrap();
+    fixture.tamper().await;
+    fixture.fail("", late);
+    host.pause(false).unwrap();
+    until(&mut host, async |_| world.turbopuffer.held() > 0).await;
+    world
+        .sql(&["UPDATE t SET v = 'new' WHERE k = 1"])
+        .await
+        .unwrap();
+    host.kill_9().unwrap();
+
+    // The repair's request arrives after its worker has died.
+    world.turbopuffer.clear_faults();
+    fixture.write(json!({ "deletes": ["2"] })).await;
+    // A worker would wait a minute for the abandoned repair, but a command takes over at once.
+    ended(world, "verify --repair --yes").await.assert_clean();
+    ended(world, "run --once").await.assert_clean();
+    world.proof(&fixture.table, None).await.unwrap();
+    assert_eq!(fixture.values().await, ["new", "two", "three"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_stopped_sink_catches_up_for_a_repair_unless_it_is_paused() {
+    let fixture = Fixture::without_history().await;
+    let world = &fixture.world;
+    let mut paused = start(world, "run --set source.hold_limit=1s");
+    logged(&mut paused, "claimed the sink").await;
+    ended(world, "pause e2e").await.assert_clean();
+    logged(&mut paused, "paused; run").await;
+    fixture.tamper().await;
+    world
+        .sql(&["INSERT INTO t VALUES (4, 'four')"])
+        .await
+        .unwrap();
+    world.lose_history("t").await.unwrap();
+
+    let (epoch, repair) = (fixture.epoch().await, "verify --repair --yes");
+    ended(world, repair)
+        .await
+        .assert(3, &["error[history-lost]"]);
+    paused.kill_9().unwrap();
+    let dry_run = ended(world, &format!("{repair} --dry-run")).await;
+    dry_run.assert(3, &["error[history-lost]"]);
+    assert_eq!(fixture.epoch().await, epoch);
+
+    ended(world, repair)
+        .await
+        .assert(0, &["the target now matches"]);
+    assert_eq!(fixture.values().await, ["one", "two", "three", "four"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_stopped_sink_catches_up_for_a_replay() {
+    let fixture = Fixture::without_history().await;
+    let world = &fixture.world;
+    let insert = "INSERT INTO t SELECT g, repeat('x', 70000) FROM generate_series(4, 4) g";
+    world.sql(&[insert]).await.unwrap();
+    let limited = ended(world, "run --once --set sink.max_request_bytes=65536").await;
+    limited.assert(0, &["1 in this run"]);
+    world.lose_history("t").await.unwrap();
+    let replayed = ended(world, "dlq replay --all --yes").await;
+    replayed.assert(0, &["the sink has caught up"]);
+    assert_eq!(fixture.documents().await.len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_leased_sink_notices_an_emptied_store_at_its_next_start() {
+    let store = kv_sim::Server::start(Default::default()).await.unwrap();
+    let world = World::start().await.unwrap();
+    let table = world.table(&[("id", "int")]).await.unwrap();
+    let insert = format!("INSERT INTO {} VALUES (1), (2)", table.name);
+    world.sql(&[&insert]).await.unwrap();
+    let (component, url) = (guest("minimal-rust").unwrap(), store.url());
+    let config = format!(
+        "sink_id = 'lease'\nmaterialize.url = '{}'\nsource = {{ object = '{}', key = ['id'] }}\n\
+         checkpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']\nsink.url = '{url}/stores/s'\n\
+         component = {{ file = {component:?}, cache_dir = {:?} }}\n",
+        world.url(),
+        table.name,
+        e2e::cache(&component).unwrap(),
+    );
+    world.config_file(&config).unwrap();
+    let rows = || store.contents("s").unwrap().values.len();
+    ended(&world, "run --once").await.assert(0, &[MATCHES]);
+
+    let empty = json!({ "delete_prefix": [""] });
+    let request = reqwest::Client::new().post(format!("{url}/stores/s"));
+    let response = request.json(&empty).send().await.unwrap();
+    response.error_for_status().unwrap();
+    let log = ended(&world, "run --once --set verify.on_start=false").await;
+    assert!(!log.assert_clean().contains("verification"));
+    let warned = ended(&world, "run --once").await;
+    warned.assert(0, &["2 missing", "verify --repair"]);
+    assert_eq!(rows(), 0);
+    let repaired = ended(&world, "run --once --set verify.repair=true").await;
+    repaired.assert(0, &["repaired 2 rows"]);
+    assert_eq!(rows(), 2);
+
+    if let Some(control) = world.control() {
+        control.overstate_sizes(64 << 20);
+        let large = ended(&world, "run --once").await;
+        large.assert(0, &["are not compared at startup"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_repair_deletes_nothing_from_a_referenced_table() {
+    let postgres = Postgres::start().await.unwrap();
+    let world = &postgres.world;
+    let table = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();
+    let config = postgres.config(&[&table]).unwrap();
+    world.config_file(&config).unwrap();
+    ended(world, "run postgres --once").await.assert_clean();
+    let (editor, name) = (postgres.connect().await.unwrap(), &table.name);
+    let edit = format!(
+        "INSERT INTO {name} VALUES (7, 'foreign');
+         CREATE TABLE notes (k int REFERENCES {name} ON DELETE CASCADE); INSERT INTO notes VALUES (7)"
+    );
+    editor.batch_execute(&edit).await.unwrap();
+    let refused = ended(world, &format!("run postgres --once {REPAIRS}")).await;
+    refused.assert(1, &["other data may depend on"]);
+    assert_eq!(editor.query("TABLE notes", &[]).await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_tenant_can_ask_for_comparisons_and_their_result_outlasts_the_server() {
+    let directory = Directory::new(1).await.unwrap();
+    directory.describe(0, "verify.interval = '100ms'").unwrap();
+    let mut host = directory.serve(&[]).unwrap();
+    logged(&mut host, MATCHES).await;
+    directory.describe(0, "verify.interval = '24h'").unwrap();
+    host.kill_9().unwrap();
+
+    let mut host = directory.serve(&[]).unwrap();
+    until(&mut host, async |_| {
+        let sinks = ended(&directory.kv.world, "sinks --json").await;
+        sinks.output.matches("\"result\":\"matches\"").count() == 1
+    })
+    .await;
+    assert!(!host.output().contains(MATCHES), "{}", host.output());
+}
