@@ -74,9 +74,18 @@ function gap(last) {
   return `${duration(last.upper - last.lower)} until ${until} (${last.cause}); a ${last.resync ? "resync" : "snapshot"} wrote ${rows}`;
 }
 
+/** The result of the worker's last comparison, with its advice. */
+function verified(last) {
+  return last.advice ? `${last.text}; ${last.advice}` : last.text;
+}
+
+function isUnverified(status) {
+  return ["differs", "failed"].includes(status.last_verification?.result);
+}
+
 function look(status) {
   if (status.stuck) return "bad";
-  if (status.is_retrying || status.refused_change || status.stale || withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
+  if (status.is_retrying || status.refused_change || status.stale || isUnverified(status) || withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
   if (status.is_ready) return "good";
   return ["paused", "standing-by"].includes(status.state) ? "quiet" : "busy";
 }
@@ -88,6 +97,7 @@ function label(status) {
   if (status.is_retrying) return `${status.state}, retrying`;
   if (status.refused_change) return `${status.state}, previous version`;
   if (status.stale) return `${status.state}, stale`;
+  if (status.last_verification?.result === "differs") return `${status.state}, target differs`;
   return status.snapshot_ratio === null ? status.state : `${status.state} ${Math.floor(status.snapshot_ratio * 100)}%`;
 }
 
@@ -132,6 +142,7 @@ function draw(sink) {
   const { status, parts } = sink;
   const warning = status.refused_change ? `Its files were refused: ${status.refused_change.summary}`
     : status.stale ? status.stale.text
+    : isUnverified(status) ? verified(status.last_verification)
     : withDeadLetters.has(sink.name) ? "Has dead letters: some rows did not reach the target." : "";
   // A stale source explains the silence.
   const isExplained = status.stale && status.stuck?.code === "silent";
@@ -243,6 +254,7 @@ function detail() {
     "Last commit": status.last_commit_ago_ms === null ? "–" : `${duration(status.last_commit_ago_ms)} ago`,
     "History left": history(status),
     "Last gap": gap(status.last_gap),
+    ...(status.last_verification ? { Verified: `${new Date(status.last_verification.time).toLocaleString()}: ${verified(status.last_verification)}` } : {}),
     "Changes committed": `${number(status.changes_committed)} in ${counted(status.commits, "commit")}`,
     "Buffered changes": `${bytes(status.memory_bytes)} in memory, ${bytes(status.disk_bytes)} on disk`,
     Retries: number(status.retries),

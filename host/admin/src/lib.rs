@@ -29,6 +29,7 @@ mod rollout;
 mod socket;
 mod staleness;
 mod status;
+mod verification;
 
 pub use access::{Access, Scope, Token, WeakToken};
 #[doc(hidden)]
@@ -47,6 +48,8 @@ pub use socket::{SocketError, folder as socket_folder, sockets};
 #[doc(hidden)]
 pub use staleness::Stale;
 pub use status::{Failure, Status, Trouble};
+#[doc(hidden)]
+pub use verification::LastVerification;
 
 /// The former name of [`SinkInfo`].
 #[deprecated(note = "renamed to `SinkInfo`")]

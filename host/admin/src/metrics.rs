@@ -5,6 +5,7 @@
 use std::fmt;
 
 use mz_sink_core::ledger::Gap;
+use mz_sink_core::verification::Verdict;
 use mz_sink_driver::Distribution;
 use mz_sink_health::{Activity, StuckReason};
 use mz_sink_sandbox::Limit;
@@ -80,7 +81,7 @@ const fn each(
 
 /// All metrics. The names have the prefix `mz_sink_`, and those of counters the suffix `_total`.
 #[rustfmt::skip]
-const FAMILIES: [Family; 34] = [
+const FAMILIES: [Family; 37] = [
     each(("state", "state"), false, "State of the sink: 1 for the current state, absent for the others", |s| s.state.iter().map(|state| (state.name().to_owned(), 1.0)).collect()),
     each(("stuck", "reason"), false, "1 if the sink is not delivering and is unlikely to recover soon on its own, labeled with the reason; otherwise 0", |s| vec![(s.stuck.map_or("none", StuckReason::code).to_owned(), f64::from(s.stuck.is_some()))]),
     gauge("change_refused", "1 if the sink runs a previous version because its current files failed; otherwise 0", |s| Some(f64::from(s.is_change_refused))),
@@ -93,6 +94,9 @@ const FAMILIES: [Family; 34] = [
     gauge("last_gap_timestamp_seconds", "End of the last gap, as Unix time; absent if there was none", |s| s.last_gap.as_ref().map(|gap| gap.upper as f64 / 1000.0)),
     gauge("last_gap_duration_seconds", "Length of the last gap; absent if there was none", |s| s.last_gap.as_ref().map(|gap| gap.upper.saturating_sub(gap.lower) as f64 / 1000.0)),
     gauge("last_gap_rows", "Rows written to close the last gap; absent if there was none", |s| s.last_gap.as_ref().map(|gap| gap.rows as f64)),
+    gauge("verification_timestamp_seconds", "End of the worker's last comparison of its target, as Unix time; absent if there was none", |s| s.verified_at),
+    gauge("verification_differences", "Keys that were found to differ in the target, and are not repaired; absent without a comparison", |s| s.differences),
+    gauge("verification_failed", "1 if the last comparison or its repair could not run; otherwise 0, or absent without a comparison", |s| s.verification_failed),
     gauge("checkpoint_age_seconds", "Time since the last commit of this process", |s| s.since_commit),
     counter("commits", "Commits, including empty batches", |s| Some(s.commits)),
     Family { name: "commit_seconds", is_counter: false, help: "Time that the sink took per commit", values: Values::Times },
@@ -149,6 +153,9 @@ struct Sample {
     hold_age: Option<f64>,
     gaps: f64,
     last_gap: Option<Gap>,
+    verified_at: Option<f64>,
+    differences: Option<f64>,
+    verification_failed: Option<f64>,
     snapshot_unread: Option<f64>,
     snapshot_remaining: Option<f64>,
     since_commit: Option<f64>,
@@ -210,6 +217,10 @@ impl Sample {
         };
         let buffer = |bytes: u64| (bytes > 0).then_some(bytes as f64);
         let traffic = &usage.traffic;
+        let verified = progress.verification();
+        let verified = verified
+            .as_deref()
+            .filter(|it| it.verdict != Verdict::Skipped);
         let requests = RequestOutcome::ALL.map(|ending| (ending.name(), traffic.requests(ending)));
         Self {
             tenant: record.name.tenant.clone(),
@@ -226,6 +237,9 @@ impl Sample {
             hold_age: progress.hold_age().map(|age| age.as_secs_f64()),
             gaps: progress.gaps() as f64,
             last_gap: progress.last_gap(),
+            verified_at: verified.map(|it| it.time as f64 / 1000.0),
+            differences: verified.map(|it| it.differences() as f64),
+            verification_failed: verified.map(|it| f64::from(it.verdict == Verdict::Failed)),
             since_commit: worker.since_commit.map(|time| time.as_secs_f64()),
             commits: worker.batches as f64,
             times: progress.commits(),
@@ -275,6 +289,9 @@ impl Sample {
                 .flatten()
                 .max_by_key(|gap| gap.upper)
                 .cloned(),
+            verified_at: largest(self.verified_at, other.verified_at),
+            differences: sum(self.differences, other.differences),
+            verification_failed: largest(self.verification_failed, other.verification_failed),
             since_commit: largest(self.since_commit, other.since_commit),
             commits: self.commits + other.commits,
             changes_read: self.changes_read + other.changes_read,

@@ -35,6 +35,20 @@ groups:
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.sink }} has rejected rows"
           runbook: host/docs/operations.md#mzsinkdeadletters
+      - alert: MzSinkTargetDiffers
+        expr: mz_sink_verification_differences > 0 unless ignoring (state) mz_sink_state{state="standing-by"}
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.tenant }}/{{ $labels.sink }} has {{ $value }} wrong rows in its target"
+          runbook: host/docs/operations.md#mzsinktargetdiffers
+      - alert: MzSinkUnverified
+        expr: mz_sink_verification_failed == 1 unless ignoring (state) mz_sink_state{state=~"paused|standing-by"}
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.tenant }}/{{ $labels.sink }} cannot compare its target with its views"
+          runbook: host/docs/operations.md#mzsinkunverified
       - alert: MzSinkNearMemoryLimit
         expr: mz_sink_component_memory_bytes / mz_sink_component_memory_limit_bytes > 0.9
         for: 15m

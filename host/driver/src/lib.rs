@@ -74,3 +74,5 @@ pub use spill::{SpillFiles, SpillStore};
 pub use spill_total::SpillTotal;
 pub use steer::{Standing, SteerFailure, standing, steer, steer_with};
 pub use verify::{Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify};
+#[doc(hidden)]
+pub use verify::{VerifyLimits, plan_ranges, verify_within};

@@ -175,6 +175,10 @@ impl Deployment {
         previous_rows::pairs_rows(&self.config, &self.inspection)
     }
 
+    pub(crate) fn can_read_back(&self) -> bool {
+        self.component.has_read_back()
+    }
+
     pub(crate) fn has_typed_values(&self) -> bool {
         value_form(&self.config, &self.inspection).is_typed()
     }

@@ -19,8 +19,8 @@ use mz_sink_driver::{
 
 use crate::{Deployment, Failure, dead_letters, random_seed};
 #[doc(hidden)]
-pub use schedule::is_enabled;
-pub(crate) use schedule::{Verifier, checks_at_start};
+pub use schedule::commented_settings;
+pub(crate) use schedule::{Verifier, checks_at_start, is_enabled};
 use spawned::SpawnedReadBack;
 
 /// Stands for [`VerifyFailure::TooLarge`], which only the check at startup can get. It is never shown.

@@ -1,5 +1,6 @@
 //! What a worker shares with the task that verifies its target.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use mz_sink_core::verification::Verification;
@@ -11,6 +12,7 @@ use super::{Progress, lock};
 #[derive(Debug, Default)]
 pub(super) struct VerificationState {
     last: Mutex<Option<Arc<Verification>>>,
+    is_disabled: AtomicBool,
     /// Shared by the worker's writes, and exclusive during its repair. It only orders them: the
     /// checkpoint fences both.
     writes: RwLock<()>,
@@ -26,6 +28,21 @@ impl Progress {
 
     pub fn set_verification(&self, last: Option<Verification>) {
         *lock(&self.verification.last) = last.map(Arc::new);
+    }
+
+    /// Takes the result of a predecessor, unless there is one already or comparisons are off.
+    pub fn inherit_verification(&self, earlier: Verification) {
+        let mut last = lock(&self.verification.last);
+        if !self.verification.is_disabled.load(Relaxed) {
+            last.get_or_insert_with(|| Arc::new(earlier));
+        }
+    }
+
+    /// Sets whether the worker makes comparisons. If not, no later one would replace the last result.
+    pub fn enable_verification(&self, is_enabled: bool) {
+        let mut last = lock(&self.verification.last);
+        self.verification.is_disabled.store(!is_enabled, Relaxed);
+        last.take_if(|_| !is_enabled);
     }
 
     /// Whether the worker owns the sink and follows its stream, without a snapshot or an error.

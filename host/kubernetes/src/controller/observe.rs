@@ -13,7 +13,9 @@ use crate::api::Kind;
 use crate::cluster::SinkResource;
 use crate::placement::Role;
 use crate::reporter::StatusWrite;
-use crate::status::{FailedVersion, LeaseReference, SinkReport, SinkStatus, Urgency, WorkerState};
+use crate::status::{
+    FailedVersion, LeaseReference, SinkReport, SinkStatus, Urgency, VerificationStatus, WorkerState,
+};
 
 /// How long a new owner that cannot start a sink leaves it running on the previous one.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(60);
@@ -39,7 +41,8 @@ pub fn sink_status(record: &Record) -> Value {
         .or(failed)
         .unwrap_or_default();
     let status = Status::of(record);
-    let worker = worker_state(&mut None, status, rollout, Some(content), &str::to_owned);
+    let mut worker = worker_state(&mut None, status, rollout, Some(content), &str::to_owned);
+    worker.verification = VerificationStatus::of(record, None);
     let report = SinkReport {
         generation: 1,
         lease: LeaseReference::default(),
@@ -127,13 +130,11 @@ impl Controller {
                 let clean = |message: &str| self.assignment.without_paths(name, message);
                 let content = desired.as_ref().ok().copied();
                 let rollout = record.rollout();
-                worker = Some(worker_state(
-                    &mut local.failed,
-                    status,
-                    rollout,
-                    content,
-                    &clean,
-                ));
+                let previous = sink.status.last_verification.as_ref();
+                worker = Some(WorkerState {
+                    verification: VerificationStatus::of(&record, previous),
+                    ..worker_state(&mut local.failed, status, rollout, content, &clean)
+                });
             }
             // Writing the status makes the previous pod release the sink and its history.
             let previous = sink.status.pod.as_deref().filter(|pod| *pod != self.pod);
@@ -257,6 +258,7 @@ fn worker_state(
         component: status.component,
         started: rollout.started.map(|started| started.content),
         failed: failed.clone(),
+        verification: None,
     }
 }
 

@@ -1,6 +1,6 @@
 //! What a sink's status is made of, and why a sink is not accepted or not ready.
 
-use super::{Cause, LeaseReference, Reason, Rejection, camel_case};
+use super::{Cause, LeaseReference, Reason, Rejection, VerificationStatus, camel_case};
 use crate::grants::Grants;
 
 /// Errors that show that a spec cannot work with its tenant's grants or its objects.
@@ -36,6 +36,7 @@ pub struct WorkerState {
     /// The version of its latest worker.
     pub started: Option<u64>,
     pub failed: Option<FailedVersion>,
+    pub verification: Option<VerificationStatus>,
 }
 
 impl WorkerState {

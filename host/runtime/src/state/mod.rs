@@ -17,6 +17,7 @@ mod home;
 mod named;
 mod record;
 mod selection;
+mod verification;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -324,6 +325,9 @@ impl State {
         // A record whose files are gone does no harm.
         drop(fs::remove_file(&decision.record.path));
         drop(decision.record.set_superseded_by(None));
+        drop(fs::remove_file(
+            decision.record.path.with_extension(verification::EXTENSION),
+        ));
         drop(fs::remove_file(home.released(false).path));
         if store.is_some() && !decision.dead_letters.readable().is_own() {
             named::remove_stamp(&self.config);

@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use mz_sink_config::Config;
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::recovery::Runner;
 use mz_sink_core::replay::{Replayed, Stays};
 use mz_sink_core::verification::{MAX_REPAIRS, RepairPlan, Unrepaired, Verdict, Verification};
 use mz_sink_core::verify::Fault;
@@ -113,6 +114,17 @@ impl Cycle {
 
     pub(super) fn epoch(&self) -> u64 {
         self.progress.snapshot().epoch.unwrap_or_default()
+    }
+
+    /// Reads the stored result, once the claim has shown whose state this is.
+    pub(super) fn load(&self) {
+        let stored = self.state.verification();
+        // A served sink can have a later one from the pod that ran it last.
+        let is_served = self.config.source_settings().runner == Runner::Supervisor;
+        let known = self.progress.verification().filter(|_| is_served);
+        if known.is_none_or(|known| stored.as_ref().is_some_and(|it| it.time >= known.time)) {
+            self.progress.set_verification(stored);
+        }
     }
 
     /// The previous result, as the start of the next one.

@@ -30,6 +30,9 @@ const POLL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_s
 /// A worker that always has changes to write counts as caught up after running this long.
 const CATCH_UP: Duration = Duration::from_secs(30);
 
+/// So does one whose views do not advance, after this long.
+const QUIET: Duration = Duration::from_secs(1);
+
 /// The sinks of a server start together, so their overdue comparisons are spread over this time.
 const SPREAD: Duration = Duration::from_secs(600);
 
@@ -39,10 +42,19 @@ pub(crate) fn checks_at_start(deployment: &Deployment) -> bool {
     deployment.config.verify.on_start.unwrap_or(by_default)
 }
 
-/// Whether a worker ever compares its target. Internal.
-#[doc(hidden)]
-pub fn is_enabled(deployment: &Deployment) -> bool {
+/// Whether a worker ever compares its target.
+pub(crate) fn is_enabled(deployment: &Deployment) -> bool {
     deployment.config.verify.interval.is_some() || checks_at_start(deployment)
+}
+
+/// The settings as comments for a new file; empty if the sink cannot be compared. Internal.
+#[doc(hidden)]
+pub fn commented_settings(deployment: &Deployment) -> &'static str {
+    if !deployment.can_read_back() {
+        return "";
+    }
+    "\n# Compares the target with its views, and repairs it. Each comparison reads every row.\n\
+     # [verify]\n# interval = \"24h\"\n# repair = true\n"
 }
 
 /// The comparisons of one worker.
@@ -68,13 +80,13 @@ impl Verifier {
         shutdown: &watch::Receiver<bool>,
     ) -> Result<Option<Self>, Failure> {
         let (config, state) = (&deployment.config, deployment.state()?);
+        progress.enable_verification(is_enabled(deployment));
         if !is_enabled(deployment) {
-            progress.set_verification(None);
             return Ok(None);
         }
-        if progress.verification().is_none() {
-            // Only the claim shows for certain whose state this is, and a failing worker makes none.
-            progress.set_verification(state.verification());
+        // Only the claim shows for certain whose state this is, but a failing worker makes none.
+        if let Some(presumed) = state.verification() {
+            progress.inherit_verification(presumed);
         }
         let is_served = config.source_settings().runner == Runner::Supervisor;
         let spread = config.verify.interval.filter(|_| is_served);
@@ -162,7 +174,8 @@ impl Verifier {
     fn has_caught_up(&self) -> bool {
         let progress = &self.cycle.progress;
         let now = progress.snapshot();
-        let is_drained = now.read >= now.committed && now.seen.unwritten.is_none();
+        let has_read = now.read >= now.committed || now.seen.since >= QUIET;
+        let is_drained = has_read && now.seen.unwritten.is_none();
         progress.is_running()
             && now.committed > 0
             && (is_drained || now.seen.since >= CATCH_UP)
@@ -173,7 +186,7 @@ impl Verifier {
     async fn run_if_due(&mut self) -> bool {
         if !std::mem::replace(&mut self.has_loaded, true) {
             self.on_thread(async |cycle: Cycle| {
-                cycle.progress.set_verification(cycle.state.verification());
+                cycle.load();
                 true
             })
             .await;

@@ -170,7 +170,7 @@ async fn once_compares_when_it_is_due_and_fails_until_the_differences_are_gone()
         let failed = ended(world, daily).await;
         failed.assert(1, &["error[different]", "1 different", "verify --repair"]);
     }
-    let status = ended(world, "status --set verify.interval=24h").await;
+    let status = ended(world, "status").await;
     status.assert(0, &["differs from its view in 1 row"]);
 
     let repaired = ended(world, &format!("{daily} --set verify.repair=true")).await;

@@ -7,6 +7,7 @@ mod resnapshot;
 mod retire;
 mod stale;
 mod status;
+mod verification;
 
 pub use checkpoint::Arguments as CheckpointArguments;
 pub use resnapshot::Arguments as ResnapshotArguments;

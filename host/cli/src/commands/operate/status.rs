@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mz_sink_admin::LastVerification;
 use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 
 use super::locations::Locations;
 use super::stale::{self, StaleCheck};
-use super::{last_failure, table, time};
+use super::{last_failure, table, time, verification};
 use crate::commands::chosen::ChosenSink;
 use crate::commands::remote;
 use crate::commands::runtime::block_on;
@@ -140,7 +141,10 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         return last_failure::print(sink.last_failure()?, arguments.json);
     }
     loop {
-        let (worker, stale) = (sink.status()?, sink.stale());
+        let (worker, mut details) = (sink.status()?, sink.details());
+        let stale = details["stale"].take();
+        let verified: Option<LastVerification> =
+            serde_json::from_value(details["last_verification"].take()).unwrap_or_default();
         // A sink whose files are refused has a status, but its dead letters cannot be located.
         let letters = sink.dead_letters().map(|letters| letters.len());
         output::print(&if arguments.json {
@@ -152,6 +156,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
                 "epoch": worker.epoch,
                 "dead_letters": letters.ok(),
                 "stale": stale,
+                "last_verification": verified,
                 "worker": worker,
             });
             output::json(&format!("{status}\n"))
@@ -161,6 +166,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
             rows.extend(worker.frontier.map(|frontier| ("frontier", time(frontier))));
             rows.extend(worker.lag_ms.map(|ms| ("behind by", span(ms))));
             rows.extend(stale::row(&stale));
+            rows.extend(verification::row(verified.as_ref()));
             rows.extend(worker.epoch.map(|epoch| ("epoch", epoch.to_string())));
             rows.extend(worker_rows(&worker));
             let letters = letters.map_or_else(|it| format!("unknown: {it}"), |it| it.to_string());
@@ -189,6 +195,8 @@ struct Status {
     is_lag_exact: bool,
     /// Why the objects themselves are behind, or `null`.
     stale: Value,
+    /// The last comparison of a worker on this machine.
+    verified: Option<LastVerification>,
     /// How far the history reaches back before the last commit. Negative: it is lost.
     margin_ms: Option<i128>,
     /// How long the sink could be stopped and still resume, as in `sinks`.
@@ -246,6 +254,7 @@ impl Status {
             lag,
             is_lag_exact: false,
             stale: Value::Null,
+            verified: (deployment.state()?.verification().as_ref()).map(LastVerification::from),
             history_left_ms: None,
             recovery: Recovery::Resume,
             letters: dead_letters::list(&deployment.state()?.config())?,
@@ -303,6 +312,7 @@ impl Status {
             );
             rows.push(("last gap", one_line(&text)));
         }
+        rows.extend(verification::row(self.verified.as_ref()));
         rows.push(("epoch", found.epoch.to_string()));
         rows.push(("generation", found.generation.to_string()));
         rows.push((
@@ -389,6 +399,7 @@ impl Status {
             "dead_letters": self.letters.as_ref().map(Vec::len),
             "is_view_missing": self.lacks_view,
             "stale": self.stale,
+            "last_verification": self.verified,
             "state": self.state,
             "worker": self.worker,
         })

@@ -134,10 +134,9 @@ impl ServedSink {
         })
     }
 
-    /// Why its data is old, or `null`.
-    pub fn stale(&self) -> Value {
-        let status = block_on(self.process.get::<Value>(&self.path));
-        status.map_or(Value::Null, |status| status["stale"].clone())
+    /// Its whole status, with the fields that [`Status`] lacks; `null` if it cannot be read.
+    pub fn details(&self) -> Value {
+        block_on(self.process.get::<Value>(&self.path)).unwrap_or_default()
     }
 
     /// Its last failure.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Result, ensure};
 use emulator::{Answer, Api, Call, Server};
+use mz_sink_guest::convergent::digest;
 use serde_json::{Value, json};
 
 use super::{Edit, Gate, OtherComponent, Row, Sink, Target, Traits, emulated, events};
@@ -178,7 +179,8 @@ sink.url = '{origin}/{version}/{id}'",
     }
 
     async fn copy_row(&self, sink: &Sink, _: i64, to: i64) -> Result<()> {
-        let document = json!({ "mz_id": to.to_string(), KEY: to, VALUE: "tampered" });
+        let id = digest(&json!([to.to_string()]).to_string());
+        let document = json!({ "mz_id": id, KEY: to, VALUE: "tampered" });
         self.indexes.with(&sink.id, sink.view_name(), |documents| {
             documents.insert(document["mz_id"].to_string(), document);
         });

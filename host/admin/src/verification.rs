@@ -1,0 +1,80 @@
+//! The part of a status that says whether a sink's target was found to match its views.
+
+use mz_sink_core::verification::Verification;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use utoipa::ToSchema;
+
+use crate::record::Record;
+
+/// The result of a worker's last comparison of its target with its views. It has no keys or values.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct LastVerification {
+    /// `matches`, `repaired`, `differs`, `failed` or `skipped`.
+    pub result: String,
+    /// When it ended, in milliseconds since the Unix epoch.
+    pub time: u64,
+    /// Keys that the target is known to lack. A failure keeps the earlier numbers.
+    pub missing: u64,
+    /// Keys that only the target has.
+    pub extra: u64,
+    /// Keys with other values in the target.
+    pub different: u64,
+    /// The rows that the repair wrote.
+    pub repaired: u64,
+    /// The error code of a failure.
+    pub error: Option<String>,
+    /// The result as a sentence.
+    pub text: String,
+    /// What to do, if anything.
+    pub advice: Option<String>,
+}
+
+impl From<&Verification> for LastVerification {
+    fn from(last: &Verification) -> Self {
+        Self {
+            result: last.verdict.name().into(),
+            time: last.time,
+            missing: last.missing,
+            extra: last.extra,
+            different: last.different,
+            repaired: last.repaired,
+            error: last.error.clone(),
+            text: last.to_string(),
+            advice: last.advice().map(String::from),
+        }
+    }
+}
+
+impl LastVerification {
+    /// That of a sink, if it has one.
+    pub fn of(record: &Record) -> Option<Self> {
+        record.progress.verification().as_deref().map(Self::from)
+    }
+
+    /// The text with its advice.
+    pub fn message(&self) -> String {
+        match &self.advice {
+            Some(advice) => format!("{}; {advice}", self.text),
+            None => self.text.clone(),
+        }
+    }
+
+    /// Gives a sink the result of a predecessor whose state directory it does not have.
+    pub fn pass_to(self, record: &Record) {
+        if let Ok(verdict) = serde_json::from_value(json!(self.result)) {
+            record.progress.inherit_verification(Verification {
+                time: self.time,
+                verdict,
+                missing: self.missing,
+                extra: self.extra,
+                different: self.different,
+                repaired: self.repaired,
+                error: self.error,
+                ..Verification::default()
+            });
+        }
+    }
+}
