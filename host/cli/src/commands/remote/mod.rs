@@ -21,12 +21,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mz_sink_admin::Status;
+use mz_sink_core::message::shell_word;
 use mz_sink_runtime::{ComponentPlace, Failure};
 use mz_sink_supervisor::locate;
 
 use crate::commands::runtime::block_on;
 use crate::output;
-use advice::{Selector, shell_word};
+use advice::Selector;
 use client::Process;
 
 const URL_VARIABLE: &str = "MZ_WASM_SINK_URL";
@@ -91,12 +92,13 @@ impl ProcessArguments {
     }
 
     fn address(&self) -> Option<&str> {
-        self.url.as_deref().filter(|_| self.socket.is_none())
+        let url = self.url.as_deref().filter(|it| !it.is_empty());
+        url.filter(|_| self.socket.is_none())
     }
 
-    /// Whether a server is given, by an option or by the environment.
+    /// Whether a server is given, by an option or by the environment. An empty variable gives none.
     pub fn is_given(&self) -> bool {
-        self.url.is_some() || self.socket.is_some()
+        self.address().is_some() || self.socket.is_some()
     }
 
     /// Whether a server is given by an option. clap's derive API does not keep a value's source.
