@@ -74,11 +74,6 @@ function gap(last) {
   return `${duration(last.upper - last.lower)} until ${until} (${last.cause}); a ${last.resync ? "resync" : "snapshot"} wrote ${rows}`;
 }
 
-/** The result of the worker's last comparison, with its advice. */
-function verified(last) {
-  return last.advice ? `${last.text}; ${last.advice}` : last.text;
-}
-
 function isUnverified(status) {
   return ["differs", "failed"].includes(status.last_verification?.result);
 }
@@ -142,7 +137,7 @@ function draw(sink) {
   const { status, parts } = sink;
   const warning = status.refused_change ? `Its files were refused: ${status.refused_change.summary}`
     : status.stale ? status.stale.text
-    : isUnverified(status) ? verified(status.last_verification)
+    : isUnverified(status) ? status.last_verification.text
     : withDeadLetters.has(sink.name) ? "Has dead letters: some rows did not reach the target." : "";
   // A stale source explains the silence.
   const isExplained = status.stale && status.stuck?.code === "silent";
@@ -254,7 +249,7 @@ function detail() {
     "Last commit": status.last_commit_ago_ms === null ? "–" : `${duration(status.last_commit_ago_ms)} ago`,
     "History left": history(status),
     "Last gap": gap(status.last_gap),
-    ...(status.last_verification ? { Verified: `${new Date(status.last_verification.time).toLocaleString()}: ${verified(status.last_verification)}` } : {}),
+    ...(status.last_verification ? { Verified: `${new Date(status.last_verification.time).toLocaleString()}: ${status.last_verification.text}` } : {}),
     "Changes committed": `${number(status.changes_committed)} in ${counted(status.commits, "commit")}`,
     "Buffered changes": `${bytes(status.memory_bytes)} in memory, ${bytes(status.disk_bytes)} on disk`,
     Retries: number(status.retries),

@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 use crate::diagnostic::Diagnostic;
 use crate::record::Record;
 use crate::staleness::Stale;
+use crate::verification::LastVerification;
 
 /// Why a sink is not delivering.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -155,6 +156,8 @@ pub(crate) struct StatusResponse {
     refused_change: Option<Diagnostic>,
     /// Why the data is old, if the cause is in Materialize.
     stale: Option<Stale>,
+    /// The worker's last comparison of its target with its views.
+    last_verification: Option<LastVerification>,
 }
 
 /// A gap in the changes, and how it was closed.
@@ -180,6 +183,7 @@ impl StatusResponse {
             is_retrying: status.is_retrying(),
             diagnostic: status.diagnose(message.as_ref(), record.audience()),
             refused_change: record.refused_change(),
+            last_verification: LastVerification::of(record),
             stale: record.progress.staleness().map(Stale::from),
             status,
             snapshot_ratio: loading.map(|loading| loading.ratio()),

@@ -1,5 +1,6 @@
 //! The part of a status that says whether a sink's target was found to match its views.
 
+use mz_sink_core::message::Audience;
 use mz_sink_core::verification::Verification;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -26,14 +27,13 @@ pub struct LastVerification {
     pub repaired: u64,
     /// The error code of a failure.
     pub error: Option<String>,
-    /// The result as a sentence.
+    /// The result as a sentence, with what to do about it.
     pub text: String,
-    /// What to do, if anything.
-    pub advice: Option<String>,
 }
 
-impl From<&Verification> for LastVerification {
-    fn from(last: &Verification) -> Self {
+impl LastVerification {
+    /// Words the advice for `audience`.
+    pub fn new(last: &Verification, audience: &Audience) -> Self {
         Self {
             result: last.verdict.name().into(),
             time: last.time,
@@ -42,24 +42,14 @@ impl From<&Verification> for LastVerification {
             different: last.different,
             repaired: last.repaired,
             error: last.error.clone(),
-            text: last.to_string(),
-            advice: last.advice().map(String::from),
+            text: last.message().text(audience),
         }
     }
-}
 
-impl LastVerification {
     /// That of a sink, if it has one.
     pub fn of(record: &Record) -> Option<Self> {
-        record.progress.verification().as_deref().map(Self::from)
-    }
-
-    /// The text with its advice.
-    pub fn message(&self) -> String {
-        match &self.advice {
-            Some(advice) => format!("{}; {advice}", self.text),
-            None => self.text.clone(),
-        }
+        let last = record.progress.verification()?;
+        Some(Self::new(&last, &record.audience()))
     }
 
     /// Gives a sink the result of a predecessor whose state directory it does not have.

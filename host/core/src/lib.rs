@@ -66,6 +66,8 @@ pub mod text;
 #[doc(hidden)]
 pub mod typed;
 pub mod types;
+#[doc(hidden)]
+pub mod verification;
 pub mod verify;
 mod view_identity;
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::message::{Message, assign, command, command_with, setting};
 use crate::plural::counted;
 
 /// The most differences of one view that a worker repairs.
@@ -69,37 +70,36 @@ pub enum Unrepaired {
 }
 
 impl Unrepaired {
-    /// The cause, and the command that helps.
-    pub fn advice(self) -> &'static str {
+    /// Adds the cause, and the command that helps.
+    fn advise(self, message: Message) -> Message {
+        let (repair, resnapshot) = (command_with("verify", ["--repair"]), command("resnapshot"));
+        let because = |cause: &str| message.clone().append(format!(", and {cause}"));
         match self {
-            Self::Disabled => "run `mz-wasm-sink verify --repair`, or set verify.repair = true",
-            Self::NoKey => {
-                "rows without a key cannot be repaired individually, so run `mz-wasm-sink resnapshot`"
+            Self::Disabled => message.advise_with(
+                "run {}, or set {}",
+                [repair, assign("verify.repair", "true")],
+            ),
+            Self::NoKey => because("rows without a key cannot be repaired individually")
+                .advise_with("run {}", [resnapshot]),
+            Self::TooManyRows => because("these are too many to repair individually")
+                .advise_with("run {}", [resnapshot]),
+            Self::TooManyDeletes => because("a repair would delete too many rows").advise_with(
+                "if nobody needs them, run {}, or raise {}",
+                [repair, setting("verify.max_deletes")],
+            ),
+            Self::Referenced => because("a repair would delete rows that other data may depend on")
+                .advise_with("if nobody needs them, run {}", [repair]),
+            Self::OtherSink => because("another sink has written to it").advise_with(
+                "retire that sink or give it another target, then run {}",
+                [repair],
+            ),
+            Self::Recurring => because("repaired rows differ again")
+                .advise_with("stop whatever changes them, then run {}", [repair]),
+            Self::ShortHistory => because("the view keeps too little history for a repair")
+                .advise_with("run {}", [resnapshot]),
+            Self::Ineffective => {
+                because("a repair did not correct that").advise_with("run {}", [resnapshot])
             }
-            Self::TooManyRows => {
-                "these are too many to repair individually, so run `mz-wasm-sink resnapshot`"
-            }
-            Self::TooManyDeletes => {
-                "a repair would delete more rows than verify.max_deletes allows; if nobody needs \
-                 them, run `mz-wasm-sink verify --repair`"
-            }
-            Self::Referenced => {
-                "a repair would delete rows that other data may depend on; if nobody needs them, \
-                 run `mz-wasm-sink verify --repair`"
-            }
-            Self::OtherSink => {
-                "another sink has written to this target; retire it or give it another target, then \
-                 run `mz-wasm-sink verify --repair`"
-            }
-            Self::Recurring => {
-                "repaired rows differ again; stop whatever changes them, then run \
-                 `mz-wasm-sink verify --repair`"
-            }
-            Self::ShortHistory => {
-                "the view keeps too little history for the worker to wait during a repair, so run \
-                 `mz-wasm-sink resnapshot`"
-            }
-            Self::Ineffective => "a repair did not correct them, so run `mz-wasm-sink resnapshot`",
         }
     }
 }
@@ -174,19 +174,23 @@ impl Verification {
         self.repaired_keys = keys.into_iter().take(REMEMBERED_KEYS).collect();
     }
 
-    /// What an operator should do, if anything.
-    pub fn advice(&self) -> Option<&'static str> {
-        match self.verdict {
-            Verdict::Matches | Verdict::Repaired => None,
-            Verdict::Differs => Some(
-                self.unrepaired
-                    .map_or("run `mz-wasm-sink verify` to check the repair", Unrepaired::advice),
-            ),
-            Verdict::Failed if self.differences() > 0 => {
-                Some("see the log, and run `mz-wasm-sink verify --repair`")
+    /// The result, with what an operator should do about it.
+    pub fn message(&self) -> Message {
+        let (message, verify) = (Message::new(self), command("verify"));
+        match (self.verdict, self.unrepaired) {
+            (Verdict::Matches | Verdict::Repaired, _) => message,
+            (Verdict::Differs, Some(cause)) => cause.advise(message),
+            (Verdict::Differs, None) => {
+                message.advise_with("run {} to see whether it still does", [verify])
             }
-            Verdict::Failed => Some("see the log, or run `mz-wasm-sink verify`"),
-            Verdict::Skipped => Some("set verify.interval, or run `mz-wasm-sink verify`"),
+            (Verdict::Failed, _) if self.differences() > 0 => message.advise_with(
+                "see the log, and run {}",
+                [command_with("verify", ["--repair"])],
+            ),
+            (Verdict::Failed, _) => message.advise_with("see the log, or run {}", [verify]),
+            (Verdict::Skipped, _) => {
+                message.advise_with("set {}, or run {}", [setting("verify.interval"), verify])
+            }
         }
     }
 }
@@ -249,7 +253,10 @@ impl RepairPlan {
             (self.has_other_sink, OtherSink),
             (self.is_truncated, TooManyRows),
             (!self.is_enabled, Disabled),
-            (self.keys.is_empty() || (recurs && was_ineffective), Ineffective),
+            (
+                self.keys.is_empty() || (recurs && was_ineffective),
+                Ineffective,
+            ),
             (recurs, Recurring),
             (self.deletes_referenced, Referenced),
             (self.deletes > self.max_deletes, TooManyDeletes),
@@ -328,7 +335,8 @@ mod tests {
         assert_eq!(refusal(&last, |_| {}), None);
         let check = |reason: Unrepaired, edit: fn(&mut RepairPlan)| {
             assert_eq!(refusal(&last, edit), Some(reason));
-            assert!(reason.advice().contains("`mz-wasm-sink "));
+            let advice = reason.advise(Message::new("it differs")).to_string();
+            assert!(advice.contains("run `mz-wasm-sink "), "{advice}");
         };
         check(Disabled, |it| it.is_enabled = false);
         check(NoKey, |it| it.lacks_key = true);

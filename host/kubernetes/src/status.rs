@@ -2,12 +2,14 @@
 //! merge patch.
 
 mod report;
+mod verification;
 
 use mz_sink_config::ConfigError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::report::{FailedVersion, SinkReport, WorkerState};
+pub use self::verification::VerificationStatus;
 use crate::grants::Grants;
 
 /// The longest message, in bytes. A component chooses the text of its errors.
@@ -107,6 +109,7 @@ pub struct SinkStatus {
     /// The number of stored dead letters, as of the last count.
     pub dead_letters: Option<usize>,
     grants: Option<Grants>,
+    pub last_verification: Option<VerificationStatus>,
 }
 
 /// The Lease of the pod. This status is current only while that Lease is being renewed.
@@ -150,6 +153,10 @@ impl SinkStatus {
         let conditions = Conditions::new(&self.conditions, report.generation, now);
         let mut list = vec![conditions.unless(ACCEPTED, rejected)];
         list.extend(conditions.readiness(obstacle, abnormal));
+        let last_verification = match &report.worker {
+            Some(worker) => worker.verification.clone(),
+            None => self.last_verification.clone(),
+        };
         let worker = report.worker.unwrap_or_default();
         // A worker's error outlasts a rejection, which ends with the spec.
         let last_error = match &report.desired {
@@ -183,6 +190,7 @@ impl SinkStatus {
             source: report.source,
             dead_letters: report.dead_letters.or(self.dead_letters),
             grants: report.grants,
+            last_verification,
         }
     }
 
@@ -219,6 +227,8 @@ impl SinkStatus {
             for condition in &mut outline.conditions {
                 condition.message.clear();
             }
+            // Nothing waits for it, and an older CRD prunes it.
+            outline.last_verification = None;
             // The CRD of 0.1.2 prunes these fields, so they would differ after every write.
             if self.lease.is_none() {
                 (outline.lease, outline.source) = (None, None);

@@ -30,6 +30,7 @@ use crate::notices;
 use crate::random_seed;
 use crate::staleness;
 use crate::upstream::UpstreamSlot;
+use crate::verify::Verifier;
 
 /// State shared with other workers. The default shares nothing.
 #[derive(Default)]
@@ -61,6 +62,8 @@ pub struct Worker {
     progress: Arc<Progress>,
     observer: Option<JoinHandle<()>>,
     once: Option<Arc<AtomicBool>>,
+    precedes_command: bool,
+    sessions: Option<Share>,
 }
 
 impl Worker {
@@ -91,6 +94,8 @@ impl Worker {
             progress: context.progress.take().unwrap_or_default(),
             observer: None,
             once: None,
+            precedes_command: false,
+            sessions: None,
             spill,
             sink,
             deployment,
@@ -109,6 +114,19 @@ impl Worker {
     #[doc(hidden)]
     pub fn set_once(&mut self, has_finished: Arc<AtomicBool>) {
         self.once = Some(has_finished);
+    }
+
+    /// Makes a run of [`Self::set_once`] leave its history held in [`WorkerContext::upstream`], and fail
+    /// if the sink has no checkpoint. Internal.
+    #[doc(hidden)]
+    pub fn precede_command(&mut self) {
+        self.precedes_command = true;
+    }
+
+    /// Sets the tenant's share of connections, from which comparisons take theirs. Internal.
+    #[doc(hidden)]
+    pub fn set_sessions(&mut self, sessions: Share) {
+        self.sessions = Some(sessions);
     }
 
     pub(crate) fn http_client(&mut self) -> Option<HttpClient> {
@@ -196,17 +214,29 @@ impl Worker {
         let waits =
             self.once.is_none() && (spec.settings().schema.follows() || config.source.refollow);
         let mut sink = self.sink;
+        let mut verifier = Verifier::new(
+            &self.deployment,
+            &self.progress,
+            &self.context.upstream,
+            self.sessions,
+            &shutdown,
+        )?;
+        let is_unverifiable =
+            checkpoints::is_leased(inspection) && !self.deployment.can_read_back();
         let stale_watch = staleness::watch(&self.deployment, self.progress.clone());
-        let outcome = loop {
+        let mut outcome = loop {
             let mut upstream = self.context.upstream.services(&self.deployment);
             upstream.ledger = state.ledger();
             upstream.is_once = self.once.is_some();
-            let connected = first.epoch.map(|_| PriorRun::Connected);
+            upstream.keeps_hold = upstream.is_once && (self.precedes_command || verifier.is_some());
+            let connected = (self.precedes_command.then_some(PriorRun::Checkpointed))
+                .or(first.epoch.map(|_| PriorRun::Connected));
             upstream.prior =
                 connected.or(state.has_read_objects().then_some(PriorRun::ReadObjects));
             let mut log = notices::logger(config.sink_id.clone(), &spec, state.clone());
             let dead_letters = self.dead_letters.clone();
             let failures = self.deployment.failures();
+            let sink_id = config.sink_id.clone();
             let tell = move |notice: &Notice| {
                 if let Notice::Committed { .. } = notice {
                     failures.committed();
@@ -216,6 +246,14 @@ impl Worker {
                     drop(dead_letters.open());
                 }
                 log(notice);
+                if is_unverifiable && matches!(notice, Notice::Resyncing { .. }) {
+                    tracing::warn!(
+                        %sink_id,
+                        "a resync writes only what has changed in the view, and this sink has no \
+                         `list` to check its target; if the target has lost rows, only \
+                         `mz-wasm-sink resnapshot` restores them"
+                    );
+                }
             };
             let options = Options {
                 session: SessionConfig {
@@ -232,8 +270,11 @@ impl Worker {
             };
             let connections = spec.peak_connections(&options.session);
             let sources = (0..connections).map(|_| self.deployment.source());
-            let outcome =
-                mz_sink_driver::run_spec(sources, sink, options, spec.clone(), upstream).await;
+            let session = mz_sink_driver::run_spec(sources, sink, options, spec.clone(), upstream);
+            let outcome = match verifier.as_mut().filter(|_| self.once.is_none()) {
+                Some(verifier) => verifier.beside(session).await,
+                None => session.await,
+            };
             let Some(name) = fall_through::dropped_object(&self.deployment, &outcome).await else {
                 break outcome;
             };
@@ -261,6 +302,15 @@ impl Worker {
             // After this, the line that changes in place is gone.
             let _ = observer.await;
         }
+        let mut verified = Ok(true);
+        if let Some(verifier) = verifier.as_mut().filter(|_| self.once.is_some())
+            && outcome == Outcome::Finished
+        {
+            verified = verifier.before_exit().await;
+        }
+        if let Ok(false) = verified {
+            outcome = Outcome::ShutDown;
+        }
         let end = self.progress.snapshot();
         tracing::info!(
             sink_id = %config.sink_id,
@@ -284,7 +334,7 @@ impl Worker {
             report_dead_letters(&state.config(), end.dead_letters);
         }
         match outcome {
-            Outcome::Finished | Outcome::ShutDown => Ok(()),
+            Outcome::Finished | Outcome::ShutDown => verified.map(drop),
             Outcome::Failed(error @ SessionError::CheckpointMissing) => {
                 let earlier = state.earlier_sinks();
                 Err(Failure::of_session(&error).map_message(|it| it.append(earlier)))

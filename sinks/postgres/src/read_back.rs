@@ -152,7 +152,9 @@ impl<H: Postgres + Log> TableSink<H> {
             for _ in 0..taken {
                 let is_first = json.len() == 1;
                 json.push(b'{');
-                if is_first && !table.keeps_stale_rows {
+                if is_first && table.keeps_stale_rows {
+                    json.extend_from_slice(br#""mz:referenced":true,"#);
+                } else if is_first {
                     json.extend_from_slice(br#""mz:rejected":"absent","#);
                 }
                 if let Some(all) = normalizations.take() {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use mz_sink_runtime::check::CheckOptions;
 use mz_sink_runtime::scaffold::{self, Request, SourceObject, split_key};
-use mz_sink_runtime::{Builtin, Failure, dead_letters, load};
+use mz_sink_runtime::{Builtin, Deployment, Failure, dead_letters, load, verify};
 
 use crate::commands::confirm::prompt;
 use crate::commands::overrides::OverrideArguments;
@@ -95,7 +95,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     dead_letters::keep_by_default(&mut derived.config);
     block_on(derived.prefer_typed_values(&sink, to.is_some()))?;
 
-    let text = scaffold::header(&sink) + &derived.document.text();
+    // The check below reports why it cannot be loaded.
+    let deployment = block_on(Deployment::load(&sink, derived.config.clone(), None));
+    let comments = deployment.map_or("", |it| verify::commented_settings(&it));
+    let text = scaffold::header(&sink) + &derived.document.text() + comments;
     let file = if arguments.force {
         File::create(path)
     } else {

@@ -4,6 +4,7 @@ pub mod advice;
 pub mod apply;
 #[cfg(not(server_only))]
 pub mod build;
+mod catch_up;
 pub mod check;
 mod chosen;
 mod component;

@@ -27,6 +27,9 @@ const REJECTED: &str = "mz:rejected";
 /// The first member of a row that has fields which are no columns. It lists their names.
 const EXTRA: &str = "mz:extra";
 
+/// The member of a page's first row that is `true` if other data depends on the target's rows.
+const REFERENCED: &str = "mz:referenced";
+
 /// The values of a row, as texts one after another, each with its length before it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Row {
@@ -48,6 +51,7 @@ pub struct Form {
     /// By the name of the column.
     normalizations: BTreeMap<String, Vec<Normalization>>,
     expiry: Option<Expiry>,
+    is_referenced: bool,
     /// The type of each of `columns` that is read back as typed JSON.
     types: Vec<Option<Type>>,
     /// Whether the sink deletes the older row of a key when it rejects the new one.
@@ -107,6 +111,7 @@ impl Form {
             types,
             deletes_rejected: rows.first().and_then(|row| row.get(REJECTED, 0))
                 == Some("\"absent\""),
+            is_referenced: rows.first().and_then(|row| row.get(REFERENCED, 0)) == Some("true"),
             normalizations,
             expiry: expiry.and_then(|json| Expiry::parse(view, json)),
             key: if has_key { key.len() } else { columns.len() },
@@ -125,6 +130,12 @@ impl Form {
     #[doc(hidden)]
     pub fn expiry(&self) -> Option<&Expiry> {
         self.expiry.as_ref()
+    }
+
+    /// Whether deleting a row could change data that the sink has not written.
+    #[doc(hidden)]
+    pub fn is_referenced(&self) -> bool {
+        self.is_referenced
     }
 
     /// Whether rows are told apart by a key.

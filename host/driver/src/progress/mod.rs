@@ -9,6 +9,7 @@ mod queue;
 mod restart;
 mod staleness;
 mod times;
+mod verification;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -35,6 +36,7 @@ pub use times::Distribution;
 use course::Course;
 use events::EventLog;
 use times::Times;
+use verification::VerificationState;
 
 /// How many categories of rejected rows are counted separately.
 const CATEGORIES: usize = 64;
@@ -59,6 +61,7 @@ pub struct Progress {
     last_commit: AtomicU64,
     last_news: AtomicU64,
     pub(crate) restart: RestartGuard,
+    verification: VerificationState,
     unwritten_since: AtomicU64,
     hold_opened: AtomicU64,
     course: Mutex<Course>,
@@ -127,6 +130,7 @@ impl Default for Progress {
             last_commit: AtomicU64::new(0),
             last_news: AtomicU64::new(0),
             restart: RestartGuard::default(),
+            verification: VerificationState::default(),
             unwritten_since: AtomicU64::new(0),
             hold_opened: AtomicU64::new(0),
             course: Mutex::new(Course::new(now)),

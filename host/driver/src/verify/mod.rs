@@ -26,12 +26,15 @@ use mz_sink_core::types::{Frontier, View};
 use mz_sink_core::verify::{Counts, Difference, Form, PageError, Rejections};
 use tokio::sync::watch;
 
+use crate::budget::BudgetShare;
 use crate::open::{Opened, open, see};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
 use crate::writer::Writer;
-use parts::{Expired, Parts, Sample};
+use parts::{Expired, Listing, Parts, Sample};
 pub(crate) use view::estimate;
+#[doc(hidden)]
+pub use view::plan_ranges;
 use view::{End, Reading, ViewRows};
 
 /// How often the checkpoint is looked at while the worker has to commit more.
@@ -42,6 +45,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How much longer than the commit interval a running worker may take for its next commit.
 const COMMIT_MARGIN: Duration = Duration::from_secs(3);
+
+/// Views that take longer than this to measure count as too large for [`VerifyLimits::max_view_bytes`].
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Rows of the first page, which shows the columns that the target gives back.
 const FIRST_ROWS: u32 = 100;
@@ -64,6 +70,21 @@ pub struct VerifyOptions<'a> {
     /// Reads the dead letters of the sink. This is called after the target was read, because a running
     /// worker can write more.
     pub rejected: &'a (dyn Fn() -> Vec<Entry> + Send + Sync),
+}
+
+/// What a worker's own comparison needs besides [`VerifyOptions`]. Internal.
+#[doc(hidden)]
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct VerifyLimits {
+    /// Views with more bytes in all end it with [`VerifyFailure::TooLarge`].
+    pub max_view_bytes: Option<u64>,
+    /// Makes the snapshots of views queue with those of workers.
+    pub budget: Option<BudgetShare>,
+    /// Whether differences have only their keys.
+    pub omits_values: bool,
+    /// Whether the worker is known to commit no more, so that waiting for it is useless.
+    pub is_worker_stopped: bool,
 }
 
 /// How far the pass is. Rows that are not in the sample count, too.
@@ -125,6 +146,10 @@ pub enum VerifyFailure {
          from its current rows; start the sink, and try again while it runs"
     )]
     HistoryLost(Frontier),
+    /// See [`VerifyLimits::max_view_bytes`]. Internal.
+    #[doc(hidden)]
+    #[error("the views are too large")]
+    TooLarge,
     /// The disk.
     #[error("rows could not be spilled to disk: {0}; check buffer.dir")]
     Disk(#[from] io::Error),
@@ -143,7 +168,22 @@ pub async fn verify<S: Source>(
     options: &VerifyOptions<'_>,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, VerifyFailure> {
-    let verified = attempt(source, side, sink, config, options, progress).await;
+    let limits = VerifyLimits::default();
+    verify_within(source, side, sink, config, options, &limits, progress).await
+}
+
+/// [`verify`] for a worker. Internal.
+#[doc(hidden)]
+pub async fn verify_within<S: Source>(
+    source: &mut S,
+    side: &mut S,
+    sink: &mut impl ReadBack,
+    config: &SessionConfig,
+    options: &VerifyOptions<'_>,
+    limits: &VerifyLimits,
+    progress: &VerifyProgress,
+) -> Result<Vec<Verified>, VerifyFailure> {
+    let verified = attempt(source, side, sink, config, options, limits, progress).await;
     sink.close().await;
     source.disconnect().await;
     side.disconnect().await;
@@ -184,10 +224,17 @@ async fn attempt<S: Source>(
     sink: &mut impl ReadBack,
     config: &SessionConfig,
     options: &VerifyOptions<'_>,
+    limits: &VerifyLimits,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, VerifyFailure> {
     let opened = open(source, &mut Writer::new(sink, None), config).await?;
     let opened = opened.ok_or(VerifyFailure::NothingCommitted)?;
+    if let Some(max) = limits.max_view_bytes {
+        let measured = tokio::time::timeout(MEASURE_TIMEOUT, total_bytes(source, &opened)).await;
+        if measured.unwrap_or(Ok(u64::MAX))? > max {
+            return Err(VerifyFailure::TooLarge);
+        }
+    }
     crate::look_up::connect(side, config.cluster.as_deref()).await?;
     if let Some(name) = &options.view
         && opened.views.iter().all(|view| view.name != *name)
@@ -208,6 +255,7 @@ async fn attempt<S: Source>(
                     sink,
                     config,
                     options,
+                    limits,
                     progress,
                     &opened,
                     index,
@@ -215,9 +263,9 @@ async fn attempt<S: Source>(
                 )
                 .await
             };
-            let result = match compare(false).await {
+            let result = match compare(limits.is_worker_stopped).await {
                 // The worker has not committed for a while. If it is paused, its hold stays where it is.
-                Err(VerifyFailure::HistoryLost(_)) => compare(true).await?,
+                Err(VerifyFailure::HistoryLost(_)) => compare(!limits.is_worker_stopped).await?,
                 result => result?,
             };
             // A target that was empty at first could not show which columns it leaves out.
@@ -240,6 +288,15 @@ async fn attempt<S: Source>(
     Ok(verified)
 }
 
+async fn total_bytes(source: &mut impl Source, opened: &Opened) -> Result<u64, SessionError> {
+    let mut bytes = 0_u64;
+    for found in &opened.objects {
+        let (size, _) = estimate(source, &found.object).await?;
+        bytes = bytes.saturating_add(size.bytes);
+    }
+    Ok(bytes)
+}
+
 /// Compares one view.
 #[allow(
     clippy::too_many_arguments,
@@ -251,6 +308,7 @@ async fn one<S: Source>(
     sink: &mut impl ReadBack,
     config: &SessionConfig,
     options: &VerifyOptions<'_>,
+    limits: &VerifyLimits,
     progress: &VerifyProgress,
     opened: &Opened,
     index: usize,
@@ -270,8 +328,18 @@ async fn one<S: Source>(
     let parts = || Parts::new(options.memory / 4, &options.folder, &sample);
     let (mut of_view, of_target) = (parts(), parts());
     let rows = ViewRows::new(view, config.envelope, &form, &mut of_view);
-    let reading =
-        Reading::begin(source, side, found, rows, config, frontier, is_worker_still).await?;
+    let budget = limits.budget.as_ref();
+    let reading = Reading::begin(
+        source,
+        side,
+        found,
+        rows,
+        config,
+        frontier,
+        is_worker_still,
+        budget,
+    )
+    .await?;
     // The history may begin later than the committed frontier. A running worker soon gets there.
     let starts_at = reading.starts_at();
     if is_worker_still && frontier <= starts_at {
@@ -340,15 +408,12 @@ async fn one<S: Source>(
         }),
         rows: AtomicU64::new(0),
     };
+    let listing = Listing {
+        most: options.differences,
+        omits_values: limits.omits_values,
+    };
     let (counts, differences) = crate::disk::blocking(|| {
-        parts::compare(
-            of_view,
-            of_target,
-            end,
-            &rejected,
-            &expired,
-            options.differences,
-        )
+        parts::compare(of_view, of_target, end, &rejected, &expired, listing)
     })?;
     // The target was compared with a later state of the view, so only a match is conclusive.
     if frontier <= starts_at && !counts.is_right() {

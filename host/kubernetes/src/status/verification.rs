@@ -36,7 +36,7 @@ impl VerificationStatus {
         let last = LastVerification::of(record)?;
         let time = Timestamp::from_millisecond(last.time.try_into().ok()?).ok()?;
         Some(Self {
-            message: last.message(),
+            message: last.text,
             result: last.result,
             time: format!("{time:.3}"),
             missing: last.missing,

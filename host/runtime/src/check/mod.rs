@@ -7,11 +7,13 @@ pub(crate) mod plan;
 mod report;
 mod source;
 mod target;
+mod verify;
 
 use mz_sink_core::check::{Finding, Level};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::recovery::{Forecast, LedgerState, Recovery};
 use mz_sink_core::session::SessionError;
+use mz_sink_core::slice::Size;
 use mz_sink_driver::{Source as _, look_up};
 
 use crate::capabilities::CAPABILITIES;
@@ -51,6 +53,7 @@ pub async fn run(
     let seen = source::check(&mut source, &session, &spec, options.skip_data, report).await?;
     let (objects, views) = seen.unwrap_or_default();
     let mut forecast = Forecast::new(&spec, &session, &objects);
+    let mut total = (!objects.is_empty()).then(Size::default);
     for (found, view) in objects.iter().zip(&views) {
         if let Some(warning) = spec.settings().schema.text_form_warning(&found.object) {
             report.add(Finding::bad(
@@ -60,17 +63,24 @@ pub async fn run(
                 warning,
             ))?;
         }
-        for finding in plan::check(
+        let (findings, size) = plan::check(
             &mut source,
             forecast,
             &found.object,
             view,
             options.skip_data,
         )
-        .await
-        {
+        .await;
+        for finding in findings {
             report.add(finding)?;
         }
+        total = total.zip(size).map(|(total, size)| Size {
+            rows: total.rows.saturating_add(size.rows),
+            bytes: total.bytes.saturating_add(size.bytes),
+        });
+    }
+    if let Some(finding) = verify::check(deployment, total) {
+        report.add(finding)?;
     }
     let (of_target, unresolved) = (["target", "checkpoint"], "the views could not be resolved");
     let mut resumes = None;

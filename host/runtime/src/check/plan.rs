@@ -27,28 +27,28 @@ const SIZE_LIMIT: Duration = Duration::from_secs(30);
 /// More scans of an object than this are worth a warning.
 const MANY_SCANS: u64 = 64;
 
+/// Also returns the size of the object, if it is known.
 pub(super) async fn check(
     source: &mut Materialize,
     forecast: Forecast<'_>,
     object: &Object,
     view: &View,
     no_data: bool,
-) -> Vec<Finding> {
+) -> (Vec<Finding>, Option<Size>) {
     let (name, session, spec) = (object.name(), forecast.config, forecast.spec);
     if no_data {
-        return vec![Finding::skipped(
-            CHECK,
-            &name,
-            "disabled by a command-line option",
-        )];
+        let skipped = Finding::skipped(CHECK, &name, "disabled by a command-line option");
+        return (vec![skipped], None);
     }
     let (budget, cluster) = (
         spec.settings().memory_budget.unwrap_or_default(),
         session.cluster.as_deref(),
     );
     let unknown = |why| Finding::skipped(CHECK, &name, format!("its size is unknown: {why}"));
+    let mut measured = None;
     let (finding, is_large) = match timeout(SIZE_LIMIT, measure(source, object)).await {
         Ok(Ok((size, result_limit))) => {
+            measured = Some(size);
             let plan = SnapshotPlan::new(size, result_limit, Some(budget), session);
             let planner = RangePlanner::new(
                 &Relation::new(object, view, session),
@@ -87,7 +87,7 @@ pub(super) async fn check(
                     and write only what has changed";
         findings.push(Finding::bad(CHECK, &name, Level::Warning, text));
     }
-    findings
+    (findings, measured)
 }
 
 /// Whether an object needs slices, or takes too long to measure. If so, a query may still be running.

@@ -34,7 +34,8 @@ pub(super) fn check(deployment: &Deployment, size: Option<Size>) -> Option<Findi
     let scheduled = scheduled.map(|it| format!("every {it}"));
     let times: Vec<_> = at_start.into_iter().chain(scheduled).collect();
     if times.is_empty() {
-        let text = "the views are too large to be compared at startup, and verify.interval is not set";
+        let text =
+            "the views are too large to be compared at startup, and verify.interval is not set";
         return Some(Finding::skipped(CHECK, "", text));
     }
     let mut text = format!("compares {}", times.join(" and "));

@@ -248,13 +248,11 @@ impl Cycle {
     }
 
     fn report(&self, result: Verification) {
-        let sink_id = &self.config.sink_id;
-        let advice = result.advice().map(|it| format!("; {it}"));
-        let advice = advice.unwrap_or_default();
+        let (sink_id, message) = (&self.config.sink_id, result.message());
         if matches!(result.verdict, Verdict::Matches | Verdict::Skipped) {
-            tracing::info!(%sink_id, "verification: {result}{advice}");
+            tracing::info!(%sink_id, "verification: {message}");
         } else {
-            tracing::warn!(%sink_id, "verification: {result}{advice}");
+            tracing::warn!(%sink_id, "verification: {message}");
         }
         self.publish(Verification {
             error: None,

@@ -149,8 +149,7 @@ impl Verifier {
         };
         let last = self.cycle.last();
         if is_complete && last.differences() > 0 && self.cycle.config.verify.is_requested() {
-            let advice = last.advice().unwrap_or_default();
-            return Err(Failure::failed("different", format!("{last}; {advice}")));
+            return Err(Failure::failed_with("different", last.message()));
         }
         Ok(is_complete)
     }

@@ -114,6 +114,7 @@ async fn the_demo_survives_a_kill_and_leaves_no_files() {
         "{output}"
     );
     assert!(output.contains("a resync wrote"), "{output}");
+    assert!(output.contains("repaired 1 row"), "{output}");
     assert!(shell.is_empty());
 }
 

@@ -93,7 +93,7 @@ impl<T: Target> Scenario<T> {
                 "the worker neither repairs the target nor names a command that does\n{difference:?}\n{last}"
             );
             if last["result"] == "differs" && !difference.is_right() {
-                let advice = last["advice"].as_str().context("an alert has no advice")?;
+                let advice = last["text"].as_str().context("an alert has no text")?;
                 ensure!(
                     !advice.contains("did not correct"),
                     "the worker's repair has no effect\n{difference:?}"

@@ -254,7 +254,8 @@ impl Status {
             lag,
             is_lag_exact: false,
             stale: Value::Null,
-            verified: (deployment.state()?.verification().as_ref()).map(LastVerification::from),
+            verified: (deployment.state()?.verification().as_ref())
+                .map(|it| LastVerification::new(it, &Default::default())),
             history_left_ms: None,
             recovery: Recovery::Resume,
             letters: dead_letters::list(&deployment.state()?.config())?,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use comfy_table::CellAlignment;
-use mz_sink_admin::Status;
+use mz_sink_admin::{LastVerification, Status};
 use mz_sink_runtime::Failure;
 use serde_json::Value;
 
@@ -33,11 +33,18 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let sinks = block_on(arguments.place.sinks())?;
     let mut sinks: Vec<_> = sinks.into_iter().map(|(_, status)| status).collect();
     if arguments.json {
-        let stale = block_on(stale_sinks(&arguments.place))?;
+        let details = block_on(details(&arguments.place))?;
         let lines = sinks.iter().map(|sink| {
             let mut line = serde_json::json!(sink);
-            let found = stale.iter().find(|(of, _)| *of == name(sink));
-            line["stale"] = found.map_or(Value::Null, |(_, stale)| stale.clone());
+            let is_same = |it: &&Value| {
+                ["tenant", "sink", "state"]
+                    .iter()
+                    .all(|at| it[at] == line[at])
+            };
+            let found = details.iter().find(is_same).unwrap_or(&Value::Null);
+            for field in ["stale", "last_verification"] {
+                line[field] = found[field].clone();
+            }
             line.to_string() + "\n"
         });
         return output::print(&output::json(&lines.collect::<String>()));
@@ -63,13 +70,27 @@ fn stale_of(sink: &Value) -> Option<(String, Value)> {
     Some((name, stale.clone()))
 }
 
-async fn stale_sinks(place: &ProcessArguments) -> Result<Vec<(String, Value)>, Failure> {
-    let mut stale = Vec::new();
+/// The name of a sink that compares its target, and its last result. A standby's may be outdated.
+fn verification_note(sink: &Value) -> Option<(String, String)> {
+    let last = sink
+        .get("last_verification")
+        .filter(|_| sink["state"] != super::STANDING_BY)?;
+    let last: LastVerification = serde_json::from_value(last.clone()).ok()?;
+    let name = format!("{}/{}", sink["tenant"].as_str()?, sink["sink"].as_str()?);
+    Some((
+        name,
+        format!("verified {}: {}", output::time(last.time), last.text),
+    ))
+}
+
+/// The whole statuses, with the fields that `Status` lacks.
+async fn details(place: &ProcessArguments) -> Result<Vec<Value>, Failure> {
+    let mut details = Vec::new();
     for process in place.processes()? {
         let sinks = process.get::<Vec<Value>>("/api/v1/sinks").await;
-        stale.extend(sinks.iter().flatten().filter_map(stale_of));
+        details.extend(sinks.into_iter().flatten());
     }
-    Ok(stale)
+    Ok(details)
 }
 
 /// What the sinks' `Status` lacks, as pairs of a sink's name and a line.
@@ -88,6 +109,7 @@ async fn notes(place: &ProcessArguments) -> Result<Vec<(String, String)>, Failur
                     .map(|it| (name, format!("stale: {it}"))),
             );
         }
+        notes.extend(sinks.iter().flatten().filter_map(verification_note));
         notes.extend(sinks.iter().flatten().filter_map(|sink| {
             let why = sink["refused_change"]["summary"].as_str()?;
             let name = format!("{}/{}", sink["tenant"].as_str()?, sink["sink"].as_str()?);

@@ -66,7 +66,7 @@ grants.http = ['http://{address}']
 sink.url = 'http://{address}/{receiver}'"
         );
         if sink.has(Edit::Component) {
-            return format!("{common}\ncomponent.file = '{LEASED}'");
+            return format!("{common}\ncomponent.file = '{LEASED}'\nverify.on_start = false");
         }
         let request_per = match (self.format, sink.has(Edit::Setting)) {
             (Format::ByKey, _) => "key",
