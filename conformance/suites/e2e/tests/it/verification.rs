@@ -92,11 +92,11 @@ impl Fixture {
         self.world.target.committed().await.unwrap().unwrap().epoch
     }
 
-    /// Applies a fault to every request for this path below the namespace.
-    fn fail(&self, path: &str, fault: Fault) {
+    /// Applies a fault to every write of rows.
+    fn fail_writes(&self, fault: Fault) {
         self.world.turbopuffer.add_faults([FaultRule {
             matches: Match {
-                path: Some(format!("/v2/namespaces/{}{path}", self.namespace)),
+                path: Some(format!("/v2/namespaces/{}", self.namespace)),
                 ..Match::default()
             },
             times: u64::MAX,
@@ -251,7 +251,7 @@ async fn a_crash_during_a_repair_loses_nothing() {
     };
     host.pause(true).unwrap();
     fixture.tamper().await;
-    fixture.fail("", late);
+    fixture.fail_writes(late);
     host.pause(false).unwrap();
     until(&mut host, async |_| world.turbopuffer.held() > 0).await;
     world
