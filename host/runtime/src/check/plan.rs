@@ -14,7 +14,7 @@ use mz_sink_core::slice::ranges::{RangePlanner, Ranges};
 use mz_sink_core::slice::{self, Relation, Size};
 use mz_sink_core::statements;
 use mz_sink_core::types::{Envelope, Guarantee, View};
-use mz_sink_driver::{Source as _, look_up};
+use mz_sink_driver::{look_up, plan_ranges};
 use tokio::time::timeout;
 
 use crate::materialize::Materialize;
@@ -27,28 +27,28 @@ const SIZE_LIMIT: Duration = Duration::from_secs(30);
 /// More scans of an object than this are worth a warning.
 const MANY_SCANS: u64 = 64;
 
+/// Also returns the size of the object, if it is known.
 pub(super) async fn check(
     source: &mut Materialize,
     forecast: Forecast<'_>,
     object: &Object,
     view: &View,
     no_data: bool,
-) -> Vec<Finding> {
+) -> (Vec<Finding>, Option<Size>) {
     let (name, session, spec) = (object.name(), forecast.config, forecast.spec);
     if no_data {
-        return vec![Finding::skipped(
-            CHECK,
-            &name,
-            "disabled by a command-line option",
-        )];
+        let skipped = Finding::skipped(CHECK, &name, "disabled by a command-line option");
+        return (vec![skipped], None);
     }
     let (budget, cluster) = (
         spec.settings().memory_budget.unwrap_or_default(),
         session.cluster.as_deref(),
     );
     let unknown = |why| Finding::skipped(CHECK, &name, format!("its size is unknown: {why}"));
+    let mut measured = None;
     let (finding, is_large) = match timeout(SIZE_LIMIT, measure(source, object)).await {
         Ok(Ok((size, result_limit))) => {
+            measured = Some(size);
             let plan = SnapshotPlan::new(size, result_limit, Some(budget), session);
             let planner = RangePlanner::new(
                 &Relation::new(object, view, session),
@@ -61,7 +61,7 @@ pub(super) async fn check(
             if ranges.is_err() {
                 abandon_query(source, cluster).await;
             }
-            let ranges = ranges.ok().flatten();
+            let ranges = ranges.ok().and_then(Result::ok).flatten();
             (
                 finding(&name, size, plan, ranges, budget, object.has_own_timeline),
                 plan.slices > 1,
@@ -87,7 +87,7 @@ pub(super) async fn check(
                     and write only what has changed";
         findings.push(Finding::bad(CHECK, &name, Level::Warning, text));
     }
-    findings
+    (findings, measured)
 }
 
 /// Whether an object needs slices, or takes too long to measure. If so, a query may still be running.
@@ -110,19 +110,6 @@ async fn abandon_query(source: &mut Materialize, cluster: Option<&str>) {
 
 fn fields(row: &[Option<String>]) -> Vec<Option<&[u8]>> {
     row.iter().map(|it| Some(it.as_ref()?.as_bytes())).collect()
-}
-
-/// `None` if a run would slice by hash.
-async fn plan_ranges(source: &mut Materialize, planner: Option<RangePlanner>) -> Option<Ranges> {
-    let mut planner = planner?;
-    loop {
-        for row in source.run(&planner.statement()).await.ok()?.rows {
-            planner.push(fields(&row).as_slice())?;
-        }
-        if !planner.advance() {
-            return planner.finish();
-        }
-    }
 }
 
 /// The size of the object, and `max_result_size`.
