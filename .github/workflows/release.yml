@@ -37,6 +37,16 @@ jobs:
     with:
       full: true
 
+  # Proves that the embedded sinks come from their source. This job has not run yet.
+  builtins:
+    needs: version
+    if: needs.version.outputs.tag != ''
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95.0 --profile minimal --target wasm32-unknown-unknown
+      - run: cargo +1.95.0 xtask builtins --verify
+
   build:
     needs: version
     if: needs.version.outputs.tag != ''
@@ -77,7 +87,7 @@ jobs:
           path: target/dist
 
   image:
-    needs: [version, test]
+    needs: [version, test, builtins]
     strategy:
       matrix:
         include:

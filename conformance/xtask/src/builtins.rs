@@ -1,7 +1,8 @@
 //! Regenerates the components in `host/builtins`, and detects stale ones.
 //!
-//! Compilers differ between machines, so the check compares a digest of the inputs instead of
-//! rebuilding: sources, WIT, resolved dependencies with their features, and build settings.
+//! [`check`] runs with any compiler, because it only compares a digest of the inputs: sources, WIT,
+//! resolved dependencies with their features, and build settings. [`verify`] proves that the
+//! components come from those inputs, by rebuilding them with the pinned compiler.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -60,9 +61,15 @@ impl Sink {
         }
     }
 
+    /// The committed component, decompressed.
+    fn embedded(&self) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        GzDecoder::new(fs::File::open(&self.component)?).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
     fn regenerate(&self) -> Result<()> {
-        guests::run(std::slice::from_ref(&self.name))?;
-        let bytes = fs::read(process::target()?.join(format!("guests/{}.wasm", self.name)))?;
+        let bytes = guests::compile_builtin(&self.name)?;
         let text = String::from_utf8_lossy(&bytes);
         let root = process::root()?;
         for folder in [
@@ -86,7 +93,9 @@ impl Sink {
         if fs::read(&self.component).ok().as_ref() != Some(&compressed) {
             fs::write(&self.component, &compressed)?;
         }
-        Ok(fs::write(&self.record, self.digests(&compressed))?)
+        fs::write(&self.record, self.digests(&compressed))?;
+        // Updates the copy that tests load.
+        guests::run(std::slice::from_ref(&self.name))
     }
 }
 
@@ -99,6 +108,26 @@ pub fn regenerate() -> Result<()> {
     check()
 }
 
+/// Rebuilds every component, and fails unless each equals the embedded one byte for byte.
+pub fn verify() -> Result<()> {
+    check()?;
+    let mut different = Vec::new();
+    for sink in Sink::all()? {
+        if guests::compile_builtin(&sink.name)? != sink.embedded()? {
+            different.push(sink.name);
+        }
+    }
+    ensure!(
+        different.is_empty(),
+        "built-in sinks that differ from a rebuild: {}; delete their `.digests` files in \
+         host/builtins/components, run `cargo xtask builtins` on Linux on x86-64, and commit the \
+         result",
+        different.join(", ")
+    );
+    println!("built-in sinks: a rebuild gives the same bytes");
+    Ok(())
+}
+
 /// Unpacks the wanted components that are current into `directory`, and returns their names. Tests then run
 /// the bytes that ship, without compiling them again.
 pub fn unpack(directory: &Path, is_wanted: &dyn Fn(&str) -> bool) -> Result<Vec<String>> {
@@ -107,8 +136,7 @@ pub fn unpack(directory: &Path, is_wanted: &dyn Fn(&str) -> bool) -> Result<Vec<
         .into_iter()
         .filter(Sink::is_current)
     {
-        let mut bytes = Vec::new();
-        GzDecoder::new(fs::File::open(&sink.component)?).read_to_end(&mut bytes)?;
+        let bytes = sink.embedded()?;
         let file = directory.join(format!("{}.wasm", sink.name));
         if fs::read(&file).ok().as_ref() != Some(&bytes) {
             fs::write(&file, bytes)?;
@@ -147,6 +175,7 @@ fn input_digest(root: &Path, dependencies: &str) -> Result<String> {
     let mut add = |part: &[u8]| digest.update(Sha256::digest(part));
     let manifest: toml::Table = fs::read_to_string(root.join("Cargo.toml"))?.parse()?;
     add(manifest["profile"]["guest"].to_string().as_bytes());
+    add(toolchain::PINNED.as_bytes());
     add(toolchain::FLAGS.as_bytes());
     let crates: BTreeSet<_> = dependencies
         .lines()
@@ -192,6 +221,14 @@ mod tests {
         }
         let tree = format!(" sink v1 ({})\n{dependency}", root.path().display());
         input_digest(root.path(), &tree).unwrap()
+    }
+
+    #[test]
+    fn the_release_workflow_verifies_with_the_pinned_compiler() {
+        let workflow = include_str!("../../../.github/workflows/release.yml");
+        let command = format!("cargo +{} xtask builtins --verify", toolchain::PINNED);
+        let install = format!("rustup toolchain install {} ", toolchain::PINNED);
+        assert!(workflow.contains(&install) && workflow.contains(&command));
     }
 
     #[test]

@@ -87,7 +87,11 @@ enum Task {
         only: Vec<String>,
     },
     /// Rebuild the stale built-in sinks in host/builtins.
-    Builtins,
+    Builtins {
+        /// Change nothing: rebuild all of them, and fail unless the embedded ones are identical.
+        #[arg(long)]
+        verify: bool,
+    },
     /// Build the release archive, the wheels, the npm packages and their checksums in target/dist.
     Dist {
         /// Package this binary instead of building one.
@@ -149,7 +153,8 @@ fn main() -> ExitCode {
         Task::Setup => setup::run(),
         Task::Guests { only } if only == [HOSTILE] => hostile::guests(),
         Task::Guests { only } => guests::run(&only),
-        Task::Builtins => builtins::regenerate(),
+        Task::Builtins { verify: false } => builtins::regenerate(),
+        Task::Builtins { verify: true } => builtins::verify(),
         Task::Dist { program } => dist::run(program),
         Task::TestInstall { source } => install::test(source),
         Task::Checks => checks::run(),

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::{debian, process};
 
@@ -22,6 +22,9 @@ pub const TARGET: &str = "wasm32-unknown-unknown";
 
 /// Every host supports vector instructions, and encoders are faster with them.
 pub const FLAGS: &str = "-Ctarget-feature=+simd128";
+
+/// The release of Rust that compiles the built-in sinks. The release workflow names it too.
+pub const PINNED: &str = "1.95.0";
 
 /// If this variable is `debian`, the third way is used even when the others work.
 const CHOICE: &str = "XTASK_GUEST_TOOLCHAIN";
@@ -79,7 +82,41 @@ fn flags() -> Result<Vec<String>> {
     // The last match applies, so the more specific folders come later.
     let folders = std::env::home_dir().into_iter().chain(folders);
     let remaps = folders.map(|folder| format!("--remap-path-prefix={}=deps", folder.display()));
-    Ok([FLAGS.to_owned()].into_iter().chain(remaps).collect())
+    let flags = [FLAGS.to_owned()].into_iter().chain(remaps);
+    Ok(flags.chain(library_remap()?).collect())
+}
+
+/// With the component `rust-src`, the compiler records local paths for the standard library. This
+/// flag restores the paths that it records without that component.
+fn library_remap() -> Result<Option<String>> {
+    let sysroot = process::output(Command::new("rustc").args(["--print", "sysroot"]))?;
+    let sources = Path::new(sysroot.trim()).join("lib/rustlib/src/rust");
+    if !sources.exists() {
+        return Ok(None);
+    }
+    let verbose = process::output(Command::new("rustc").arg("-vV"))?;
+    let commit = field(&verbose, "commit-hash");
+    Ok(commit.map(|commit| format!("--remap-path-prefix={}=/rustc/{commit}", sources.display())))
+}
+
+/// Returns the toolchain for the built-in sinks, or an error if the one in use is not [`PINNED`].
+pub fn pinned() -> Result<Toolchain> {
+    let verbose = process::output(Command::new("rustc").arg("-vV"))?;
+    let release = field(&verbose, "release").context("`rustc -vV` does not tell its release")?;
+    let advice = format!(
+        "run `rustup toolchain install {PINNED} --target {TARGET}`, and repeat the command with \
+         `cargo +{PINNED} xtask`"
+    );
+    ensure!(
+        release == PINNED,
+        "the built-in sinks are compiled with Rust {PINNED}, not {release}; {advice}"
+    );
+    let toolchain = ready()?;
+    ensure!(
+        toolchain.rustc.is_none(),
+        "the built-in sinks need the official standard library for {TARGET}; {advice}"
+    );
+    Ok(toolchain)
 }
 
 /// Finds the toolchain, or builds it.

@@ -37,6 +37,15 @@ pub fn all_except(unused: &[&str]) -> Result<()> {
     rust::build_vectors(&toolchain::ready()?, &process::target()?.join("guests"))
 }
 
+/// Compiles a built-in sink with the pinned compiler, even if the embedded one is current.
+pub fn compile_builtin(name: &str) -> Result<Vec<u8>> {
+    // Not `target/guests`, where a file may have been unpacked instead of compiled.
+    let directory = process::target()?.join("builtins");
+    fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
+    rust::components(&toolchain::pinned()?, &directory, &|wanted| wanted == name)?;
+    Ok(fs::read(file(&directory, name))?)
+}
+
 fn components(is_wanted: &dyn Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
     let directory = process::target()?.join("guests");
     fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
