@@ -201,6 +201,10 @@ impl Clocks {
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
+    use mz_sink_scheduler::{FairSemaphore, Quota};
+
     use super::*;
 
     fn clocks(cpu: u64, idle: u64, call: u64) -> Clocks {
@@ -304,6 +308,53 @@ mod tests {
         };
         assert_eq!(met(clocks.run(steps).await), Some(Limit::Cpu));
         assert_eq!((passed, started.elapsed()), (10 * STEP, 11 * STEP));
+    }
+
+    /// Computes without end, and yields every 10 ms as a guest does.
+    async fn compute(clocks: &Clocks) -> wasmtime::Result<()> {
+        loop {
+            clocks.check()?;
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// One sink of a tenant computes beside four of another, on a single permit.
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_gets_its_share_whatever_others_do() {
+        let processor = FairSemaphore::new(1);
+        let [one, many, gate] = [(); 3].map(|()| processor.share(Quota::default()));
+        let sink = |cpu, share: &Share| Clocks {
+            processor: Some(share.clone()),
+            ..clocks(cpu, LONG, LONG)
+        };
+        let mut sinks = vec![sink(300, &one)];
+        sinks.extend((0..4).map(|_| sink(LONG, &many)));
+        tokio::time::advance(Duration::from_millis(1)).await;
+
+        let mut calls: Vec<_> = sinks
+            .iter()
+            .map(|sink| Box::pin(sink.run(compute(sink))))
+            .collect();
+        let mut context = Context::from_waker(Waker::noop());
+        // On one thread, a call would always find the permit free. So all calls queue behind the
+        // gate, and each is polled twice in a row: it queues again as soon as it has had its turn.
+        let permit = gate.wait(1).await;
+        for call in &mut calls {
+            assert!(call.as_mut().poll(&mut context).is_pending());
+        }
+        drop(permit);
+        let mut polls = (0..10_000).map(|poll| poll / 2 % sinks.len());
+        let ended = polls.find_map(|index| match calls[index].as_mut().poll(&mut context) {
+            Poll::Ready(result) => Some((index, met(result))),
+            Poll::Pending => None,
+        });
+        assert_eq!(ended, Some((0, Some(Limit::Cpu))));
+
+        // All four together have had as much time as the one. Without shares, it would be four
+        // times as much.
+        let others = sinks[1..].iter().map(|sink| sink.usage.computed());
+        let others = others.sum::<Duration>().as_millis();
+        assert!((280..=340).contains(&others), "{others} ms");
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,7 +1,9 @@
 //! A guest's log lines, made safe and counted.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::bindings::materialize::sink::log::Level;
 use crate::host::Hazard;

@@ -1,9 +1,9 @@
 //! Tells the operator why a request of the guest failed.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use mz_sink_core::batch::SinkError;
+use tokio::time::Instant;
 
 use super::requests::{Hazard, OpenRequest, Requests};
 use super::{Account, Responses};

@@ -6,7 +6,7 @@ use crate::support::{Guest, OK, Rows, view};
 use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_core::fair::Terms;
 use mz_sink_sandbox::{Counts, Limit, Limits, PluginSink};
-use mz_sink_scheduler::{FairSemaphore, Share};
+use mz_sink_scheduler::FairSemaphore;
 
 const FOR_EVER: &str = "(loop $again (br $again)) (unreachable)";
 
@@ -292,43 +292,21 @@ async fn a_new_instance_that_finds_another_checkpoint_writes_nothing() {
     assert_eq!(write(&mut sink, &[1]).await, Err(conflict));
 }
 
-/// One sink of a tenant computes beside four of another. There is one turn at a time.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_gets_its_share_whatever_others_do() {
-    let guest = Guest {
-        write: FOR_EVER,
-        ..Guest::default()
-    };
-    let limits = |milliseconds| Limits {
-        cpu_timeout: Duration::from_millis(milliseconds),
-        ..Limits::default()
-    };
-    let turns = FairSemaphore::new(1);
-    let [one, many] = [(); 2].map(|()| turns.share(Terms::default()));
-    let start = async |limits, share: &Share| {
-        let mut sink = guest.sink(limits);
-        sink.join_others(Counts::default(), share.clone());
-        sink.open(&[view()]).await.expect("open");
-        sink
-    };
-    let mut others = Vec::new();
-    for _ in 0..4 {
-        let mut sink = start(limits(60_000), &many).await;
-        let usage = sink.usage();
-        let task = tokio::spawn(async move { write(&mut sink, &[1]).await });
-        others.push((usage, task));
-    }
-    let mut sink = start(limits(300), &one).await;
-    let used = || -> u64 {
-        let used = others.iter().map(|(usage, _)| usage.most(Limit::Cpu));
-        used.sum()
-    };
-    let before = used();
-    let failure = trapped(write(&mut sink, &[1]).await.expect_err("for ever"));
-    assert_eq!(failure.code, "cpu-timeout");
-    // All four together have had as much time as the one. Without shares, it would be four times as
-    // much.
-    let used = used() - before;
-    others.iter().for_each(|(_, task)| task.abort());
-    assert!((100..600).contains(&used), "{used}");
+#[tokio::test]
+async fn a_sink_computes_only_with_a_permit_of_its_tenant() {
+    let processor = FairSemaphore::new(1);
+    let [own, other] = [(); 2].map(|()| processor.share(Terms::default()));
+    let mut sink = Guest::default().sink(Limits::default());
+    sink.join_others(Counts::default(), own);
+    sink.open(&[view()]).await.expect("open");
+
+    let permit = other.wait(1).await;
+    let mut written = std::pin::pin!(write(&mut sink, &[1]));
+    // A paused clock advances only when no task can run.
+    tokio::time::pause();
+    let early = tokio::time::timeout(Duration::from_secs(1), &mut written).await;
+    assert!(early.is_err(), "{early:?}");
+    tokio::time::resume();
+    drop(permit);
+    assert_eq!(written.await, Ok(()));
 }

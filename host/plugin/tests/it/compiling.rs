@@ -1,6 +1,6 @@
 //! A compiler that is a process of its own, and what it may do to its parent.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::{Guest, new_engine, save};
 use mz_sink_sandbox::{Compiler, CompilerProcess, EngineOptions, LoadError, SinkComponent};
@@ -30,15 +30,21 @@ fn compiled_within(timeout: Duration, script: &str) -> LoadError {
 
 #[test]
 fn one_that_takes_too_long_is_ended() {
-    let started = Instant::now();
-    for script in ["exec sleep 60", "kill -XCPU $$"] {
+    let dir = tempfile::tempdir().expect("a directory");
+    let finished = dir.path().join("finished");
+    // Short sleeps, because one that outlives the shell keeps its pipes open.
+    let slow = format!(
+        "i=0; while [ $i -lt 30 ]; do sleep 1; i=$((i + 1)); done; echo > '{}'",
+        finished.display()
+    );
+    for script in [slow.as_str(), "kill -XCPU $$"] {
         let text = compiled_within(Duration::from_secs(1), script).to_string();
         assert!(
             text.contains("`limits.component.compile_timeout`"),
             "{text}"
         );
     }
-    assert!(started.elapsed() < Duration::from_secs(30));
+    assert!(!finished.exists(), "the compiler was not killed");
 }
 
 #[test]

@@ -205,10 +205,10 @@ async fn a_flood_of_log_lines_is_cut_and_every_line_is_accounted_for_when_the_si
     let config = serde_json::json!({ "behaviour": "log-flood" });
     let mut sink = probe(config, limits, HttpClient::deny_all());
     sink.open(&[view()]).await.expect("open");
-    let start = std::time::Instant::now();
+    // The whole flood falls into one second.
+    tokio::time::pause();
     let written = sink.write(Rows::of(&[1]), None, "next".to_owned()).await;
     assert_eq!(written, Ok(()));
-    let seconds = start.elapsed().as_secs() + 1;
     drop(sink);
 
     let (mut shown, mut dropped) = (0, 0);
@@ -218,7 +218,7 @@ async fn a_flood_of_log_lines_is_cut_and_every_line_is_accounted_for_when_the_si
         }
         dropped += line["fields"]["dropped"].as_u64().unwrap_or(0);
     }
-    assert!(shown >= 1 && shown <= 10 * seconds, "{shown} lines");
+    assert!((1..=10).contains(&shown), "{shown} lines");
     assert_eq!(shown + dropped, 100_000);
 }
 

@@ -1,7 +1,5 @@
 //! The behaviour of SUBSCRIBE.
 
-use std::time::{Duration, Instant};
-
 use crate::support::{
     code, connect, data, fetch_past, is_progress, prepared, row, rows, rows_then_error, server,
     subscribed, time,
@@ -67,21 +65,17 @@ async fn rows_are_seen_while_the_fetch_is_still_waiting() {
         .await
         .unwrap();
     let mut stream = std::pin::pin!(stream);
-    writer
-        .batch_execute("INSERT INTO t VALUES (7, 'now')")
-        .await
-        .unwrap();
-    let started = Instant::now();
-    loop {
-        let message = stream.next().await.unwrap().unwrap();
-        if row(&message).is_some_and(|row| row[2].as_deref() == Some("1")) {
-            break;
+    // The second row is written after the first was seen, so the fetch was still waiting then.
+    for id in ["7", "8"] {
+        let insert = format!("INSERT INTO t VALUES ({id}, 'now')");
+        writer.batch_execute(&insert).await.unwrap();
+        loop {
+            let message = stream.next().await.expect("the fetch has ended").unwrap();
+            if row(&message).is_some_and(|row| row[3].as_deref() == Some(id)) {
+                break;
+            }
         }
     }
-    assert!(
-        started.elapsed() < Duration::from_secs(20),
-        "the row waited for the timeout"
-    );
 }
 
 #[tokio::test]
