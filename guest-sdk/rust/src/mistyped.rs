@@ -52,7 +52,7 @@ fn check(ty: &Type, json: &str, depth: usize) -> bool {
                 let is_dimension = matches!(ty, Type::Array(_))
                     && !element.is_container()
                     && item.starts_with('[');
-                check(if is_dimension { ty } else { &**element }, item, depth)
+                check(if is_dimension { ty } else { element }, item, depth)
             })
         }
         Type::Map(value) => members().values().any(|it| check(value, it.get(), depth)),

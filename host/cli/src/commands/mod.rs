@@ -35,6 +35,7 @@ mod runtime;
 pub mod serve;
 mod settings;
 pub mod shell;
+#[cfg(not(server_only))]
 mod stale;
 pub mod tail;
 mod target;

@@ -13,6 +13,7 @@ use crate::commands::component;
 use crate::commands::endpoints::Endpoints;
 use crate::commands::overrides::OverrideArguments;
 use crate::commands::runtime::block_on;
+#[cfg(not(server_only))]
 use crate::commands::stale;
 use crate::config::ComponentPlace;
 use crate::progress::{self, Style};
@@ -79,6 +80,7 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
     }
     let _published = sink.launch().and_then(|launch| launch.publish());
     let (component, config) = (sink.component()?, sink.config);
+    #[cfg(not(server_only))]
     if let ComponentPlace::File(file) = &component
         && let Some(warning) = stale::warning(file)
     {

@@ -207,7 +207,7 @@ impl Connection {
             let cluster = look_up::connect(&mut source, cluster.as_deref())
                 .await
                 .ok()?;
-            Some(live::resolve(&mut source, object, &cluster).await.ok()?.1)
+            live::resolve(&mut source, object, &cluster).await.ok()?.1
         };
         let columns = columns.await.unwrap_or_default();
         split_key(

@@ -15,6 +15,7 @@ use super::advice::Selector;
 use super::client::{Process, part, refusal};
 use crate::commands::component;
 use crate::commands::runtime::block_on;
+#[cfg(not(server_only))]
 use crate::commands::stale;
 use crate::commands::target::Intent;
 use crate::config::Document;
@@ -138,6 +139,7 @@ impl Upload {
             }
             other => (arguments.config.clone(), other.clone()),
         };
+        #[cfg(not(server_only))]
         if let Some(ComponentPlace::File(file)) = &component
             && let Some(warning) = stale::warning(file)
         {
@@ -175,6 +177,7 @@ impl Upload {
                 let text = format!("there is no {}; run `mz-wasm-sink build`", file.display());
                 return Err(Failure::usage("component", text));
             }
+            #[cfg(not(server_only))]
             stale::rebuild(&file)?;
             self.component = Some(ComponentPlace::File(file));
         }
