@@ -66,7 +66,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_long_wait_after_a_lost_connection_is_not_stuck_but_hides_no_later_failure() {
         let progress = Arc::new(Progress::default());
-        let fail = || lock(&progress.course).failed("transient", String::new(), Instant::now());
+        let fail =
+            || lock(&progress.course).failed("transient", Default::default(), Instant::now());
         let state = || {
             let seen = progress.snapshot().seen;
             (seen.activity.name(), stuck(&seen))
