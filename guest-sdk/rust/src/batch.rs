@@ -48,7 +48,8 @@ pub trait Batch {
     }
 
     /// Reports that the receiver has accepted `rows` rows from position `first_row` on. If the host
-    /// skips the batch after its retries, only the other rows become dead letters.
+    /// skips the batch after its retries, only the other rows become dead letters. Acknowledging a row
+    /// for the first time also restarts the host's `limits.idle_timeout`.
     fn acknowledge(&mut self, first_row: u64, rows: u64) {
         let _ = (first_row, rows);
     }

@@ -145,7 +145,7 @@ impl Limit {
             Self::Memory => ("memory", Bytes, "sink memory", "raise it, or have the sink pull smaller chunks"),
             Self::HostMemory => ("host_memory", Bytes, "host memory for the sink", "raise it, or have the sink send less at a time"),
             Self::Cpu => ("cpu_timeout", Milliseconds, "CPU time of one call", "raise it if the sink needs more for a snapshot"),
-            Self::Idle => ("idle_timeout", Milliseconds, "time without reading or rejecting a new row", "raise it if the target is slow"),
+            Self::Idle => ("idle_timeout", Milliseconds, "time without reading, acknowledging or rejecting a new row", "raise it if the target is slow"),
             Self::Call => ("call_timeout", Milliseconds, "duration of one call", "raise it if a snapshot takes longer"),
             Self::HttpExchanges => ("http_exchanges", Number, "HTTP exchanges that the sink has not awaited", "await some first, or raise it"),
             Self::HttpRequest => ("http_request", Bytes, "request body", "have the sink send smaller ones, or raise it"),

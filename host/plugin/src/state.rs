@@ -9,6 +9,7 @@
 //! Handles are plain numbers looked up here, so a handle that outlives its call finds nothing
 //! instead of somebody else's rows.
 
+mod acknowledged;
 mod growth;
 mod refused;
 mod rows;

@@ -9,6 +9,7 @@ use mz_sink_core::json::RowWriter;
 use sha2::{Digest, Sha256};
 use wasmtime::component::Resource;
 
+use super::acknowledged::AcknowledgedRows;
 use super::refused::Refused;
 use super::{State, Stop};
 use crate::bindings::BatchHandle;
@@ -34,6 +35,7 @@ pub(super) struct Lent {
     rows: Box<dyn BatchRows>,
     handle: u32,
     refused: Refused,
+    acknowledged: AcknowledgedRows,
     /// How far into the batch the guest has pulled, in rows.
     furthest: u64,
     rewinds: u32,
@@ -73,6 +75,7 @@ impl State {
             rows,
             handle,
             refused: Refused::new(self.host.account.budget.nothing()),
+            acknowledged: AcknowledgedRows::default(),
             furthest: 0,
             rewinds: 0,
             has_gap: false,
@@ -345,6 +348,9 @@ impl changes::HostBatch for State {
             // A guest cannot have delivered rows that it has not pulled.
             let end = first_row.saturating_add(rows).min(lent.furthest);
             lent.rows.acknowledge(first_row..end);
+            if lent.acknowledged.insert(first_row..end) {
+                self.clocks.progress();
+            }
         }
         Ok(())
     }

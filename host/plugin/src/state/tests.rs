@@ -172,6 +172,23 @@ fn rows_not_seen_before_are_progress_however_often_the_guest_went_back() {
     assert!(state.clocks.has_progressed());
 }
 
+#[test]
+fn acknowledging_a_pulled_row_is_progress_once() {
+    let names = ["id".to_owned()];
+    let (mut state, handle) = lent(&names, ColumnType::Int64, Values::Ints(vec![7, 8]), 2);
+    let is_progress = |state: &mut State, row| {
+        state.clocks.has_progressed();
+        changes::HostBatch::acknowledge(state, batch(handle), row, 1).expect("no trap");
+        state.clocks.has_progressed()
+    };
+    assert!(!is_progress(&mut state, 0));
+    state.pull(&batch(handle), 1000).expect("rows");
+    let progress = [1, 1, 0, 0, 2, u64::MAX].map(|row| is_progress(&mut state, row));
+    assert_eq!(progress, [true, false, true, false, false, false]);
+    changes::HostBatch::rewind(&mut state, batch(handle)).expect("rewound");
+    assert!(!is_progress(&mut state, 0));
+}
+
 /// Two rows.
 fn two_rows() -> Chunk {
     let mut chunk = Chunk::new(0, [&ColumnType::Int64]);
