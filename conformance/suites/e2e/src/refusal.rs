@@ -61,7 +61,7 @@ impl Ended {
         }
         assert!(!output.contains("panicked"), "{output}");
         let errors = output.lines().filter(|line| line.starts_with("error"));
-        assert_eq!(errors.count(), 1, "{output}");
+        assert_eq!(errors.count(), usize::from(code != 0), "{output}");
         // Whatever a server or a component reports, the error comes last: a summary, and at most
         // two lines of detail and one of help before the notes.
         let more: Vec<_> = self.error().lines().skip(1).collect();

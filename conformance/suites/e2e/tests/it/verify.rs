@@ -179,7 +179,7 @@ async fn an_error_in_the_view_has_advice_for_verify() {
         &[
             "error[stream-poisoned]",
             "division by zero",
-            "run `verify` again",
+            "again once the sink has recovered",
         ],
     );
     assert!(!ended.output.contains("on_view_error"), "{}", ended.output);
@@ -203,7 +203,7 @@ async fn a_repair_that_does_not_reach_every_row_is_no_success() {
     let foreign = json!({ "upsert_rows": [copy] });
     asked(&world, "POST", &committed.namespace, &foreign).await;
     let repaired = verify(&world, &component, &["--repair", "--yes"]).await;
-    repaired.assert(1, &["the target still differs", "`resnapshot`"]);
+    repaired.assert(1, &["the target still differs", "`mz-wasm-sink resnapshot "]);
 }
 
 /// The worker commits all the time, and each pass must still find nothing wrong.
