@@ -4,6 +4,7 @@ pub mod advice;
 pub mod apply;
 #[cfg(not(server_only))]
 pub mod build;
+mod catch_up;
 pub mod check;
 mod chosen;
 mod component;
@@ -34,6 +35,8 @@ mod runtime;
 pub mod serve;
 mod settings;
 pub mod shell;
+#[cfg(not(server_only))]
+mod stale;
 pub mod tail;
 mod target;
 #[cfg(not(server_only))]

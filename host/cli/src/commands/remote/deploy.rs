@@ -15,6 +15,8 @@ use super::advice::Selector;
 use super::client::{Process, part, refusal};
 use crate::commands::component;
 use crate::commands::runtime::block_on;
+#[cfg(not(server_only))]
+use crate::commands::stale;
 use crate::commands::target::Intent;
 use crate::config::Document;
 use crate::config::tenants::LONGEST;
@@ -137,6 +139,12 @@ impl Upload {
             }
             other => (arguments.config.clone(), other.clone()),
         };
+        #[cfg(not(server_only))]
+        if let Some(ComponentPlace::File(file)) = &component
+            && let Some(warning) = stale::warning(file)
+        {
+            drop(output::tell(&format!("warning: {warning}")));
+        }
         let config = read(&path, LONGEST, "a sink's configuration")?;
         let config = String::from_utf8(config).map_err(|_| {
             let text = format!("{} is not UTF-8; save it as plain text", path.display());
@@ -169,6 +177,8 @@ impl Upload {
                 let text = format!("there is no {}; run `mz-wasm-sink build`", file.display());
                 return Err(Failure::usage("component", text));
             }
+            #[cfg(not(server_only))]
+            stale::rebuild(&file)?;
             self.component = Some(ComponentPlace::File(file));
         }
         let (config, omitted) = document.for_tenant();
