@@ -17,7 +17,7 @@ impl Shell {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
-async fn the_first_command_of_the_readme_runs_its_sink_in_an_empty_folder() {
+async fn the_readme_runs_a_component_in_an_empty_folder() {
     let shell = Shell::new().await;
     let statements = [
         "CREATE TABLE items (id int, name text)",
@@ -28,7 +28,10 @@ async fn the_first_command_of_the_readme_runs_its_sink_in_an_empty_folder() {
     let store = kv_sim::Server::start(Default::default()).await.unwrap();
     let mut lines = include_str!("../../../../../../README.md").lines();
     let command = lines
-        .find_map(|it| it.strip_prefix("mz-wasm-sink "))
+        .find_map(|it| {
+            it.strip_prefix("mz-wasm-sink ")
+                .filter(|it| it.starts_with("run sink.wasm "))
+        })
         .unwrap();
     let mut host = shell.start(&command.replace("http://127.0.0.1:7070", &store.url()));
     until(&mut host, async || {
