@@ -24,6 +24,12 @@ pub trait Api: Send + Sync + 'static {
     /// The longest body, in bytes after decompression. Longer ones are refused with 413.
     fn max_body_bytes(&self) -> usize;
 
+    /// How long a request waits before it is answered.
+    #[doc(hidden)]
+    fn latency(&self, _method: &str, _path: &str) -> Duration {
+        Duration::ZERO
+    }
+
     /// Answers a request.
     fn answer(&self, call: &Call<'_>) -> Answer;
 
@@ -123,8 +129,9 @@ pub(crate) async fn answer(shared: &Shared, request: Request<Incoming>) -> Endin
     if fault.hold {
         released(held.take()).await;
     }
-    if fault.delay_ms > 0 {
-        tokio::time::sleep(Duration::from_millis(fault.delay_ms)).await;
+    let delay = Duration::from_millis(fault.delay_ms) + shared.api.latency(method, path);
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
     }
     if fault.hang {
         shared.requests().add(summary);

@@ -1,11 +1,14 @@
 //! The paths of the API, and the functions that they call.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use emulator::{Answer, Api, Call};
 use serde_json::{Value as Json, json};
 
 use crate::account::Permission;
+use crate::embeddings;
 use crate::error::{Refusal, Result};
 use crate::limits::Limits;
 use crate::plan::check_filterable_again;
@@ -28,6 +31,7 @@ enum Operation {
     Metadata,
     UpdateMetadata,
     HintCacheWarm,
+    Embed,
     /// The real service has this path, but the emulator does not.
     Unsupported,
     /// The real service does not have this path either.
@@ -69,6 +73,7 @@ fn route<'a>(method: &str, path: &'a str) -> Route<'a> {
             Operation::HintCacheWarm,
             "GET /v1/namespaces/{ns}/hint_cache_warm",
         ),
+        ("POST", ["v1", "embeddings"]) => (Operation::Embed, "POST /v1/embeddings"),
         ("POST", ["v2", "namespaces", _, "explain_query" | "async"])
         | ("POST", ["v1", "namespaces", _, "_debug", "recall"])
         | ("GET", ["v1", "namespaces", _, "operations", _]) => {
@@ -92,6 +97,17 @@ impl Api for Shared {
         self.limits.request_bytes
     }
 
+    fn latency(&self, method: &str, path: &str) -> Duration {
+        let (route, mut model) = (route(method, path), self.latency_model());
+        match (&mut *model, route.operation) {
+            (None, _) => Duration::ZERO,
+            (Some(model), Operation::Write | Operation::Delete | Operation::UpdateSchema) => {
+                model.of_write(route.namespace, self.started.elapsed())
+            }
+            (Some(model), _) => model.of_read(),
+        }
+    }
+
     fn answer(&self, call: &Call<'_>) -> Answer {
         let header = call.headers.get("authorization");
         let given = header.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
@@ -104,6 +120,7 @@ impl Api for Shared {
         }
         match run(self, call) {
             Ok(json) => Answer::new(200, json),
+            Err(refusal) if refusal.text.is_empty() => Answer::new(refusal.status, ""),
             Err(refusal) => refused(&refusal),
         }
     }
@@ -209,8 +226,9 @@ fn run(shared: &Shared, call: &Call<'_>) -> Result<Vec<u8>> {
             read(&slot).as_ref().ok_or_else(missing)?;
             reply(&json!({ "status": "ACCEPTED", "message": "cache warm hint accepted" }))
         }
+        Operation::Embed => reply(&embeddings::embed(call.body)?),
         Operation::Unsupported => Err(Refusal::unsupported("this endpoint")),
-        Operation::Unknown => Err(Refusal::new(404, "no such endpoint")),
+        Operation::Unknown => Err(Refusal::new(404, "")),
     }
 }
 
@@ -235,9 +253,11 @@ fn metadata(shared: &Shared, namespace: &Namespace) -> Json {
         .take(SAMPLED_DOCUMENTS)
         .map(|document| document.iter().map(Value::logical_bytes).sum::<usize>())
         .sum();
+    let stored = namespace.documents.len();
+    let rows = namespace.counted_rows.swap(stored, Relaxed);
     let mut metadata = json!({
-        "approx_logical_bytes": bytes * namespace.documents.len().max(SAMPLED_DOCUMENTS) / SAMPLED_DOCUMENTS,
-        "approx_row_count": namespace.documents.len(),
+        "approx_logical_bytes": bytes * rows / stored.clamp(1, SAMPLED_DOCUMENTS),
+        "approx_row_count": rows,
         "created_at": namespace.created_at.to_string(),
         "updated_at": namespace.updated_at.to_string(),
         "last_write_at": namespace.last_write_at.to_string(),

@@ -235,7 +235,8 @@ impl Compiler<'_> {
     }
 
     fn leaf(&self, key: &str, operator: &str, operand: &Json) -> Result<Filter> {
-        let (field, ty) = self.field(key)?;
+        // The real service fails to parse an unknown operator, before it looks at the attribute.
+        let field = || self.field(key);
         let negated = |filter| Filter::Not(Box::new(filter));
         let comparison = match operator {
             "Eq" => Comparison::Eq,
@@ -244,9 +245,16 @@ impl Compiler<'_> {
             "Lte" | "AnyLte" => Comparison::Lte,
             "Gt" | "AnyGt" => Comparison::Gt,
             "Gte" | "AnyGte" => Comparison::Gte,
-            "In" => return self.list(key, operator, operand, field, ty),
-            "NotIn" => return Ok(negated(self.list(key, operator, operand, field, ty)?)),
+            "In" => {
+                let (field, ty) = field()?;
+                return self.list(key, operator, operand, field, ty);
+            }
+            "NotIn" => {
+                let (field, ty) = field()?;
+                return Ok(negated(self.list(key, operator, operand, field, ty)?));
+            }
             "Contains" | "ContainsAny" | "NotContains" | "NotContainsAny" => {
+                let (field, ty) = field()?;
                 if !matches!(ty, Type::Array(_)) {
                     return Err(mismatch(key, operator, "an array attribute", &ty.name()));
                 }
@@ -275,11 +283,12 @@ impl Compiler<'_> {
                 )));
             }
             _ => {
-                return Err(Refusal::bad(format_args!(
+                return Err(Refusal::shape(format_args!(
                     "filter error in key `{key}`: unknown operator {operator}"
                 )));
             }
         };
+        let (field, ty) = field()?;
         if operator.starts_with("Any") {
             let (Type::Array(_), Field::Attribute(index)) = (ty, field) else {
                 return Err(mismatch(key, operator, "an array attribute", &ty.name()));

@@ -10,7 +10,8 @@
 //!  request log)        └► list, schema, metadata, ...  ┘   for each namespace
 //! ```
 //!
-//! The crate `emulator` has the control endpoints for tests.
+//! The crate `emulator` has the control endpoints for tests. `POST /v1/embeddings` imitates an embeddings
+//! service.
 //!
 //! # Undocumented behaviour
 //!
@@ -39,7 +40,9 @@
 //! | a patch of an attribute with `embed`; a row with neither its text nor its vector | 400 |
 //! | native embeddings | a function of the text, for any model; `embed.attribute` is required |
 //! | BM25 | words are runs of letters and digits; no stemming, stop words or ASCII folding |
-//! | counts in metadata | at once; exact, except for the bytes of over 1,000 documents |
+//! | counts in metadata | they lag, as the real ones do: each request gets those at the time of the previous one |
+//! | `limit` in a multi-query without `rerank_by` | 400 |
+//! | `rerank_by` without `limit` | every row of every query |
 
 mod account;
 mod aggregate;
@@ -47,8 +50,11 @@ mod api;
 mod backlog;
 mod bm25;
 mod coerce;
+mod embeddings;
 mod error;
 mod filter;
+mod fusion;
+mod latency;
 mod limits;
 mod plan;
 mod query;

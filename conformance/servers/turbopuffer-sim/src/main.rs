@@ -1,6 +1,7 @@
 //! Runs the emulator until it is interrupted.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use clap::Parser;
 use turbopuffer_sim::{Indexing, Options, Server};
@@ -17,6 +18,12 @@ struct Arguments {
     /// Index as slowly as the real service, and respond with 429 when the backlog is full.
     #[arg(long)]
     backlog: bool,
+    /// Take as long as the real service: 165 ms for a write, and 10 ms for a query.
+    #[arg(long)]
+    latency: bool,
+    /// The least time between two log entries of a namespace. The real service documents 1000.
+    #[arg(long, default_value_t = 0, requires = "latency")]
+    log_interval_ms: u64,
 }
 
 #[tokio::main]
@@ -30,6 +37,9 @@ async fn main() -> anyhow::Result<()> {
     .await?;
     if arguments.backlog {
         server.set_indexing(Indexing::default());
+    }
+    if arguments.latency {
+        server.set_latency(Duration::from_millis(arguments.log_interval_ms));
     }
     println!("listening on {}", server.url());
     tokio::signal::ctrl_c().await?;

@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 use crate::aggregate::{self, Aggregates};
 use crate::error::{Refusal, Result};
 use crate::filter::Filter;
+use crate::fusion;
 use crate::rank::{Rank, Ranked};
 use crate::schema::Schema;
 use crate::store::Namespace;
@@ -87,7 +88,10 @@ struct MultiQuery {
     vector_encoding: Option<VectorEncoding>,
     #[serde(rename = "consistency")]
     _consistency: Option<Consistency>,
-    rerank_by: Option<Sent>,
+    rerank_by: Option<Json>,
+    limit: Option<Limit>,
+    #[serde(default)]
+    offset: usize,
 }
 
 /// Finds out which of the two bodies it is.
@@ -104,8 +108,11 @@ pub(crate) fn answer(namespace: &Namespace, body: &[u8]) -> Result<Vec<u8>> {
         return Ok(serde_json::to_vec(&run(namespace, &query, None)?)?);
     }
     let multi: MultiQuery = serde_json::from_slice(body)?;
-    if multi.rerank_by.is_some() {
-        return Err(Refusal::unsupported("rerank_by"));
+    let limit = limit_of(multi.limit.as_ref(), None)?;
+    if (limit.is_some() && multi.rerank_by.is_none()) || (multi.offset > 0 && limit.is_none()) {
+        return Err(Refusal::bad(
+            "in a multi-query, limit requires rerank_by, and offset requires limit",
+        ));
     }
     if multi.queries.is_empty() || multi.queries.len() > MAX_SUB_QUERIES {
         return Err(Refusal::bad(format_args!(
@@ -113,11 +120,26 @@ pub(crate) fn answer(namespace: &Namespace, body: &[u8]) -> Result<Vec<u8>> {
             multi.queries.len()
         )));
     }
-    let results = multi
+    let mut results = multi
         .queries
         .iter()
         .map(|query| run(namespace, query, multi.vector_encoding))
         .collect::<Result<Vec<_>>>()?;
+    if let Some(rerank_by) = &multi.rerank_by {
+        let rankings: Option<_> = results.into_iter().map(|result| result.rows).collect();
+        let rankings = rankings.ok_or_else(|| Refusal::bad("aggregations cannot be reranked"))?;
+        let rows = fusion::fuse(rerank_by, rankings)?.into_iter();
+        results = vec![Response {
+            rows: Some(
+                rows.skip(multi.offset)
+                    .take(limit.unwrap_or(usize::MAX))
+                    .collect(),
+            ),
+            aggregates: Aggregates::default(),
+            billing: billing(),
+            performance: performance(namespace),
+        }];
+    }
     Ok(serde_json::to_vec(&MultiResponse {
         results,
         billing: billing(),
@@ -142,10 +164,11 @@ struct Response<'a> {
     performance: Json,
 }
 
-struct Row<'a> {
-    id: &'a Id,
-    distance: Option<f64>,
-    attributes: Vec<(&'a str, &'a Value)>,
+#[derive(Clone)]
+pub(crate) struct Row<'a> {
+    pub(crate) id: &'a Id,
+    pub(crate) distance: Option<f64>,
+    pub(crate) attributes: Vec<(&'a str, &'a Value)>,
     base64: bool,
 }
 
@@ -202,7 +225,7 @@ fn run<'a>(
         .as_ref()
         .map(|json| Filter::compile(json, schema, false))
         .transpose()?;
-    let limit = limit_of(query)?;
+    let limit = limit_of(query.limit.as_ref(), query.top_k)?;
 
     if let Some(aggregate_by) = &query.aggregate_by {
         if query.rank_by.is_some() {
@@ -254,11 +277,11 @@ fn run<'a>(
     })
 }
 
-fn limit_of(query: &Query) -> Result<Option<usize>> {
-    let limit = match &query.limit {
+fn limit_of(limit: Option<&Limit>, top_k: Option<usize>) -> Result<Option<usize>> {
+    let limit = match limit {
         Some(Limit::Object { per: Some(_), .. }) => return Err(Refusal::unsupported("limit.per")),
         Some(Limit::Plain(limit) | Limit::Object { total: limit, .. }) => Some(*limit),
-        None => query.top_k,
+        None => top_k,
     };
     if let Some(limit) = limit
         && (limit == 0 || limit > MAX_LIMIT)

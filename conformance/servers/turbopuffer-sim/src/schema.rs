@@ -163,7 +163,7 @@ pub(crate) struct Schema {
 
 const MAX_ATTRIBUTES: usize = 1024;
 const MAX_NAME_BYTES: usize = 128;
-const MAX_DIMENSIONS: usize = 10_752;
+pub(crate) const MAX_DIMENSIONS: usize = 10_752;
 const MAX_VECTOR_ATTRIBUTES: usize = 8;
 const MAX_EMBEDDED_ATTRIBUTES: usize = 4;
 

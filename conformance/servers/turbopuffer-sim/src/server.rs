@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::account::Account;
 use crate::backlog::Indexing;
+use crate::latency::Latency;
 use crate::limits::Limits;
 use crate::shared::Shared;
 
@@ -64,6 +65,13 @@ impl Server {
     /// Limits the speed of indexing. Until this is called, writes are indexed immediately.
     pub fn set_indexing(&self, indexing: Indexing) {
         self.shared.indexer().indexing = Some(indexing);
+    }
+
+    /// Delays requests by the real service's median latency. A namespace starts at most one log entry in
+    /// each `log_interval`, and the writes that wait for it share it.
+    #[doc(hidden)]
+    pub fn set_latency(&self, log_interval: Duration) {
+        *self.shared.latency_model() = Some(Latency::new(log_interval));
     }
 
     /// Indexes as if this much time had passed.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::account::Account;
 use crate::backlog::{Backlog, Indexing};
+use crate::latency::Latency;
 use crate::limits::Limits;
 use crate::store::Store;
 
@@ -16,7 +17,8 @@ pub(crate) struct Shared {
     pub(crate) store: Store,
     indexer: Mutex<Indexer>,
     account: Mutex<Account>,
-    started: Instant,
+    latency: Mutex<Option<Latency>>,
+    pub(crate) started: Instant,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -34,6 +36,7 @@ impl Shared {
             store: Store::default(),
             indexer: Mutex::default(),
             account: Mutex::default(),
+            latency: Mutex::default(),
             started: Instant::now(),
         }
     }
@@ -44,6 +47,10 @@ impl Shared {
 
     pub(crate) fn account(&self) -> MutexGuard<'_, Account> {
         self.account.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn latency_model(&self) -> MutexGuard<'_, Option<Latency>> {
+        self.latency.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What is left of a backlog now.

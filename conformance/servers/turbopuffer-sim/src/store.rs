@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::backlog::Backlog;
@@ -23,6 +24,8 @@ pub(crate) struct Namespace {
     pub(crate) documents: Documents,
     pub(crate) backlog: Backlog,
     pub(crate) settings: Settings,
+    /// The number of documents at the last request for metadata.
+    pub(crate) counted_rows: AtomicUsize,
     /// All ids in order. The first query that needs this list creates it.
     sorted_ids: Mutex<Option<Arc<[Id]>>>,
     pub(crate) created_at: jiff::Timestamp,
@@ -38,6 +41,7 @@ impl Namespace {
             documents: Documents::default(),
             backlog: Backlog::default(),
             settings: Settings::default(),
+            counted_rows: AtomicUsize::new(0),
             sorted_ids: Mutex::default(),
             created_at: now,
             updated_at: now,

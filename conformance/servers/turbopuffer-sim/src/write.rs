@@ -227,7 +227,7 @@ fn apply(place: &mut Option<Namespace>, plan: Plan, keep_ids: bool) -> WriteResp
         status: "OK",
         message: "documents committed successfully",
         rows_affected: upserted.rows + patched.rows + deleted.rows,
-        rows_upserted: used.upsert.then_some(upserted.rows),
+        rows_upserted: Some(upserted.rows).filter(|rows| used.upsert && *rows > 0),
         rows_patched: used.patch.then_some(patched.rows),
         rows_deleted: used.delete.then_some(deleted.rows),
         rows_remaining,

@@ -122,7 +122,7 @@ def conditions_keep_the_newer_document():
     answer = ns.write(deletes=[1, 2, 3], delete_condition=("Not", ("version", "Gte", 9)))
     assert answer.rows_deleted == 2 and ids(ns, None) == [1]
     # This inserts the document only if it does not exist.
-    for expected in (1, 0):
+    for expected in (1, None):
         answer = ns.write(upsert_rows=[{"id": 50, "version": 1}], upsert_condition=("id", "Eq", None))
         assert answer.rows_upserted == expected
 

@@ -144,7 +144,7 @@ const checks: Record<string, () => Promise<void>> = {
         upsert_rows: [{ id: 50, version: 1 }],
         upsert_condition: ["id", "Eq", null],
       });
-      assert.equal(answer.rows_upserted, expected);
+      assert.equal(answer.rows_upserted, expected || undefined);
     }
   },
 

@@ -125,7 +125,7 @@ async fn a_checkpoint_patch_tells_the_winner_by_its_count() {
         "upsert_condition": ["id", "Eq", null],
     });
     assert_eq!(sim.write(200, create.clone())["rows_upserted"], 1);
-    assert_eq!(sim.write(200, create)["rows_upserted"], 0);
+    assert_eq!(sim.write(200, create).get("rows_upserted"), None);
     let swap = json!({
         "create_namespace": false,
         "patch_rows": [{ "id": "c", "digest": "d1", "text": "x".repeat(100_000) }],

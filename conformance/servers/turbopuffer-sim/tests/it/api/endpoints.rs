@@ -37,6 +37,8 @@ async fn schema_and_metadata_show_types_as_documented() {
         metadata["schema"]["vector"],
         json!({ "type": "[2]f32", "ann": { "distance_metric": "cosine_distance" } })
     );
+    assert_eq!(metadata["approx_row_count"], 0);
+    let metadata = get(&sim, "/v2/namespaces/ns/metadata");
     assert_eq!(metadata["approx_row_count"], 1);
     assert_eq!(metadata["index"]["status"], "up-to-date");
     assert_eq!(get(&sim, "/v1/namespaces/ns/metadata"), metadata);

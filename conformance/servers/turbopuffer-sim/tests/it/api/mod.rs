@@ -5,5 +5,6 @@ mod conditions;
 mod endpoints;
 mod faults;
 mod http;
+mod recordings;
 mod refusals;
 mod types;
