@@ -21,7 +21,7 @@ pub struct Embedder {
 
 impl Embedder {
     pub(super) fn new(transform: &Transform, sources: Vec<(usize, Option<PlainText>)>) -> Self {
-        let is_resizable = transform.model.starts_with("text-embedding-3-");
+        let is_resizable = transform.is_openai_model();
         Self {
             settings: transform.clone(),
             size_parameter: Cell::new(is_resizable.then_some("dimensions")),

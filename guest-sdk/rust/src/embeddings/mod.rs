@@ -6,6 +6,8 @@
 
 mod batch;
 mod embedder;
+mod numbers;
+mod outcome;
 mod service;
 mod settings;
 mod sink;
@@ -13,7 +15,8 @@ mod vectors;
 
 pub use batch::Extended;
 pub use embedder::{Embedder, lost_source, with_columns};
-pub use service::{Embedded, Refusal, Service, check_service};
+pub use outcome::{Embedded, Refusal};
+pub use service::{PendingEmbeddings, Service, check_service};
 pub use settings::{Element, Transform, check_secret_name};
 pub use sink::{StoresEmbeddings, WithEmbeddings, WithTransforms};
 pub use vectors::Vectors;

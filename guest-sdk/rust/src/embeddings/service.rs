@@ -5,15 +5,12 @@ use std::collections::VecDeque;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Embedder, Transform};
+use super::{Embedded, Embedder, Refusal, Transform};
 use crate::convergent::Backoff;
-use crate::{Batch, Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
+use crate::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 
 /// Vectors of the wrong size are billed too, so one text goes ahead of more than this many.
 const PROBE_ABOVE: usize = 4;
-
-/// The most characters of the service's message in an error.
-const MAX_QUOTED: usize = 300;
 
 /// What OpenAI and Voyage call the size of a vector.
 const SIZE_PARAMETERS: [&str; 2] = ["dimensions", "output_dimension"];
@@ -35,67 +32,6 @@ pub fn check_service(host: &(impl Http + Clock + Log), transform: &Transform) ->
     service.embed(&[TEST_TEXT.into()], &mut Vec::new())
 }
 
-/// The result for one text.
-pub enum Embedded {
-    /// Its vector.
-    Vector(Vec<f32>),
-    /// The service rejects this text, and would do so again.
-    Refused(Refusal),
-}
-
-/// The service's response to a text that it rejects.
-pub struct Refusal {
-    status: u16,
-    /// It may quote the text, so it belongs only in a dead letter.
-    server_message: String,
-}
-
-impl Refusal {
-    fn of(response: &Response) -> Self {
-        let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        let message = body["error"].as_str().map(str::to_owned);
-        Self {
-            status: response.status,
-            server_message: message
-                .unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned()),
-        }
-    }
-
-    /// Makes a dead letter of the row at `position`.
-    pub fn reject(
-        &self,
-        embedder: &Embedder,
-        position: u64,
-        batch: &mut impl Batch,
-    ) -> Result<(), Error> {
-        let (category, attribute) = ("embedding-refused", &embedder.settings.attribute);
-        if self.status == 200 {
-            let message =
-                format!("the embeddings service returned NaN or an infinity for `{attribute}`");
-            return Ok(batch.reject(position, category, &message)?);
-        }
-        let message = format!(
-            "the embeddings service returned {} for `{attribute}`: `mz-wasm-sink dlq show` prints its message",
-            self.status
-        );
-        Ok(batch.reject_with_server_message(position, category, &message, &self.server_message)?)
-    }
-
-    fn is_about_length(&self) -> bool {
-        let phrases = ["too large", "too long", "context length"];
-        phrases.iter().any(|it| self.server_message.contains(it))
-    }
-
-    /// The message on one line. Use it only if the request had no row values.
-    fn quoted(&self) -> String {
-        let message = self.server_message.chars().take(MAX_QUOTED);
-        let message: String = message
-            .map(|c| if c.is_control() { ' ' } else { c })
-            .collect();
-        message.trim_end_matches(['.', ' ']).to_owned()
-    }
-}
-
 /// The service behind one transform.
 pub struct Service<'a, H> {
     /// Sends the requests.
@@ -114,6 +50,13 @@ struct InFlight<'t, E> {
     exchange: Result<E, HttpError>,
 }
 
+/// A request that [`Service::begin`] has started.
+pub struct PendingEmbeddings<E> {
+    texts: Vec<String>,
+    size_parameter: Option<&'static str>,
+    exchange: Result<E, HttpError>,
+}
+
 #[derive(Deserialize)]
 struct Answer {
     data: Vec<Item>,
@@ -122,12 +65,17 @@ struct Answer {
 #[derive(Deserialize)]
 struct Item {
     index: Option<usize>,
+    #[serde(deserialize_with = "super::numbers::deserialize")]
     embedding: Vec<f32>,
 }
 
 /// Whether a response has a vector with NaN or an infinity. JSON has neither, so services write `null`,
 /// a string, or a bare word.
 fn has_non_finite(body: &[u8]) -> bool {
+    if let Ok(Answer { data }) = serde_json::from_slice(body) {
+        let mut numbers = data.iter().flat_map(|item| &item.embedding);
+        return numbers.any(|number| !number.is_finite());
+    }
     let words = ["-Infinity", "Infinity", "NaN"].iter();
     let body = String::from_utf8_lossy(body).into_owned();
     let body = words.fold(body, |body, word| body.replace(word, "null"));
@@ -143,7 +91,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
     /// Appends the result for each text, in the same order. After an error, `embedded` has those of
     /// the first texts.
     pub fn embed(&self, mut texts: &[String], embedded: &mut Vec<Embedded>) -> Result<(), Error> {
-        if texts.len() > PROBE_ABOVE && !self.embedder.is_size_confirmed.get() {
+        if self.needs_probe(texts.len()) {
             self.settle(
                 self.start(&texts[..1], self.embedder.size_parameter.get()),
                 embedded,
@@ -163,6 +111,32 @@ impl<H: Http + Clock + Log> Service<'_, H> {
             };
             self.settle(oldest, embedded)?;
         }
+    }
+
+    /// Whether one text must be embedded alone before so many are sent.
+    pub fn needs_probe(&self, texts: usize) -> bool {
+        texts > PROBE_ABOVE && !self.embedder.is_size_confirmed.get()
+    }
+
+    /// Starts one request, for a caller that keeps several in flight itself.
+    pub fn begin(&self, texts: Vec<String>) -> PendingEmbeddings<H::Exchange> {
+        let size_parameter = self.embedder.size_parameter.get();
+        PendingEmbeddings {
+            exchange: self.host.start(self.request(&texts, size_parameter)),
+            texts,
+            size_parameter,
+        }
+    }
+
+    /// Waits for a request, retries it as [`Self::embed`] would, and returns the result for each text.
+    pub fn finish(&self, pending: PendingEmbeddings<H::Exchange>) -> Result<Vec<Embedded>, Error> {
+        let request = InFlight {
+            texts: &pending.texts,
+            size_parameter: pending.size_parameter,
+            exchange: pending.exchange,
+        };
+        let mut embedded = Vec::new();
+        self.settle(request, &mut embedded).map(|()| embedded)
     }
 
     fn start<'t>(
@@ -410,6 +384,11 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         let mut body = json!({ "model": self.embedder.settings.model, "input": texts });
         if let Some(name) = size_parameter {
             body[name] = json!(self.embedder.settings.dimensions);
+            // It is a third as long and far cheaper to parse. A service that rejects it gets neither
+            // parameter.
+            if self.embedder.settings.is_openai_model() {
+                body["encoding_format"] = json!("base64");
+            }
         }
         Request {
             method: "POST".into(),

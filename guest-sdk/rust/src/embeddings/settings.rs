@@ -50,6 +50,11 @@ fn default_batch_texts() -> u32 {
 }
 
 impl Transform {
+    /// Whether the model is known to accept `dimensions` and `encoding_format`.
+    pub(super) fn is_openai_model(&self) -> bool {
+        self.model.starts_with("text-embedding-3-")
+    }
+
     /// Checks what the JSON Schema cannot express. `native` is an endpoint that is not a URL.
     #[doc(hidden)]
     pub fn check(&self, native: Option<&str>) -> Result<(), Error> {

@@ -6,7 +6,9 @@ use super::{Embedded, Embedder, Refusal, Service};
 use crate::{Batch, Chunk, Clock, ColumnData, Error, Http, Log, Op, Values};
 
 const TIMEOUT_MS: u32 = 60_000;
-const IN_FLIGHT: usize = 4;
+
+/// With the default `batch_texts`, the texts of the largest chunk take one round trip.
+const IN_FLIGHT: usize = 8;
 
 /// Collects vectors from the target and from the service. Each is in the text form of `real[]`.
 pub struct Vectors<'a> {

@@ -1,0 +1,68 @@
+//! What the service returns for a text.
+
+use super::Embedder;
+use crate::{Batch, Error, Response};
+
+/// The most characters of the service's message in an error.
+const MAX_QUOTED: usize = 300;
+
+/// The result for one text.
+pub enum Embedded {
+    /// Its vector.
+    Vector(Vec<f32>),
+    /// The service rejects this text, and would do so again.
+    Refused(Refusal),
+}
+
+/// The service's response to a text that it rejects.
+pub struct Refusal {
+    status: u16,
+    /// It may quote the text, so it belongs only in a dead letter.
+    server_message: String,
+}
+
+impl Refusal {
+    pub(super) fn of(response: &Response) -> Self {
+        let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let message = body["error"].as_str().map(str::to_owned);
+        Self {
+            status: response.status,
+            server_message: message
+                .unwrap_or_else(|| String::from_utf8_lossy(&response.body).into_owned()),
+        }
+    }
+
+    /// Makes a dead letter of the row at `position`.
+    pub fn reject(
+        &self,
+        embedder: &Embedder,
+        position: u64,
+        batch: &mut impl Batch,
+    ) -> Result<(), Error> {
+        let (category, attribute) = ("embedding-refused", &embedder.settings.attribute);
+        if self.status == 200 {
+            let message =
+                format!("the embeddings service returned NaN or an infinity for `{attribute}`");
+            return Ok(batch.reject(position, category, &message)?);
+        }
+        let message = format!(
+            "the embeddings service returned {} for `{attribute}`: `mz-wasm-sink dlq show` prints its message",
+            self.status
+        );
+        Ok(batch.reject_with_server_message(position, category, &message, &self.server_message)?)
+    }
+
+    pub(super) fn is_about_length(&self) -> bool {
+        let phrases = ["too large", "too long", "context length"];
+        phrases.iter().any(|it| self.server_message.contains(it))
+    }
+
+    /// The message on one line. Use it only if the request had no row values.
+    pub(super) fn quoted(&self) -> String {
+        let message = self.server_message.chars().take(MAX_QUOTED);
+        let message: String = message
+            .map(|c| if c.is_control() { ' ' } else { c })
+            .collect();
+        message.trim_end_matches(['.', ' ']).to_owned()
+    }
+}
