@@ -21,7 +21,7 @@ export type Params<T> = Omit<T, "namespace"> & { tenant?: Tenant };
 export interface ReaderOptions {
   controlNamespace: string;
   sinkId: string;
-  /** Set it only if the sink has several views. */
+  /** Required if the sink has several views. */
   view?: string;
   /** 60 by default. Keep it below the sink's `retired_grace`. */
   cacheSeconds?: number;
@@ -112,7 +112,7 @@ export class Reader {
       if (found) return found;
       // One query reads them all, because a replaced snapshot loses its registrations.
       const [control, header, registration] = await this.#documents(active, digest);
-      if (control?.[this.#pointer] !== active) {
+      if (this.#activeName(control) !== active) {
         this.#snapshot = undefined;
       } else if (header?.template && !registration?.created) {
         return undefined;
@@ -133,7 +133,7 @@ export class Reader {
     let name = "";
     for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
       const [control, header] = await this.#documents(name, "");
-      const active = control?.[this.#pointer];
+      const active = this.#activeName(control);
       if (typeof active !== "string") {
         throw new ReaderError(
           "not-ready",
@@ -156,6 +156,12 @@ export class Reader {
     throw new ReaderError("changing", CHANGING);
   }
 
+  /** A sink with one view has only `active`, and its checkpoint names that view. */
+  #activeName(control: Row | undefined): unknown {
+    const name = control?.[this.#pointer];
+    return name ?? (isOnlyView(this.#options.view, control?.checkpoint) ? control?.active : undefined);
+  }
+
   /** The control documents of the sink, of a snapshot, and of a tenant in that snapshot. */
   async #documents(snapshot: string, digest: string): Promise<(Row | undefined)[]> {
     const { controlNamespace, sinkId } = this.#options;
@@ -166,6 +172,15 @@ export class Reader {
       .query({ rank_by: ["id", "asc"], filters: ["id", "In", ids], limit: ids.length, include_attributes: true })
       .catch(ignoreNotFound);
     return ids.map((id) => found?.rows?.find((row) => row.id === id));
+  }
+}
+
+function isOnlyView(view: string | undefined, checkpoint: unknown): boolean {
+  try {
+    const { views } = JSON.parse(String(checkpoint)) as { views: { name: string }[] };
+    return views.length === 1 && views[0]?.name === view;
+  } catch {
+    return false;
   }
 }
 

@@ -1,5 +1,6 @@
 """Run by the sink's `tests/it/tenants/readers.rs`, which describes the stored documents."""
 
+import asyncio
 import enum
 import json
 import os
@@ -8,7 +9,7 @@ import uuid
 
 import turbopuffer
 
-from mz_turbopuffer import Reader, ReaderError, tenant_digest
+from mz_turbopuffer import AsyncReader, Reader, ReaderError, tenant_digest
 
 check = unittest.TestCase()
 service = turbopuffer.Turbopuffer()
@@ -39,6 +40,10 @@ for at, vector in enumerate(names["tenants"]):
         assert titles(reader, spelling) == [vector["digest"]], spelling
     for spelling in vector.get("invalid", []):
         fails("invalid-tenant", reader, spelling)
+only_view = {"control_namespace": "names0-control", "sink_id": "sink-1"}
+first = names["tenants"][0]
+assert titles(Reader(service, **only_view, view="v"), first["value"]) == [first["digest"]]
+fails("not-ready", Reader(service, **only_view, view="w"), first["value"])
 assert tenant_digest(enum.Enum("Tenant", {"A": 5}, type=int).A) == tenant_digest(5)
 for inexact in [True, 1.0, b"a"]:
     check.assertRaises(TypeError, tenant_digest, inexact)
@@ -59,6 +64,21 @@ for tenant, expected in [("acme", 2), ("nobody", 0)]:
 fails("wrong-layout", cached)
 fails("not-ready", Reader(service, **sink, view="other"), "acme")
 fails("not-ready", Reader(service, control_namespace="missing", sink_id="sink-1"))
+
+
+async def read_asynchronously() -> None:
+    async with turbopuffer.AsyncTurbopuffer() as client:
+        check.assertRaises(TypeError, Reader, client, **sink)
+        reader = AsyncReader(client, **sink)
+        found = await asyncio.gather(*(reader.query(it, **count) for it in ["acme", "nobody"]))
+        assert [it.aggregations for it in found] == [{"n": 2}, {"n": 0}]
+        [result] = await reader.multi_query("acme", queries=[count])
+        assert result.aggregations == {"n": 2}
+        with check.assertRaises(ReaderError):
+            await reader.query(**count)
+
+
+asyncio.run(read_asynchronously())
 
 service.namespace(f"{new}-{tenant_digest('globex')}").delete_all()
 fails("no-namespace", cached, "globex")

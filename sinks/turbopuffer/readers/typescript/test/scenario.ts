@@ -23,6 +23,9 @@ for (const [at, { type, value, digest, same = [], invalid = [] }] of names.tenan
   for (const spelling of [native, value, ...same]) assert.deepEqual(await titles(reader, spelling), [digest]);
   for (const spelling of invalid) await fails("invalid-tenant", reader, spelling);
 }
+const [onlyView, first] = [{ ...sink, controlNamespace: "names0-control" }, names.tenants[0]];
+assert.deepEqual(await titles(new Reader(service, { ...onlyView, view: "v" }), first.value), [first.digest]);
+await fails("not-ready", new Reader(service, { ...onlyView, view: "w" }), first.value);
 assert.equal(await tenantDigest(42), await tenantDigest(42n));
 for (const inexact of [2 ** 53, 1.5, "\ud800"]) await assert.rejects(tenantDigest(inexact), TypeError);
 for (const { sink_id: sinkId, view, document, attribute } of names.sinks) {
