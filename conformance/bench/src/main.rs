@@ -30,6 +30,7 @@ mod crowd;
 mod delay;
 mod distance;
 mod drain;
+mod embeddings;
 mod languages;
 mod latency;
 mod native;

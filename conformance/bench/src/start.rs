@@ -57,13 +57,18 @@ pub async fn first_fetch(
 
 /// Starts `mz-wasm-sink run`.
 pub fn program(binaries: &Path, component: &Path, config: &Path) -> anyhow::Result<Process> {
-    Process::start(
-        Command::new(binaries.join("mz-wasm-sink"))
-            .args(["run", "--progress", "none"])
-            .arg(component)
-            .arg("--config")
-            .arg(config)
-            .env("API_KEY", "bench-key")
-            .env("RUST_LOG", "warn"),
-    )
+    Process::start(&mut command(binaries, component, config))
+}
+
+/// Prepares `mz-wasm-sink run`.
+pub fn command(binaries: &Path, component: &Path, config: &Path) -> Command {
+    let mut command = Command::new(binaries.join("mz-wasm-sink"));
+    command
+        .args(["run", "--progress", "none"])
+        .arg(component)
+        .arg("--config")
+        .arg(config)
+        .env("API_KEY", "bench-key")
+        .env("RUST_LOG", "warn");
+    command
 }

@@ -7,6 +7,7 @@
 //! | the same with 2 texts and a vector of 768 numbers | the same | 8 times it |
 //! | both with typed values | the same | the same |
 //! | with `--distant`, only those, with network delay and slow writes | the same, as distant | twice it |
+//! | with `--distant`, also [rows with embeddings](crate::embeddings) | | |
 //! | reading a snapshot through the host | the bytes of a bare COPY | 0.7 of it |
 //! | from a commit in Materialize to the commit in the target | | below 20 ms |
 //! | with `--namespaces`, only this: interleaved rows of so many tenants | one namespace | 0.5 of it |
@@ -14,6 +15,7 @@
 use std::path::PathBuf;
 
 use crate::contender::{Contender, Run, Table};
+use crate::embeddings::{self, Workload};
 use crate::{Built, drain, latency, median_of, mib};
 
 /// Where things are, and how much to measure.
@@ -28,9 +30,12 @@ pub struct Arguments {
     /// Only compare a namespace for each of so many tenants with one for all.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     namespaces: Option<u64>,
-    /// Add 20 ms of round trip to both servers, and 200 ms to each write.
+    /// Add 20 ms of round trip to both servers, and 200 ms to each write. Also measure embeddings at the
+    /// services' published latency.
     #[arg(long, conflicts_with = "namespaces")]
     distant: bool,
+    #[command(flatten)]
+    embeddings: embeddings::Arguments,
     /// Rounds, in which all take turns; the median counts.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -48,6 +53,12 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     sink().run(&arguments.built.binaries, 1).await?;
     if let Some(count) = arguments.namespaces {
         return measure_tenants(arguments, &sink(), count).await;
+    }
+    if arguments.distant {
+        embeddings::measure(&arguments.embeddings, &arguments.built, &arguments.python).await?;
+        if !arguments.embeddings.workloads.contains(&Workload::Rows) {
+            return Ok(());
+        }
     }
     let mut typed = sink();
     typed.is_typed = true;
