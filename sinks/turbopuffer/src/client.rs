@@ -3,7 +3,7 @@
 mod response;
 
 use mz_sink_guest::convergent::{Window, retry};
-use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, Log, Request};
+use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -77,6 +77,19 @@ pub(crate) struct Writing<E> {
     operation: Operation,
 }
 
+/// A query by key in flight.
+pub(crate) struct Querying<E> {
+    exchange: Result<E, HttpError>,
+    namespace: String,
+}
+
+impl<E: Exchange> Querying<E> {
+    pub(crate) fn wait<T: DeserializeOwned>(self) -> Result<T, Trouble> {
+        let response = self.exchange.and_then(Exchange::wait);
+        answered(&self.namespace, response, Operation::ReadByKey)
+    }
+}
+
 impl<H: Http> Client<H> {
     pub(crate) fn new(host: H, config: &Config) -> Result<Self, Error> {
         Ok(Client {
@@ -147,10 +160,18 @@ impl<H: Http> Client<H> {
 
     /// Declares the schema of a namespace that must exist.
     pub(crate) fn declare(&self, namespace: &str, table: &Table) -> Result<Written, Trouble> {
+        self.start_declare(namespace, table)?.wait()
+    }
+
+    pub(crate) fn start_declare(
+        &self,
+        namespace: &str,
+        table: &Table,
+    ) -> Result<Writing<H::Exchange>, Trouble> {
         let mut body = br#"{"create_namespace":false,"#.to_vec();
         table.push_schema(&mut body);
         body.push(b'}');
-        self.write(namespace, body)
+        self.start_write(namespace, body, Operation::Write)
     }
 
     /// Starts to create a namespace, with the settings that only its first write can have.
@@ -189,7 +210,8 @@ impl<H: Http> Client<H> {
         namespace: &str,
         body: Vec<u8>,
     ) -> Result<T, Trouble> {
-        self.send_query(namespace, body, Operation::Read)
+        let response = self.start_query(namespace, body).and_then(Exchange::wait);
+        answered(namespace, response, Operation::Read)
     }
 
     /// Queries a namespace with a filter on keys. Errors omit the server's message, which may quote them.
@@ -198,18 +220,23 @@ impl<H: Http> Client<H> {
         namespace: &str,
         body: Vec<u8>,
     ) -> Result<T, Trouble> {
-        self.send_query(namespace, body, Operation::ReadByKey)
+        self.start_query_by_key(namespace, body).wait()
     }
 
-    fn send_query<T: DeserializeOwned>(
+    pub(crate) fn start_query_by_key(
         &self,
         namespace: &str,
         body: Vec<u8>,
-        operation: Operation,
-    ) -> Result<T, Trouble> {
-        let request = self.post(&format!("/v2/namespaces/{namespace}/query"), body);
-        let response = self.host.start(request).and_then(Exchange::wait);
-        answered(namespace, response, operation)
+    ) -> Querying<H::Exchange> {
+        Querying {
+            exchange: self.start_query(namespace, body),
+            namespace: namespace.to_owned(),
+        }
+    }
+
+    fn start_query(&self, namespace: &str, body: Vec<u8>) -> Result<H::Exchange, HttpError> {
+        let path = format!("/v2/namespaces/{namespace}/query");
+        self.host.start(self.post(&path, body))
     }
 
     /// Whether a namespace exists.

@@ -63,7 +63,8 @@ pub struct Config {
     #[serde(default = "default_max_request_rows")]
     #[schemars(range(min = 1))]
     pub max_request_rows: u32,
-    /// The maximum number of requests in flight.
+    /// The maximum number of writes in flight. Lookups of stored vectors and requests for embeddings
+    /// each have the same limit.
     #[serde(default = "default_requests_in_flight")]
     #[schemars(range(min = 1, max = 64))]
     pub requests_in_flight: u32,
@@ -130,7 +131,6 @@ pub enum FullText {
 
 /// Options of a full-text index; turbopuffer's defaults where absent.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct FullTextOptions {
     /// The language of the text, such as `english`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -156,6 +156,15 @@ pub struct FullTextOptions {
     /// BM25's b.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub b: Option<f64>,
+    /// BM25's k3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub k3: Option<f64>,
+    /// The length of the longest token that is indexed, in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_token_length: Option<u32>,
+    // Collected, because the error of an untagged enum would not name them.
+    #[serde(flatten, skip_serializing)]
+    unknown: BTreeMap<String, serde_json::Value>,
 }
 
 /// A vector's size and precision.
@@ -205,7 +214,7 @@ fn default_max_request_rows() -> u32 {
 }
 
 fn default_requests_in_flight() -> u32 {
-    8
+    16
 }
 
 fn default_timeout_ms() -> u32 {
@@ -254,6 +263,17 @@ impl Config {
         }
         if let Some(encryption) = &self.encryption {
             encryption.check()?;
+        }
+        for (column, index) in &self.full_text_search {
+            if let FullText::Options(options) = index
+                && let Some(name) = options.unknown.keys().next()
+            {
+                return Err(invalid(format!(
+                    "`full_text_search` has the unknown option `{name}` for `{column}`: use `language`, \
+                     `stemming`, `remove_stopwords`, `case_sensitive`, `ascii_folding`, `tokenizer`, \
+                     `max_token_length`, `k1`, `b` or `k3`"
+                )));
+            }
         }
         check_secret_name("api_key_secret", &self.api_key_secret)?;
         for transform in &self.transforms {

@@ -41,6 +41,9 @@ impl<H: Http + Clock + Log> Diagnose for Turbopuffer<H> {
         }
         let typed = self.tables.iter().filter(|table| table.has_typed_values);
         let mut warnings: Vec<_> = typed.flat_map(narrower_types).collect();
+        for table in &self.tables {
+            warnings.extend(self.schema_warning(&table.view)?);
+        }
         match self.client.list(prefix, None) {
             Ok(_) => {}
             Err(trouble) if trouble.is_forbidden() => warnings.push(

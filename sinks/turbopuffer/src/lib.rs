@@ -42,6 +42,7 @@ mod retire;
 mod row_limit;
 mod scalar;
 mod schema;
+mod schema_updates;
 mod screen;
 mod setting;
 mod sink;

@@ -1,4 +1,4 @@
-//! Maintenance: the requests of [`convergent::clean_up`], and pinning.
+//! Maintenance: the requests of [`convergent::clean_up`], pinning, and schema updates.
 
 use mz_sink_guest::convergent::{self, Cleanup, CleanupState, Names, Unread};
 use mz_sink_guest::{Clock, Error, Http, Level, Log, Maintain};
@@ -22,7 +22,8 @@ impl<H: Http + Clock + Log> Maintain for Turbopuffer<H> {
         for namespace in self.control.incarnations().active.iter().flatten() {
             self.apply_pinning(namespace);
         }
-        convergent::clean_up(self, self.epoch, committed)
+        let cleaned = convergent::clean_up(self, self.epoch, committed);
+        cleaned.and(self.update_schemas())
     }
 }
 

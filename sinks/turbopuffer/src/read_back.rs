@@ -3,13 +3,15 @@
 //! With typed values, the host is told how each attribute rounds. Without them, rounded columns and vectors
 //! are left out. A lossy key column is restored from `mz_key` or the id.
 
+mod identity;
+
 use std::collections::BTreeMap;
 
 use base64_simd::STANDARD;
 use mz_sink_guest::convergent::missing;
 use mz_sink_guest::json::PlainText;
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{Clock, Error, Http, Log, Page, ReadBack};
+use mz_sink_guest::{Clock, Error, Http, Level, Log, Page, ReadBack};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
@@ -73,10 +75,15 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
         });
         let fitting = MAX_PAGE_ELEMENTS / elements.sum::<u32>().max(1);
         let limit = max.min(fitting).clamp(1, MAX_PAGE) as usize;
-        let after = after
+        let after: Option<Value> = after
             .map(serde_json::from_slice)
             .transpose()
             .map_err(invalid_cursor)?;
+        if after.is_none()
+            && let Ok(Some(warning)) = self.schema_warning(&table.view)
+        {
+            self.client.host().log(Level::Warn, &warning, &[]);
+        }
         let (mut rows, next) = if self.is_routed(namespace)? {
             self.documents_of_tenants(table, namespace, after, limit)?
         } else {
@@ -203,8 +210,17 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         };
         let last = found.rows.last().and_then(|document| document.get("id"));
         let next = last.filter(|_| found.rows.len() >= limit).cloned();
-        let rows = found.rows.into_iter().map(|it| row(table, it));
-        Ok(Some((rows.collect(), next)))
+        let rows = found.rows.into_iter().map(|document| {
+            let id = document.get("id").cloned().unwrap_or_default();
+            identity::identified(table, &id, row(table, document)).ok_or_else(|| {
+                let message = format!(
+                    "the namespace `{namespace}` has a document whose id is not that of its key; run \
+                     `mz-wasm-sink resnapshot`"
+                );
+                Error::permanent("misplaced-document", message)
+            })
+        });
+        Ok(Some((rows.collect::<Result<_, _>>()?, next)))
     }
 }
 
@@ -284,7 +300,8 @@ fn cell(attribute: &Attribute, stored: Value) -> Cell {
         .filter(|_| attribute.encoding == Encoding::JsonText);
     match json.map(serde_json::from_str) {
         Some(Ok(json)) => Cell::Json(json),
-        _ => Cell::Value(of_column(attribute.encoding, &attribute.value_type, stored)),
+        Some(Err(_)) => Cell::Value(invalid_text(&stored)),
+        None => Cell::Value(of_column(attribute.encoding, &attribute.value_type, stored)),
     }
 }
 
@@ -342,17 +359,31 @@ fn of_column(encoding: Encoding, ty: &Type, stored: Value) -> Value {
     };
     let number = || text.parse::<serde_json::Number>().ok().map(Value::Number);
     let converted = match plain {
-        PlainText::Bool => Some(json!(text == "true")),
-        PlainText::Integer => number().map(exact),
+        PlainText::Bool => text.parse().ok().map(Value::Bool),
+        PlainText::Integer => integer(text),
         // NaN and infinities are text in JSON rows, too.
-        PlainText::Float | PlainText::Float32 => number(),
+        PlainText::Float | PlainText::Float32 => return number().unwrap_or(stored),
         PlainText::Base64 => {
             let bytes = STANDARD.decode_to_vec(text).ok();
             bytes.map(|bytes| json!(format!("\\x{}", hex::encode(bytes))))
         }
-        PlainText::Date | PlainText::Time | PlainText::Timestamp | PlainText::TimestampTz => None,
+        PlainText::Date | PlainText::Time | PlainText::Timestamp | PlainText::TimestampTz => {
+            return stored;
+        }
     };
-    converted.unwrap_or(stored)
+    converted.unwrap_or_else(|| invalid_text(&stored))
+}
+
+/// A string that the sink cannot have written. It is quoted, or the host could take it for another
+/// spelling of the right value, such as `t` for `true`.
+fn invalid_text(stored: &Value) -> Value {
+    json!(stored.to_string())
+}
+
+/// `None` unless this is how the sink writes an integer.
+fn integer(text: &str) -> Option<Value> {
+    let number: serde_json::Number = text.parse().ok()?;
+    (!number.is_f64() && number.to_string() == text).then(|| exact(number.into()))
 }
 
 /// Integers above 2^53 become text.

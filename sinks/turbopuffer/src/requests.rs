@@ -4,12 +4,14 @@
 //! The batch is netted: it has each key only once. So the order in which requests arrive does not
 //! matter.
 
+mod embedding;
+mod lane;
+mod pipeline;
 mod probe;
 mod recovery;
 mod reuse;
 mod routing;
 mod suspects;
-mod transformed;
 mod writes;
 
 use std::rc::Rc;
@@ -21,6 +23,7 @@ use crate::encode::mismatch;
 use crate::schema::Table;
 use crate::screen::{self, Selection};
 use crate::sink::Turbopuffer;
+use crate::tenants::registry::PAGE;
 use crate::tenants::template;
 
 pub(crate) use writes::Loads;
@@ -29,8 +32,7 @@ use writes::{Input, Writes};
 /// The number of chunks that are grouped by tenant at once: 40 MiB by default.
 const JOINED_CHUNKS: usize = 10;
 
-/// The maximum number of rows whose vectors are computed at once, because all of these vectors are
-/// in memory.
+/// The maximum number of rows with transforms in one write, whose vectors are in memory together.
 const MAX_TRANSFORMED_ROWS: usize = 1024;
 
 /// What a batch has written.
@@ -60,9 +62,7 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
             send_chunks(sink, &mut writes, std::mem::take(&mut chunks), batch)?;
         }
         chunks.push(chunk);
-        // Embedding several chunks without reading a row could exceed the host's idle timeout.
-        let joins = table.tenant_column.is_some() && table.transforms.is_empty();
-        if !joins || chunks.len() == JOINED_CHUNKS {
+        if table.tenant_column.is_none() || chunks.len() == JOINED_CHUNKS {
             send_chunks(sink, &mut writes, std::mem::take(&mut chunks), batch)?;
         }
     }
@@ -114,18 +114,27 @@ fn send_chunks<'a, H: Http + Clock + Log, B: Batch>(
     let groups = routing::by_tenant(table, &chunk.columns()[column], &rows)?;
     writes.has_several_tenants |= groups.len() > 1;
     let tenants = groups.iter().map(|(tenant, _)| tenant.as_str());
-    sink.provision(table, &incarnation.name, tenants.collect())?;
-    for (tenant, rows) in &groups {
-        let mut namespaces = Vec::new();
-        for source in sources.iter().filter(|_| is_new) {
-            namespaces.push(if sink.is_routed(source)? {
-                template::namespace(source, tenant)
-            } else {
-                source.clone()
-            });
+    let mut missing = sink.missing_tenants(table, &incarnation.name, tenants.collect())?;
+    // Each page of namespaces gets its rows before the next is created. Only rows are progress for the host.
+    for page in groups.chunks(PAGE) {
+        let tenants = page.iter().map(|(tenant, _)| tenant.as_str());
+        let new = Vec::from_iter(tenants.filter(|tenant| missing.contains(tenant)));
+        if !new.is_empty() {
+            writes.finish(batch)?;
+            sink.create_namespaces(table, &incarnation.name, &new, &mut missing)?;
         }
-        let input = input(template::namespace(&incarnation.name, tenant));
-        send_rows(writes, table, &input, rows, &namespaces, batch)?;
+        for (tenant, rows) in page {
+            let mut namespaces = Vec::new();
+            for source in sources.iter().filter(|_| is_new) {
+                namespaces.push(if sink.is_routed(source)? {
+                    template::namespace(source, tenant)
+                } else {
+                    source.clone()
+                });
+            }
+            let input = input(template::namespace(&incarnation.name, tenant));
+            send_rows(writes, table, &input, rows, &namespaces, batch)?;
+        }
     }
     // This frees the joined chunk before the next one is built.
     writes.finish(batch)
@@ -149,9 +158,7 @@ fn send_rows<'a, H: Http + Clock + Log, B: Batch>(
         }
     } else {
         for part in rows.accepted.chunks(most.min(MAX_TRANSFORMED_ROWS)) {
-            transformed::send(writes, table, input, part, sources, batch)?;
-            // An interrupted batch should leave few embeddings unsaved.
-            writes.finish(batch)?;
+            writes.send_transformed(table, input, part, sources, batch)?;
         }
     }
     rows.keyed

@@ -18,6 +18,7 @@ use crate::inventory::Inventory;
 use crate::pointers::Pointers;
 use crate::requests;
 use crate::schema::{self, Table};
+use crate::schema_updates::SchemaState;
 use crate::tenants::registry::RegistryState;
 use crate::tenants::template;
 use crate::token_rate::TokenRate;
@@ -33,6 +34,7 @@ pub struct Turbopuffer<H> {
     pub(crate) document: ControlDocument,
     pub(crate) inventory: Inventory,
     pub(crate) registry_state: RegistryState,
+    pub(crate) schemas: SchemaState,
     pub(crate) token_rate: TokenRate,
     pub(crate) cleanup: CleanupState,
     /// The namespaces to which this instance has applied `pinning`.
@@ -87,6 +89,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             ),
             inventory: Inventory::default(),
             registry_state: RegistryState::new(&sink_id),
+            schemas: SchemaState::default(),
             token_rate: TokenRate::new(config.embedding_tokens_per_minute),
             cleanup: CleanupState::new(&config.retired_grace, config.tombstone_grace.as_deref())?,
             pinned: BTreeSet::new(),
@@ -140,6 +143,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         }
         if info.upper > info.lower {
             self.check_template(|view| info.snapshot_of.contains(&(view as u32)))?;
+            self.begin_schema_updates()?;
         }
         for table in &mut self.tables {
             template::detect_padding(table, next);
@@ -159,7 +163,11 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             }
         }
         self.is_long_snapshot = false;
-        convergent::write(self, batch, expected, next)
+        convergent::write(self, batch, expected, next)?;
+        if info.upper > info.lower {
+            self.continue_schema_updates();
+        }
+        Ok(())
     }
 }
 

@@ -8,51 +8,55 @@ use crate::schema::Table;
 use crate::transform::is_native;
 
 /// An estimate, because the sink has no tokenizer.
-pub(crate) const BYTES_PER_TOKEN: u32 = 4;
+const BYTES_PER_TOKEN: u32 = 4;
 
 /// turbopuffer truncates a longer text, so it costs no more.
 const MAX_NATIVE_TOKENS: u64 = 32_768;
+
+const NS_PER_MS: u64 = 1_000_000;
 
 /// One limit for all views. It lasts across batches.
 pub(crate) struct TokenRate {
     per_minute: Option<u32>,
     /// When the tokens that were spent so far are paid off, on the monotonic clock.
-    ready_ms: Cell<u64>,
+    ready_ns: Cell<u64>,
 }
 
 impl TokenRate {
     pub(crate) fn new(per_minute: Option<u32>) -> Self {
         Self {
             per_minute,
-            ready_ms: Cell::new(0),
+            ready_ns: Cell::new(0),
         }
     }
 
-    /// Waits until the first of `rows` may be embedded, and returns how many: about a second's worth.
+    /// Waits until the first of `rows` may be embedded, and returns how many, which is about a
+    /// second's worth, and the nanoseconds that they cost.
     pub(crate) fn admit(
         &self,
         clock: &impl Clock,
         table: &Table,
         chunk: &Chunk,
         rows: &[u32],
-    ) -> usize {
+    ) -> (usize, u64) {
         let Some(per_minute) = self.per_minute.map(u64::from) else {
-            return rows.len();
+            return (rows.len(), 0);
         };
         let (mut count, mut spent) = (0, 0);
         while count < rows.len() && spent * 60 < per_minute {
             spent += tokens(table, chunk, rows[count]);
             count += 1;
         }
-        let now_ms = clock.monotonic_ns() / 1_000_000;
-        let start_ms = self.ready_ms.get().max(now_ms);
-        if start_ms > now_ms {
-            clock.sleep_ms((start_ms - now_ms) as u32);
+        let now_ns = clock.monotonic_ns();
+        let start_ns = self.ready_ns.get().max(now_ns);
+        if start_ns - now_ns >= NS_PER_MS {
+            clock.sleep_ms(((start_ns - now_ns) / NS_PER_MS) as u32);
         }
         // A single huge row must not stall the sink beyond the service's window of a minute.
-        let cost_ms = (spent.min(per_minute) * 60_000).div_ceil(per_minute);
-        self.ready_ms.set(start_ms + cost_ms);
-        count
+        let cost = u128::from(spent.min(per_minute)) * u128::from(60_000 * NS_PER_MS);
+        let cost_ns = cost.div_ceil(per_minute.into()) as u64;
+        self.ready_ns.set(start_ns + cost_ns);
+        (count, cost_ns)
     }
 }
 

@@ -24,9 +24,13 @@ const ROWS_PER_PROBE: usize = 32;
 
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     /// Records a successful request.
-    pub(super) fn accepted(&mut self, write: &Write<'_>, rows: &[u32]) {
+    pub(super) fn accepted(&mut self, write: &Write<'_>, rows: &[u32], batch: &mut impl Batch) {
         write.row_limit(rows).succeeded(rows.len());
         let (chunk, place) = (&write.input.chunk, &write.input.place);
+        // This restarts the host's idle timeout. One row suffices, and those of a tenant are scattered.
+        if let [row, ..] = rows {
+            batch.acknowledge(chunk.position(*row as usize), 1);
+        }
         if place.is_new {
             let load = self.loads[chunk.view()]
                 .entry(place.name.clone())
@@ -64,7 +68,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             let body = self.body(write, part)?;
             match self.attempt(table, place, &body, first.take(), can_shrink) {
                 Ok(()) => {
-                    self.accepted(write, part);
+                    self.accepted(write, part, batch);
                     largest_accepted = largest_accepted.max(part.len());
                 }
                 Err(Trouble::NotProcessed(failure))

@@ -3,22 +3,29 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use mz_sink_guest::convergent::{Parts, Place, Rejections, Unsent, Window};
+use mz_sink_guest::convergent::{Parts, Place, Rejections, Unsent};
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log};
 
+use super::embedding::Embeddings;
+use super::lane::Lane;
+use super::pipeline::{Part, Queues};
+use super::reuse::Lookup;
 use super::suspects::Suspects;
 use crate::checkpoint::ControlDocument;
-use crate::client::{Client, Trouble, Writing};
+use crate::client::{Client, Querying, Trouble, Writing, Written};
 use crate::encode::{self, Made, Stamp};
 use crate::row_limit::RowLimit;
 use crate::schema::Table;
 use crate::sink::Turbopuffer;
-use crate::token_rate::{BYTES_PER_TOKEN, TokenRate};
+use crate::token_rate::TokenRate;
 use crate::vector::ColumnVectors;
 
 /// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
 /// guest's memory.
 const MAX_PULL_BYTES: u32 = 4 << 20;
+
+/// How long the responses of turbopuffer may go unread while the sink waits for embeddings.
+const OVERDUE_NS: u64 = 10_000_000_000;
 
 /// What a snapshot has written, by namespace.
 pub(crate) type Loads = BTreeMap<String, Load>;
@@ -47,7 +54,15 @@ pub(super) struct Writes<'a, H: Http> {
     pub(super) loads: Vec<Loads>,
     pub(super) has_several_tenants: bool,
     pub(super) token_rate: &'a TokenRate,
-    in_flight: Window<InFlight<'a, H::Exchange>>,
+    pub(super) queues: Queues<'a>,
+    pub(super) embeddings: Embeddings<'a, H::Exchange>,
+    /// Queries have their own lane, because they would wait behind the much slower writes.
+    pub(super) lookups: Lane<(Lookup<'a>, Querying<H::Exchange>)>,
+    lane: Lane<InFlight<'a, H::Exchange>>,
+    /// How many writes in `lane` are patches.
+    pub(super) patches: usize,
+    /// When an upsert last succeeded.
+    confirmed_ns: u64,
     /// Measured on the last body, so that the next one is allocated with the right size.
     bytes_per_row: usize,
     started: usize,
@@ -57,7 +72,6 @@ pub(super) struct Writes<'a, H: Http> {
 pub(super) struct Limits {
     pub(super) rows: usize,
     pub(super) bytes: usize,
-    pub(super) in_flight: usize,
     pub(super) pull_bytes: u32,
 }
 
@@ -99,10 +113,10 @@ pub(super) enum Content {
     Tombstones,
 }
 
-struct InFlight<'a, E> {
-    writing: Result<Writing<E>, Trouble>,
-    write: Write<'a>,
-    rows: Vec<u32>,
+/// A write to turbopuffer.
+pub(super) enum InFlight<'a, E> {
+    Upsert(Write<'a>, Vec<u32>, Result<Writing<E>, Trouble>),
+    Patch(Part<'a>, Result<Writing<E>, Trouble>),
 }
 
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
@@ -112,9 +126,6 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         generation: u64,
     ) -> Self {
         let (config, tables) = (&sink.config, &sink.tables);
-        // At most a minute of text, so that pacing stays below the host's idle timeout.
-        let tokens = config.embedding_tokens_per_minute.unwrap_or(u32::MAX);
-        let max_pull_bytes = tokens.saturating_mul(BYTES_PER_TOKEN).min(MAX_PULL_BYTES);
         Writes {
             client: &sink.client,
             document: &sink.document,
@@ -130,11 +141,15 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             limits: Limits {
                 rows: config.max_request_rows as usize,
                 bytes: config.max_request_bytes as usize,
-                in_flight: config.requests_in_flight as usize,
                 // JSON is at most about twice as large as columns.
-                pull_bytes: (config.max_request_bytes / 2).min(max_pull_bytes),
+                pull_bytes: (config.max_request_bytes / 2).min(MAX_PULL_BYTES),
             },
-            in_flight: Window::new(config.requests_in_flight as usize),
+            queues: Queues::default(),
+            embeddings: Embeddings::new(config.requests_in_flight as usize),
+            lane: Lane::new(config.requests_in_flight as usize),
+            lookups: Lane::new(config.requests_in_flight as usize),
+            patches: 0,
+            confirmed_ns: sink.client.host().monotonic_ns(),
             bytes_per_row: 0,
             started: 0,
             suspects: tables.iter().map(|_| Suspects::default()).collect(),
@@ -259,25 +274,55 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         batch: &mut B,
     ) -> Result<(), Unsent> {
         self.started += 1;
-        while let Some(oldest) = self.in_flight.excess() {
-            self.settle(oldest, batch)?;
-        }
-        self.in_flight.push(InFlight {
-            writing: self
-                .client
-                .start_write_of_rows(&write.input.place.name, body),
-            write: write.clone(),
-            rows: rows.to_vec(),
-        });
+        self.make_room(batch)?;
+        let bytes = body.len();
+        let writing = (self.client).start_write_of_rows(&write.input.place.name, body);
+        self.push(
+            InFlight::Upsert(write.clone(), rows.to_vec(), writing),
+            bytes,
+        );
         Ok(())
     }
 
-    /// Waits for all requests.
-    pub(super) fn finish<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
-        while let Some(oldest) = self.in_flight.pop() {
+    /// Waits until another write may start.
+    pub(super) fn make_room<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
+        while let Some(oldest) = self.lane.excess() {
             self.settle(oldest, batch)?;
         }
         Ok(())
+    }
+
+    pub(super) fn push(&mut self, request: InFlight<'a, H::Exchange>, bytes: usize) {
+        self.patches += usize::from(matches!(request, InFlight::Patch(..)));
+        self.lane.push(request, bytes);
+    }
+
+    /// Waits for the oldest write. Returns false if there is none.
+    pub(super) fn settle_oldest<B: Batch>(&mut self, batch: &mut B) -> Result<bool, Unsent> {
+        let Some(oldest) = self.lane.pop() else {
+            return Ok(false);
+        };
+        self.settle(oldest, batch).map(|()| true)
+    }
+
+    /// Reads all responses if no write has been confirmed for a while. Behind a slow embeddings service,
+    /// the lane would take too long to fill, and the host would see no progress.
+    pub(super) fn settle_overdue<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
+        let now_ns = self.client.host().monotonic_ns();
+        if now_ns.saturating_sub(self.confirmed_ns) >= OVERDUE_NS {
+            while self.settle_oldest(batch)? {}
+        }
+        Ok(())
+    }
+
+    /// Lets the upserts of a failed batch complete, so that its retry finds their vectors.
+    pub(super) fn let_writes_complete(&mut self) {
+        while let Some(request) = self.lane.pop() {
+            if let InFlight::Upsert(_, _, Ok(writing)) = request {
+                // The caller reports the first error.
+                let _ = writing.wait();
+            }
+        }
     }
 
     fn is_snapshot(&self) -> bool {
@@ -295,20 +340,33 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         request: InFlight<'a, H::Exchange>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let InFlight {
-            writing,
-            write,
-            rows,
-        } = request;
-        let written = match writing.and_then(Writing::wait) {
-            Ok(written) => written,
-            Err(trouble) => {
-                self.in_flight.shrink();
-                return self.recover(&write, &rows, trouble, batch);
+        match request {
+            InFlight::Upsert(write, rows, writing) => {
+                let response = writing.and_then(Writing::wait);
+                self.lane.adapt(response.is_ok());
+                match response {
+                    Ok(written) => self.check_written(&write, &rows, &written, batch),
+                    Err(trouble) => self.recover(&write, &rows, trouble, batch),
+                }
             }
-        };
-        self.in_flight.succeeded();
-        self.accepted(&write, &rows);
+            InFlight::Patch(part, writing) => {
+                self.patches -= 1;
+                let response = writing.and_then(Writing::wait);
+                self.lane.adapt(response.is_ok());
+                self.receive_patch(&part, response, batch)
+            }
+        }
+    }
+
+    fn check_written(
+        &mut self,
+        write: &Write<'a>,
+        rows: &[u32],
+        written: &Written,
+        batch: &mut impl Batch,
+    ) -> Result<(), Unsent> {
+        self.accepted(write, rows, batch);
+        self.confirmed_ns = self.client.host().monotonic_ns();
         // In a new namespace, only a repeated request finds documents that its condition skips.
         if write.input.place.is_new && written.rows_upserted() != rows.len() as u64 {
             return Err(Unsent::Error(Error::retryable(

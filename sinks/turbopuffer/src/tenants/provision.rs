@@ -20,6 +20,19 @@ use crate::sink::Turbopuffer;
 /// The limit for one incarnation. It bounds the memory of an instance, and the cost of a wrong column.
 const MAX_NAMESPACES: u64 = 100_000;
 
+/// Tenants whose namespaces are not known to exist.
+pub(crate) struct MissingTenants<'t> {
+    tenants: BTreeSet<&'t str>,
+    /// Those for which another request to create the namespace may still arrive.
+    pending: BTreeSet<String>,
+}
+
+impl MissingTenants<'_> {
+    pub(crate) fn contains(&self, tenant: &str) -> bool {
+        self.tenants.contains(tenant)
+    }
+}
+
 impl<H: Http + Clock + Log> Turbopuffer<H> {
     /// Records a new incarnation, which has no namespaces yet.
     pub(crate) fn register_incarnation(
@@ -32,24 +45,25 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             incarnation,
             &self.config.namespace,
             table.tenant_type,
+            Some(&self.schemas.of_new(table, incarnation)?),
             &[],
             0,
         )
     }
 
-    /// Ensures that each of these distinct tenants has a namespace. Known tenants cost no request.
-    pub(crate) fn provision(
+    /// Finds those of these distinct tenants that need a namespace, and fails if they are too many. Known
+    /// tenants cost no request.
+    pub(crate) fn missing_tenants<'t>(
         &self,
         table: &Table,
         incarnation: &str,
-        mut tenants: Vec<&str>,
-    ) -> Result<(), Error> {
+        mut tenants: Vec<&'t str>,
+    ) -> Result<MissingTenants<'t>, Error> {
         let (registry, name) = (self.registry(), |tenant: &str| {
             template::namespace(incarnation, tenant)
         });
         let mut created = self.registry_state.created.borrow_mut();
         tenants.retain(|tenant| !created.contains(&name(tenant)));
-        // The tenants for which another request to create the namespace may still arrive.
         let mut pending = BTreeSet::new();
         for part in tenants.chunks(PAGE) {
             for found in self.retried(|| registry.find(incarnation, part))? {
@@ -61,29 +75,26 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             }
         }
         tenants.retain(|tenant| !created.contains(&name(tenant)));
-        if tenants.is_empty() {
-            return Ok(());
+        if !tenants.is_empty() {
+            let added = tenants.len().saturating_sub(pending.len()) as u64;
+            if self.retried(|| registry.count(incarnation))? + added > MAX_NAMESPACES {
+                return Err(too_many(table));
+            }
         }
-        // Without this, a worker that outlives `retire` would leave registrations that nobody removes.
-        self.retried(|| self.confirm_epoch())?;
-        let added = tenants.len().saturating_sub(pending.len()) as u64;
-        if self.retried(|| registry.count(incarnation))? + added > MAX_NAMESPACES {
-            return Err(too_many(table));
-        }
-        for part in tenants.chunks(PAGE) {
-            self.create_namespaces(table, incarnation, part, &mut pending)?;
-            created.extend(part.iter().map(|tenant| name(tenant)));
-        }
-        Ok(())
+        let tenants = tenants.into_iter().collect();
+        Ok(MissingTenants { tenants, pending })
     }
 
-    fn create_namespaces(
+    /// Creates the namespaces of at most [`PAGE`] missing tenants.
+    pub(crate) fn create_namespaces(
         &self,
         table: &Table,
         incarnation: &str,
         tenants: &[&str],
-        pending: &mut BTreeSet<String>,
+        MissingTenants { pending, .. }: &mut MissingTenants<'_>,
     ) -> Result<(), Error> {
+        // Without this, a worker that outlives `retire` would leave registrations that nobody removes.
+        self.retried(|| self.confirm_epoch())?;
         let (registry, client, now_ms) =
             (self.registry(), &self.client, self.client.host().now_ms());
         self.retried(|| {
@@ -91,6 +102,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 incarnation,
                 &self.config.namespace,
                 table.tenant_type,
+                None,
                 tenants,
                 now_ms,
             )
@@ -112,6 +124,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         if self.retried(|| {
             registry.mark_created(incarnation, tenants, |it| pending.contains(it), now_ms)
         })? {
+            let mut created = self.registry_state.created.borrow_mut();
+            created.extend(tenants.iter().map(|tenant| name(tenant)));
             return Ok(());
         }
         // The incarnation was deleted while this worker was paused.

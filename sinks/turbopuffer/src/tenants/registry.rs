@@ -2,7 +2,7 @@
 //!
 //! | id | attributes |
 //! | --- | --- |
-//! | `snapshot/<sink id>/<incarnation>` | `incarnation`, `tenant_type`, `template` (empty once `retire` has started) |
+//! | `snapshot/<sink id>/<incarnation>` | `incarnation`, `tenant_type`, `template` (empty once `retire` has started), [`schema_progress`](crate::schema_updates) |
 //! | `tenant/<incarnation>/<tenant>` | `created`, `pending_since` |
 //!
 //! Sink id and incarnation are shortened digests. Queries filter only on ids, because a filter on an
@@ -67,6 +67,7 @@ impl Registration {
 struct Snapshot {
     incarnation: String,
     template: String,
+    schema_progress: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -162,7 +163,7 @@ impl<H: Http> Registry<'_, H> {
         )
     }
 
-    pub(super) fn count(&self, incarnation: &str) -> Result<u64, Error> {
+    pub(crate) fn count(&self, incarnation: &str) -> Result<u64, Error> {
         let query = json!({
             "aggregate_by": { "count": ["Count"] },
             "filters": range(&tenant_id(incarnation, ""), ""),
@@ -181,12 +182,14 @@ impl<H: Http> Registry<'_, H> {
         incarnation: &str,
         template: &str,
         tenant_type: Option<TenantType>,
+        schema_progress: Option<&str>,
         tenants: &[&str],
         now_ms: u64,
     ) -> Result<(), Error> {
         let id = self.snapshot_id(incarnation);
         let mut rows = vec![json!({
             "id": id, "incarnation": incarnation, "template": template, "tenant_type": tenant_type,
+            "schema_progress": schema_progress,
         })];
         let ids = tenant_ids(incarnation, tenants).into_iter();
         rows.extend(ids.map(|id| json!({ "id": id, "created": false, "pending_since": now_ms })));
@@ -197,6 +200,7 @@ impl<H: Http> Registry<'_, H> {
                 "incarnation": { "type": "string", "filterable": false },
                 "template": { "type": "string", "filterable": false },
                 "tenant_type": { "type": "string", "filterable": false },
+                "schema_progress": "string",
                 "created": "bool",
                 "pending_since": "uint",
             },
@@ -221,6 +225,32 @@ impl<H: Http> Registry<'_, H> {
         let written =
             self.write(json!({ "patch_rows": Vec::from_iter(tenants.iter().map(row)) }))?;
         Ok(written.rows_patched() == tenants.len() as u64)
+    }
+
+    pub(crate) fn schema_progress(&self, incarnation: &str) -> Result<Option<String>, Error> {
+        let filter = json!(["id", "Eq", self.snapshot_id(incarnation)]);
+        let found = self.query::<Snapshot>(filter, 1)?.pop();
+        Ok(found.and_then(|it| it.schema_progress))
+    }
+
+    /// Returns false if the stored value is not `before`.
+    pub(crate) fn replace_schema_progress(
+        &self,
+        incarnation: &str,
+        before: Option<&str>,
+        next: &str,
+    ) -> Result<bool, Error> {
+        let written = self.write(json!({
+            "patch_rows": [{ "id": self.snapshot_id(incarnation), "schema_progress": next }],
+            "patch_condition": ["schema_progress", "Eq", before],
+            "schema": { "schema_progress": "string" },
+        }))?;
+        Ok(written.rows_patched() == 1)
+    }
+
+    pub(crate) fn clear_schema_progress(&self, incarnation: &str) -> Result<(), Error> {
+        let row = json!({ "id": self.snapshot_id(incarnation), "schema_progress": null });
+        self.write(json!({ "patch_rows": [row] })).map(drop)
     }
 
     /// Keeps sink and readers from taking the tenants that an interrupted `retire` removed to be empty.

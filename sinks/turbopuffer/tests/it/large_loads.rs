@@ -153,7 +153,8 @@ fn failed_snapshots_are_deleted_before_the_first_commit() {
 #[test]
 fn each_text_is_embedded_once_across_crashes_retries_and_snapshots() {
     for endpoint in [SERVICE, "turbopuffer"] {
-        let world = World::embedding(endpoint);
+        let mut world = World::embedding(endpoint);
+        one_request_at_a_time(&mut world, 10);
         for writes in [3, 1, 1, 2, 1, 4] {
             world.crash_after(writes);
             world.write(snapshot(50)).unwrap_err();

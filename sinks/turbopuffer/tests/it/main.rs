@@ -1,6 +1,7 @@
 //! Tests the sink without a runtime, with responses that the tests choose.
 
 mod checkpoint;
+mod foreign_documents;
 mod incarnation;
 mod large_loads;
 mod maintenance;

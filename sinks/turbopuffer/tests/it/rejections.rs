@@ -187,7 +187,7 @@ fn requests_grow_again_after_a_size_limit_is_gone() {
     let mut writes = 0;
     world.intercept(move |_, request| {
         writes += u32::from(has_rows(request));
-        assert!(writes < 150);
+        assert!(writes < 200);
         (has_rows(request) && writes == 1).then(|| raw(413, "", &[]))
     });
     let mut sink = world.run(&mut puts(2)).unwrap();

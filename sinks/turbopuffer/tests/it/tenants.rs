@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod faults;
+mod pipeline;
 mod readers;
+mod schema_updates;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -388,6 +390,7 @@ fn embeddings_are_reused_from_a_single_namespace_and_from_a_failed_snapshot() {
     for endpoint in [SERVICE, "turbopuffer"] {
         let mut world = routed(World::embedding(endpoint));
         let rows = ["a 1 x", "b 1 yy", "c 1 zzz"];
+        one_request_at_a_time(&mut world, 1);
         world.settings["namespace"] = json!("docs");
         world.write(load(&rows[..1])).unwrap();
         world.settings["namespace"] = json!(TEMPLATE);

@@ -45,7 +45,7 @@ fn vectors() -> Value {
     json!({
         "vectors": {"place": {"dimensions": 2}},
         "distance_metric": "euclidean_squared",
-        "full_text_search": {"title": {"language": "english", "stemming": true}},
+        "full_text_search": {"title": {"language": "english", "max_token_length": 60, "k3": 4.5}},
     })
 }
 
@@ -66,7 +66,7 @@ fn a_column_of_numbers_is_declared_and_written_as_a_vector() {
         body["schema"]["title"],
         json!({
             "type": "string", "filterable": false,
-            "full_text_search": {"language": "english", "stemming": true},
+            "full_text_search": {"language": "english", "max_token_length": 60, "k3": 4.5},
         })
     );
     assert_eq!(rejected, []);
@@ -328,6 +328,22 @@ fn dimensions_are_requested_once_the_model_returns_another_size() {
 }
 
 #[test]
+fn an_openai_model_is_asked_for_base64() {
+    let (host, mut settings) = (FakeHost::default(), transform());
+    settings["transforms"][0]["model"] = json!("text-embedding-3-small");
+    let mut sink = opened(&host, settings, documents(), "A");
+    let vector = "AACAPwAAAMA=";
+    let response = answer(200, json!({"data": [{"index": 0, "embedding": vector}]}));
+    host.answers(kept(&[])).answers(response);
+    host.answers(upserted(1)).answers(patched(1));
+    sink.write(&mut changes(rows(&["one"], &["{}"]), 1), Some("A"), "B")
+        .unwrap();
+    let requests = host.requests();
+    assert_eq!(requests[1].1["encoding_format"], "base64");
+    assert_eq!(requests[2].1["upsert_columns"]["meaning"], json!([vector]));
+}
+
+#[test]
 fn a_rejected_dimensions_parameter_causes_no_dead_letters() {
     let (host, mut settings) = (FakeHost::default(), transform());
     settings["transforms"][0]["model"] = json!("text-embedding-3-small");
@@ -372,6 +388,10 @@ fn settings_that_cannot_be_are_refused() {
             "1 to 10752",
         ),
         (json!({"full_text_search": {"id": true}}), "no view has"),
+        (
+            json!({"full_text_search": {"title": {"k2": 1}}}),
+            "unknown option `k2` for `title`",
+        ),
         (json!({"full_text_search": {"n": true}}), "not a string"),
         (
             with(json!({"attribute": "title"})),

@@ -3,12 +3,9 @@
 
 use std::ffi::OsStr;
 
-use axum::routing::post;
-use axum::{Json, Router};
 use e2e::{API_KEY, API_KEY_VARIABLE, Ended, Host, PATIENCE, World, edited};
 use official_clients::Language;
 use serde_json::{Value, json};
-use tokio::net::TcpListener;
 
 const GUIDE: &str = include_str!("../../../../../sinks/turbopuffer/GUIDE.md");
 const READERS: &str = concat!(
@@ -34,19 +31,6 @@ async fn run(world: &World, config: &str, command: &str) -> Ended {
     ];
     let host = Host::start_from(folder, &arguments, folder, &variables).unwrap();
     host.end(PATIENCE).await.unwrap()
-}
-
-/// Embeds texts as bags of words.
-async fn embed(Json(request): Json<Value>) -> Json<Value> {
-    let texts = request["input"].as_array().unwrap().iter().enumerate();
-    let data = texts.map(|(index, text)| {
-        let mut vector = vec![0; 256];
-        for word in text.as_str().unwrap().split(' ') {
-            vector[usize::from(word.bytes().fold(0, u8::wrapping_add))] += 1;
-        }
-        json!({ "index": index, "embedding": vector })
-    });
-    Json(json!({ "data": Value::from_iter(data) }))
 }
 
 /// The simulator cannot compute the view of chunks, so it gets PostgreSQL's result as a table.
@@ -87,22 +71,8 @@ async fn the_search_guide_works() {
     };
     let world = World::simulated(options).await.unwrap();
     create_views(&world).await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let openai = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(
-        axum::serve(listener, Router::new().route("/v1/embeddings", post(embed))).into_future(),
-    );
-    let url = world.turbopuffer.url();
-    let guide = GUIDE
-        .replace("https://api.openai.com", &openai)
-        .replace("https://aws-us-east-1.turbopuffer.com", &url);
-    let base_url = format!("base_url = '{url}'");
-
-    let config = edited(
-        blocks(&guide, "toml")[0],
-        "region = \"aws-us-east-1\"",
-        &base_url,
-    );
+    let guide = GUIDE.replace("http://127.0.0.1:7070", &world.turbopuffer.url());
+    let config = blocks(&guide, "toml")[0];
     for line in blocks(&guide, "sh")[0].lines() {
         let command = line
             .strip_prefix("mz-wasm-sink ")
@@ -110,7 +80,7 @@ async fn the_search_guide_works() {
             .split('#')
             .next()
             .unwrap();
-        let ended = run(&world, &config, command).await;
+        let ended = run(&world, config, command).await;
         assert_eq!(ended.code, Some(0), "{command}: {}", ended.output);
         if command == "check" {
             for columns in ["`price`", "`created`", "`tags`, `allowed_users`"] {
@@ -123,11 +93,7 @@ async fn the_search_guide_works() {
         }
     }
 
-    let program = edited(
-        &blocks(&guide, "python").concat(),
-        "region=\"aws-us-east-1\"",
-        &base_url,
-    );
+    let program = blocks(&guide, "python").concat();
     let environment = [
         ("PYTHONPATH", READERS),
         ("PYTHONDONTWRITEBYTECODE", "1"),

@@ -185,7 +185,7 @@ async fn an_error_in_the_view_has_advice_for_verify() {
     assert!(!ended.output.contains("on_view_error"), "{}", ended.output);
 }
 
-/// No write of the sink replaces a document with another id.
+/// A repair deletes a copy under another id, but no write of the sink replaces a newer document.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repair_that_does_not_reach_every_row_is_no_success() {
     let world = World::start().await.unwrap();
@@ -202,6 +202,10 @@ async fn a_repair_that_does_not_reach_every_row_is_no_success() {
     fields["id"] = json!("77");
     let foreign = json!({ "upsert_rows": [copy] });
     asked(&world, "POST", &committed.namespace, &foreign).await;
+    let repaired = verify(&world, &component, &["--repair", "--yes"]).await;
+    assert!(repaired.says("now matches"), "{}", repaired.output);
+    let newer = json!({ "patch_rows": [{ "id": "1", "v": "other", "mz_timestamp": 1_u64 << 52 }] });
+    asked(&world, "POST", &committed.namespace, &newer).await;
     let repaired = verify(&world, &component, &["--repair", "--yes"]).await;
     repaired.assert(1, &["the target still differs", "`resnapshot`"]);
 }

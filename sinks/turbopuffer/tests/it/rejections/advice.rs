@@ -96,7 +96,12 @@ fn advice_is_a_sentence_of_its_own() {
 fn a_wrong_path_and_a_rejected_encryption_key_name_their_settings() {
     let mut world = World::new(json!({}));
     world.settings["base_url"] = json!(format!("{}/v2", world.server.url()));
-    let failure = permanent(world.write(snapshot(1)));
+    let context = mz_sink_guest::Context {
+        sink_id: "sink-1".into(),
+        config: config(world.settings.clone()),
+        views: vec![titled()],
+    };
+    let failure = permanent(turbopuffer_sink::Turbopuffer::open(&world, context).map(drop));
     assert!(failure.message.contains(". Check `base_url`"), "{failure}");
 
     let world = World::new(json!({"encryption": {"key_name": "bad"}}));

@@ -198,6 +198,12 @@ impl World {
     }
 }
 
+/// Makes the sink store the vectors of one request before it asks for more, so that a crash loses none.
+pub fn one_request_at_a_time(world: &mut World, texts: u32) {
+    world.settings["requests_in_flight"] = json!(1);
+    world.settings["transforms"][0]["batch_texts"] = json!(texts);
+}
+
 pub fn titled() -> View {
     view(
         "v",

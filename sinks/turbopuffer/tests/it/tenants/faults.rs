@@ -35,7 +35,12 @@ fn at_each_request(test: impl Fn(&World, usize) -> bool) {
 
 /// Runs `event` before a request. If the worker `dies`, that request is the last one to arrive. The result
 /// becomes true when the request is reached.
-fn before_request(world: &World, request: usize, dies: bool, event: fn(&World)) -> Rc<Cell<bool>> {
+pub fn before_request(
+    world: &World,
+    request: usize,
+    dies: bool,
+    event: fn(&World),
+) -> Rc<Cell<bool>> {
     let (is_reached, mut count) = (Rc::new(Cell::new(false)), 0);
     let shared = is_reached.clone();
     world.intercept(move |world, _| {

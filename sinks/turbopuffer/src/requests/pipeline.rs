@@ -1,0 +1,156 @@
+//! Moves rows with transforms through their stages. Each stage has many requests in flight, whatever
+//! namespaces the rows belong to.
+//!
+//! ```text
+//!  part ─► reuse ──────────────────► embed ──────────────────────► write
+//!          (a patch, or a lookup     (texts of all parts share     (once the part has
+//!           in each source)           requests to the service)      all its vectors)
+//! ```
+//!
+//! A batch has each key once, so only the stages of one part need an order. A response queues the next
+//! step of its parts. Later stages run first, and a step waits for room in its [lane](super::lane), so the
+//! lanes bound the vectors in memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use mz_sink_guest::convergent::Unsent;
+use mz_sink_guest::{Batch, Clock, Http, Log, Op};
+
+use super::reuse::Lookup;
+use super::writes::{Input, Writes};
+use crate::encode::{self, Made};
+use crate::schema::Table;
+use crate::transform::is_native;
+
+/// Rows of one chunk for one namespace, which are written together.
+pub(super) struct Part<'a> {
+    pub(super) table: &'a Table,
+    pub(super) input: Rc<Input>,
+    pub(super) rows: Vec<u32>,
+    /// The vectors that they have so far.
+    pub(super) made: Made,
+}
+
+impl Part<'_> {
+    /// Other rows of the same chunk and namespace, without vectors.
+    pub(super) fn with_rows(&self, rows: Vec<u32>) -> Self {
+        Self {
+            table: self.table,
+            input: self.input.clone(),
+            rows,
+            made: Made::new(),
+        }
+    }
+}
+
+pub(super) enum Step<'a> {
+    Patch(Part<'a>),
+    Lookup(Lookup<'a>),
+    Embed(Part<'a>),
+    /// Waits for the service, so that rows are not held back while the sink waits for its token rate.
+    AwaitEmbeddings,
+}
+
+/// The work that has no request in flight.
+#[derive(Default)]
+pub(super) struct Queues<'a> {
+    /// Parts with all their vectors. A row without an entry in `made` was rejected.
+    pub(super) writable: VecDeque<Part<'a>>,
+    pub(super) steps: VecDeque<Step<'a>>,
+}
+
+impl<'a, H: Http + Clock + Log> Writes<'a, H> {
+    /// Starts to send rows of a view with transforms. A document whose source columns have not changed
+    /// keeps its vectors. `sources` has the namespaces whose embeddings a snapshot can reuse.
+    pub(super) fn send_transformed<B: Batch>(
+        &mut self,
+        table: &'a Table,
+        input: &Rc<Input>,
+        rows: &[u32],
+        sources: &[String],
+        batch: &mut B,
+    ) -> Result<(), Unsent> {
+        let is_delete = |row: &u32| input.chunk.op(*row as usize) == Op::Delete;
+        let (deletes, rows): (Vec<u32>, _) = rows.iter().copied().partition(is_delete);
+        self.send(table, input, &deletes, Rc::default(), batch)?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let part = Part {
+            table,
+            input: input.clone(),
+            rows,
+            made: Made::new(),
+        };
+        self.queues.steps.push_back(if input.place.is_new {
+            Step::Lookup(Lookup::new(part, sources))
+        } else if table.transforms.iter().any(is_native) {
+            // A patch of an embedded attribute would have to embed it again.
+            Step::Lookup(Lookup::new(part, std::slice::from_ref(&input.place.name)))
+        } else {
+            Step::Patch(part)
+        });
+        self.run_queued(batch)
+    }
+
+    /// Waits until all rows that were sent so far are written or rejected.
+    pub(super) fn finish<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
+        loop {
+            self.run_queued(batch)?;
+            if let Some(oldest) = self.lookups.pop() {
+                self.receive_lookup(oldest)?;
+                continue;
+            }
+            // The responses to patches can still fill a request for embeddings.
+            if self.patches == 0 && (self.embeddings.seal() || self.settle_embeddings(batch)?) {
+                continue;
+            }
+            if !self.settle_oldest(batch)? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns when nothing is queued, except for texts that do not fill a request.
+    fn run_queued<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
+        loop {
+            if let Some(part) = self.queues.writable.pop_front() {
+                self.write_part(part, batch)?;
+            } else if self.embeddings.has_sealed() {
+                self.request_embeddings(batch)?;
+            } else {
+                match self.queues.steps.pop_front() {
+                    Some(Step::Patch(part)) => self.start_patch(part, batch)?,
+                    Some(Step::Lookup(lookup)) => self.start_lookup(lookup)?,
+                    Some(Step::Embed(part)) => self.queue_texts(part),
+                    Some(step @ Step::AwaitEmbeddings) => {
+                        if self.settle_embeddings(batch)? {
+                            self.queues.steps.push_front(step);
+                        }
+                        self.settle_overdue(batch)?;
+                    }
+                    None => return Ok(()),
+                }
+            }
+        }
+    }
+
+    fn write_part<B: Batch>(&mut self, part: Part<'a>, batch: &mut B) -> Result<(), Unsent> {
+        let (table, input, made) = (part.table, &part.input, Rc::new(part.made));
+        // A request has a vector column for all of its rows or for none.
+        let (mut groups, mut rejected) = (BTreeMap::<u32, Vec<u32>>::new(), Vec::new());
+        for row in part.rows {
+            if made.contains_key(&row) {
+                let columns = encode::native_columns(&made, row);
+                groups.entry(columns).or_default().push(row);
+            } else {
+                rejected.push(row);
+            }
+        }
+        self.hide(table, input, &rejected, batch)?;
+        groups
+            .values()
+            .try_for_each(|rows| self.send(table, input, rows, made.clone(), batch))
+    }
+}

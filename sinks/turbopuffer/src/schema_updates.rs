@@ -1,0 +1,276 @@
+//! Applies a changed schema, such as a new column in `filterable`, to namespaces that get no writes.
+//!
+//! Every write has the schema, but only for its own namespace. So the sink visits the tenants in the order
+//! of their digests, a page after each commit and more during maintenance. The registry records how far it
+//! has come, and a restart continues there.
+//!
+//! That record is replaced by compare-and-set. A worker that loses has raced with another, which may have
+//! declared a different schema, so it clears the record and the pass starts again.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use mz_sink_guest::convergent::digest;
+use mz_sink_guest::{Clock, Error, Http, Level, Log, StoredView};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::client::{Trouble, Writing};
+use crate::schema::Table;
+use crate::sink::Turbopuffer;
+use crate::tenants::registry::PAGE;
+use crate::tenants::template;
+
+/// A page has this many tenants for each request in flight, and so takes about five seconds.
+const ROUNDS_PER_PAGE: usize = 32;
+
+/// Writes wait during maintenance, so it starts no further page after this time.
+const BUDGET_NS: u64 = 60_000_000_000;
+
+/// What an instance knows of the schemas of its namespaces.
+#[derive(Default)]
+pub(crate) struct SchemaState {
+    /// By incarnation, as stored in the registry.
+    progress: RefCell<BTreeMap<String, Option<String>>>,
+    /// Single namespaces that have the schema.
+    current: RefCell<BTreeSet<String>>,
+}
+
+/// How far a schema has been applied to the tenants of an incarnation. It is stored as JSON.
+#[derive(Default, Serialize, Deserialize)]
+struct Progress {
+    /// A digest of the schema.
+    schema: String,
+    /// The last tenant that was visited, which is empty at first. `None` after the last one.
+    after: Option<String>,
+    visited: u64,
+    /// The namespaces that responded with 400.
+    rejected: u64,
+}
+
+impl Progress {
+    fn complete(table: &Table) -> Self {
+        Self {
+            schema: digest(&table.schema)[..16].to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// The stored progress if it is about this schema, and otherwise the start.
+    fn of(table: &Table, stored: Option<&str>) -> Self {
+        let start = Self {
+            after: Some(String::new()),
+            ..Self::complete(table)
+        };
+        let stored = stored.and_then(|json| serde_json::from_str::<Self>(json).ok());
+        stored
+            .filter(|stored| stored.schema == start.schema)
+            .unwrap_or(start)
+    }
+}
+
+impl SchemaState {
+    /// Returns the record for a new incarnation, all of whose namespaces will have the schema.
+    pub(crate) fn of_new(&self, table: &Table, incarnation: &str) -> Result<String, Error> {
+        let record = serde_json::to_string(&Progress::complete(table))?;
+        let mut progress = self.progress.borrow_mut();
+        progress.insert(incarnation.to_owned(), Some(record.clone()));
+        Ok(record)
+    }
+}
+
+impl<H: Http + Clock + Log> Turbopuffer<H> {
+    /// Records a changed schema before rows carry it to some tenants, in case it is changed back.
+    pub(crate) fn begin_schema_updates(&self) -> Result<(), Error> {
+        for (table, incarnation) in self.loaded_views() {
+            if self.registry().template_of(&incarnation)?.is_some() {
+                self.set_progress(&incarnation, &self.progress(table, &incarnation)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Updates a page of each view's tenants. It follows a commit, so a failure is only a warning.
+    pub(crate) fn continue_schema_updates(&self) {
+        for (table, incarnation) in self.loaded_views() {
+            let is_known = self.schemas.progress.borrow().contains_key(&incarnation);
+            if is_known && let Err(error) = self.update_page(table, &incarnation) {
+                self.client.host().log(
+                    Level::Warn,
+                    "failed to update the schema of tenants; the next commit continues",
+                    &[("view", &table.view), ("error", &error.to_string())],
+                );
+            }
+        }
+    }
+
+    /// Updates as many namespaces as maintenance has time for.
+    pub(crate) fn update_schemas(&self) -> Result<(), Error> {
+        let host = self.client.host();
+        let deadline_ns = host.monotonic_ns().saturating_add(BUDGET_NS);
+        // A stale worker may have cleared a record.
+        self.schemas.progress.take();
+        for (table, name) in self.loaded_views() {
+            if self.registry().template_of(&name)?.is_some() {
+                while self.update_page(table, &name)? && host.monotonic_ns() < deadline_ns {}
+            } else if self.lacks_schema(table, &name) {
+                let declared = self.client.declare(&name, table);
+                declared.map_err(Trouble::of_idempotent)?;
+                let fields = [("namespace", name.as_str())];
+                host.log(Level::Info, "updated the schema of a namespace", &fields);
+            }
+        }
+        Ok(())
+    }
+
+    /// A warning if some namespaces of a view lack the configured schema.
+    pub(crate) fn schema_warning(&self, view: &str) -> Result<Option<String>, Error> {
+        let Some((table, name)) = self.loaded_views().find(|(table, _)| table.view == view) else {
+            return Ok(None);
+        };
+        let (is_pending, rejected) = if self.registry().template_of(&name)?.is_some() {
+            let progress = self.progress(table, &name)?;
+            (progress.after.is_some(), progress.rejected)
+        } else {
+            (self.lacks_schema(table, &name), 0)
+        };
+        Ok(if is_pending {
+            Some(format!(
+                "the configured schema has not reached every namespace of `{view}`, so filters on new or \
+                 newly filterable attributes may fail; `mz-wasm-sink run` applies it"
+            ))
+        } else {
+            (rejected > 0).then(|| {
+                format!(
+                    "{rejected} namespaces of `{view}` rejected the configured schema; run \
+                     `mz-wasm-sink resnapshot` to load them with it"
+                )
+            })
+        })
+    }
+
+    /// The views with their active incarnations, except those that a snapshot must replace first.
+    fn loaded_views(&self) -> impl Iterator<Item = (&Table, String)> {
+        let stored = StoredView::all(self.control.text());
+        let views = self.tables.iter().zip(self.control.incarnations().active);
+        views.filter_map(move |(table, active)| {
+            let is_replaced = |it: &StoredView| it.name == table.view && it.needs_snapshot;
+            Some((table, active?)).filter(|_| !stored.iter().any(is_replaced))
+        })
+    }
+
+    /// Whether a single namespace lacks an attribute, or differs in what is filterable. If its metadata
+    /// cannot be read, the next maintenance asks again.
+    fn lacks_schema(&self, table: &Table, namespace: &str) -> bool {
+        if self.schemas.current.borrow().contains(namespace) {
+            return false;
+        }
+        let metadata = self.client.metadata(namespace).unwrap_or_default();
+        let Some(stored) = metadata["schema"].as_object() else {
+            return false;
+        };
+        let wanted: Map<String, Value> = serde_json::from_str(&table.schema).unwrap_or_default();
+        let differs = wanted.iter().any(|(name, entry)| {
+            stored.get(name).is_none_or(|stored| {
+                let both = entry["filterable"]
+                    .as_bool()
+                    .zip(stored["filterable"].as_bool());
+                both.is_some_and(|(wanted, stored)| wanted != stored)
+            })
+        });
+        if !differs {
+            self.schemas.current.borrow_mut().insert(namespace.into());
+        }
+        differs
+    }
+
+    /// Declares the schema in the next page of tenants. Returns whether more remain.
+    fn update_page(&self, table: &Table, incarnation: &str) -> Result<bool, Error> {
+        let mut progress = self.progress(table, incarnation)?;
+        let Some(after) = progress.after.clone() else {
+            return Ok(false);
+        };
+        if !self.set_progress(incarnation, &progress)? {
+            return Ok(false);
+        }
+        let (client, host) = (&self.client, self.client.host());
+        let limit = (self.config.requests_in_flight as usize * ROUNDS_PER_PAGE).min(PAGE);
+        let page = self.registry().page(incarnation, &after, limit)?;
+        // A namespace that is not marked as created may exist too.
+        let tenants = Vec::from_iter(page.iter().map(|it| it.tenant()));
+        let name = |tenant: &str| template::namespace(incarnation, tenant);
+        let start = |tenant: &&str| client.start_declare(&name(tenant), table);
+        let declared = client.pipeline(&tenants, start, |tenant, writing| {
+            match writing.and_then(Writing::wait) {
+                Ok(_) | Err(Trouble::NoNamespace(_)) => {}
+                Err(Trouble::BadRequest(failure) | Trouble::SchemaConflict(failure)) => {
+                    progress.rejected += 1;
+                    let message = "a namespace rejected the configured schema: run \
+                                   `mz-wasm-sink resnapshot` to load it with that schema";
+                    // The server's message may quote a stored value.
+                    let fields = [("namespace", &*name(tenant)), ("code", &*failure.code)];
+                    host.log(Level::Warn, message, &fields);
+                }
+                Err(trouble) => return Err(trouble),
+            }
+            progress.visited += 1;
+            progress.after = Some((*tenant).to_owned());
+            Ok(())
+        });
+        if declared.is_ok() && page.len() < limit {
+            progress.after = None;
+        }
+        let is_recorded = self.set_progress(incarnation, &progress)?;
+        declared.map_err(Trouble::of_idempotent)?;
+        let message = match progress.after {
+            None if is_recorded => "updated the schema of all tenants",
+            _ => "updating the schema of tenants",
+        };
+        let visited = progress.visited.to_string();
+        let total = self.registry().count(incarnation)?.to_string();
+        let fields = [
+            ("view", &*table.view),
+            ("done", &visited),
+            ("total", &total),
+        ];
+        host.log(Level::Info, message, &fields);
+        Ok(is_recorded && progress.after.is_some())
+    }
+
+    fn stored_progress(&self, incarnation: &str) -> Result<Option<String>, Error> {
+        let mut known = self.schemas.progress.borrow_mut();
+        if !known.contains_key(incarnation) {
+            let stored = self.registry().schema_progress(incarnation)?;
+            known.insert(incarnation.to_owned(), stored);
+        }
+        Ok(known[incarnation].clone())
+    }
+
+    fn progress(&self, table: &Table, incarnation: &str) -> Result<Progress, Error> {
+        let stored = self.stored_progress(incarnation)?;
+        Ok(Progress::of(table, stored.as_deref()))
+    }
+
+    /// Returns false if another worker has changed the record, which is then cleared.
+    fn set_progress(&self, incarnation: &str, progress: &Progress) -> Result<bool, Error> {
+        let (before, next) = (
+            self.stored_progress(incarnation)?,
+            serde_json::to_string(progress)?,
+        );
+        if before.as_ref() == Some(&next) {
+            return Ok(true);
+        }
+        // The outcome of a failed request is unknown.
+        self.schemas.progress.borrow_mut().remove(incarnation);
+        let registry = self.registry();
+        let is_replaced =
+            registry.replace_schema_progress(incarnation, before.as_deref(), &next)?;
+        if is_replaced {
+            let mut known = self.schemas.progress.borrow_mut();
+            known.insert(incarnation.to_owned(), Some(next));
+        } else {
+            registry.clear_schema_progress(incarnation)?;
+        }
+        Ok(is_replaced)
+    }
+}
