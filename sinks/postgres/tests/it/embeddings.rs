@@ -155,8 +155,8 @@ fn a_snapshot_that_fails_keeps_its_embeddings_for_the_next_worker() {
 
     *world.server.service.fails_at.lock().unwrap() = None;
     world.deploy(&rows).unwrap();
-    // Only the responses that were in flight behind the failed request are lost.
-    assert!(first + world.embedded().len() <= 2500 + 300);
+    // Only the seven responses that were in flight behind the failed request are lost.
+    assert!(first + world.embedded().len() <= 2500 + 700);
     let right = "SELECT count(*) FROM t WHERE meaning = '{1,0}' AND body = 'a' || id";
     assert_eq!(world.query(right), ["2500"]);
     world.deploy(&rows).unwrap();

@@ -202,8 +202,8 @@ async fn a_repair_that_does_not_reach_every_row_is_no_success() {
     fields["id"] = json!("77");
     let foreign = json!({ "upsert_rows": [copy] });
     asked(&world, "POST", &committed.namespace, &foreign).await;
-    let repaired = verify(&world, &component, &["--repair", "--yes"]).await;
-    assert!(repaired.says("now matches"), "{}", repaired.output);
+    let deleted = verify(&world, &component, &["--repair", "--yes"]).await;
+    assert!(deleted.says("now matches"), "{}", deleted.output);
     let newer = json!({ "patch_rows": [{ "id": "1", "v": "other", "mz_timestamp": 1_u64 << 52 }] });
     asked(&world, "POST", &committed.namespace, &newer).await;
     let repaired = verify(&world, &component, &["--repair", "--yes"]).await;
