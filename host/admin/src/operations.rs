@@ -83,6 +83,12 @@ pub trait Operations: Send + Sync + 'static {
         Box::pin(async { Ok(Value::Null) })
     }
 
+    /// The failure of a sink that was removed because its first deployment failed. Internal.
+    #[doc(hidden)]
+    fn undeployed_failure(&self, _: &Name) -> Option<serde_json::Value> {
+        None
+    }
+
     /// Whether [`Self::recover`] accepts this sink although another process runs it.
     #[doc(hidden)]
     fn runs_elsewhere(&self, _name: &Name) -> bool {

@@ -56,7 +56,7 @@ impl Problem {
     #[doc(hidden)]
     pub fn cannot_recover() -> Self {
         let text = "this token can list dead letters, but cannot show, replay or discard them, \
-                    verify or resnapshot; ask the operator for the tenant's `recovery_token`";
+                    show a failure, verify or resnapshot; ask the operator for the tenant's `recovery_token`";
         Self::new(StatusCode::FORBIDDEN, "read-only", text)
     }
 

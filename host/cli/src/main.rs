@@ -14,6 +14,7 @@ mod format;
 mod help;
 mod output;
 mod progress;
+mod reader;
 mod signals;
 mod telemetry;
 #[cfg(test)]
@@ -160,6 +161,10 @@ fn main() -> ExitCode {
     let matches = matches.unwrap_or_else(|error| help::explained(error).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     signals::survive_long_files();
+    let invocation = Invocation::new(&matches);
+    reader::set(invocation.audience());
+    let is_server = matches!(arguments.command, Command::Serve(_));
+    output::name_sinks_in_log(is_server);
     let format = match &arguments.command {
         Command::Run(run) => run.log_format,
         Command::Serve(serve) => serve.log_format,
@@ -180,9 +185,7 @@ fn main() -> ExitCode {
         Command::Rollback(arguments) => commands::remote::rollback(&arguments),
         Command::Remove(arguments) => commands::remote::remove(&arguments),
         Command::Inspect(arguments) => commands::inspect::run(&arguments),
-        Command::Check(arguments) => {
-            commands::check::run(&arguments, Invocation::new(&matches).audience())
-        }
+        Command::Check(arguments) => commands::check::run(&arguments),
         Command::Tail(arguments) => commands::tail::run(&arguments),
         Command::Verify(arguments) => commands::verify::run(&arguments),
         Command::Sinks(arguments) => commands::remote::list(&arguments),
@@ -221,7 +224,6 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let invocation = Invocation::new(&matches);
             let error = error.for_audience(&invocation.audience());
             report(&error, format);
             if format == LogFormat::Text {

@@ -29,6 +29,16 @@ pub fn one_line(text: &str) -> String {
     line
 }
 
+/// Hides the segments of a URL's path that are long enough to be a token, as in Slack's webhooks.
+/// Internal.
+#[doc(hidden)]
+pub fn without_tokens(url: &str) -> String {
+    let is_token = |segment: &str| segment.len() >= 20 && segment.contains(char::is_uppercase);
+    let segments = url.split('/').enumerate();
+    let shown = segments.map(|(at, it)| if at > 2 && is_token(it) { "HIDDEN" } else { it });
+    Vec::from_iter(shown).join("/")
+}
+
 /// JSON that means the same and cannot control a terminal. Newlines between values stay.
 pub fn json(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());

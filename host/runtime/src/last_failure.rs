@@ -79,6 +79,15 @@ pub fn remove_served(folder: &Path) -> Result<(), Failure> {
     remove_at(&folder.join(failure_file::SERVED))
 }
 
+/// Reads and deletes the last failure of a served sink that has this state folder.
+pub fn take_served(folder: &Path) -> Option<LastFailure> {
+    let failure = read_at(&folder.join(failure_file::SERVED)).ok()?;
+    if let Err(error) = remove_served(folder) {
+        tracing::warn!("{error}");
+    }
+    failure
+}
+
 fn remove_at(path: &Path) -> Result<(), Failure> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

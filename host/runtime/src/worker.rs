@@ -294,6 +294,13 @@ impl Worker {
             sink = self.deployment.sink()?;
         };
         drop(stale_watch);
+        let last = self.progress.snapshot();
+        if let Outcome::Failed(SessionError::SinkPermanent(call)) = &outcome
+            && call.failure.code == "snapshot-needs-clear"
+            && (last.rows_committed, last.retries) == (first.rows_committed, first.retries)
+        {
+            state.withdraw(last.committed > 0);
+        }
         if outcome == Outcome::Finished {
             self.deployment.failures().committed();
         }

@@ -84,10 +84,12 @@ impl FromRequestParts<Admin> for Visible {
         let Path(SinkPath { tenant, sink }) =
             path.map_err(|error| Problem::bad_request("path", error))?;
         let name = Name { tenant, sink };
+        let is_undeployed = parts.uri.path().ends_with("/failure")
+            && admin.operations.undeployed_failure(&name).is_some();
         let sink_id = match admin.fleet.get(&name) {
             _ if !caller.scope.has(&name) => return Err(Problem::unknown_sink()),
             Some(record) => record.sink_id.clone(),
-            None if admin.operations.runs_elsewhere(&name) => {
+            None if is_undeployed || admin.operations.runs_elsewhere(&name) => {
                 format!("{}.{}", name.tenant, name.sink)
             }
             None => return Err(Problem::unknown_sink()),
@@ -221,6 +223,10 @@ pub(super) async fn dead_letter(sink: Recoverable, Path(path): Path<DeadLetterPa
 pub(super) async fn last_failure(sink: Recoverable) -> Response {
     sink.require_values()?;
     let Visible { admin, audited, .. } = &sink.0;
+    if let Some(failure) = admin.operations.undeployed_failure(&audited.name) {
+        audited.log_start("show-failure");
+        return Ok(Json(failure));
+    }
     if admin.fleet.get(&audited.name).is_none() {
         let text = "another pod runs this sink, and only that one has its last failure; \
                     try again, or run the command in that pod";

@@ -138,12 +138,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         skip_target: to.is_none(),
         ..CheckOptions::default()
     };
-    let checked = check::print(
-        &sink,
-        derived.config,
-        options,
-        check::Printer::new(false, Default::default()),
-    );
+    let checked = check::print(&sink, derived.config, options, false);
     let next = if checked.is_ok() {
         "Start the sink with: mz-wasm-sink run"
     } else {

@@ -77,6 +77,10 @@ const ALIASES: [(&str, Option<&str>, Option<&str>); 9] = [
 /// A longer first clause is split after its subject.
 const SUMMARY_WIDTH: usize = 80;
 
+fn is_operators(setting: &str) -> bool {
+    !TENANT_SECTIONS.contains(&setting.split('.').next().unwrap_or(setting))
+}
+
 impl Audience {
     /// For the sink `TENANT/NAME` of a running process.
     pub fn of_named(form: Form, name: &str) -> Self {
@@ -129,17 +133,12 @@ impl Audience {
         }
     }
 
-    fn setting(&self, name: &str, value: Option<&str>, text: &str, is_advised: bool) -> String {
-        let section = name.split('.').next().unwrap_or(name);
-        let is_operators = !TENANT_SECTIONS.contains(&section);
+    fn setting(&self, name: &str, value: Option<&str>, text: &str) -> String {
         match (self.form, self.alias(name), value) {
             (_, Some(alias), None) => alias.into(),
-            (Form::Tenant, ..) if is_advised && is_operators => {
-                format!("{text} (which the operator sets)")
-            }
             (Form::Resource, ..) if name.contains('.') => {
                 let value = value.map(|it| format!(" = {it}")).unwrap_or_default();
-                let owner = if is_operators {
+                let owner = if is_operators(name) {
                     " of the SinkTenant"
                 } else {
                     ""
@@ -150,14 +149,12 @@ impl Audience {
         }
     }
 
-    fn render(&self, parts: &[Part], is_remedy: bool) -> String {
+    fn render(&self, parts: &[Part]) -> String {
         let rendered = parts.iter().map(|part| match part {
             Part::Text(text) | Part::Restart(text) => text.clone(),
             Part::Subject(_) if self.form == Form::Library => String::new(),
-            Part::Subject(name) => self.setting(name, None, name, false) + ": ",
-            Part::Setting { name, value, text } => {
-                self.setting(name, value.as_deref(), text, is_remedy)
-            }
+            Part::Subject(name) => self.setting(name, None, name) + ": ",
+            Part::Setting { name, value, text } => self.setting(name, value.as_deref(), text),
             Part::Command {
                 name,
                 arguments,
@@ -168,6 +165,20 @@ impl Audience {
             } => format!("`{}`", self.command_line(name, arguments)),
         });
         rendered.collect()
+    }
+
+    fn render_remedy(&self, parts: &[Part]) -> String {
+        let remedy = self.render(parts);
+        let reserved = parts.iter().filter_map(|part| match part {
+            Part::Setting { name, .. } if is_operators(name) => Some(name.as_str()),
+            _ => None,
+        });
+        let reserved = Vec::from_iter(reserved).join(", ");
+        if self.form != Form::Tenant || reserved.is_empty() {
+            return remedy;
+        }
+        let remedy = without_separator(&remedy).trim_end_matches('.');
+        format!("{remedy}. Only the operator can change {reserved}")
     }
 
     /// The part of a remedy that this reader can follow.
@@ -209,8 +220,8 @@ impl Message {
         let remedy = audience.applicable(&self.remedy);
         let call = self.call.iter().flat_map(|call| [call.as_str(), ": "]);
         let whole = String::from_iter(call)
-            + &audience.render(&self.problem, false)
-            + &audience.render(remedy, true);
+            + &audience.render(&self.problem)
+            + &audience.render_remedy(remedy);
         if remedy.len() == self.remedy.len() {
             whole
         } else {
@@ -220,7 +231,7 @@ impl Message {
 
     /// The message for display. It is not escaped.
     pub fn layout(&self, audience: &Audience) -> Layout {
-        let problem = audience.render(&self.problem, false);
+        let problem = audience.render(&self.problem);
         let first_clause = clause_starts(&problem, SENTENCE).first().copied();
         let mut end = first_clause.unwrap_or(problem.len());
         if end > SUMMARY_WIDTH {
@@ -234,7 +245,7 @@ impl Message {
             self.call.as_deref().unwrap_or(""),
         ];
         let details = details.into_iter().filter(|it| !it.is_empty());
-        let remedy = audience.render(audience.applicable(&self.remedy), true);
+        let remedy = audience.render_remedy(audience.applicable(&self.remedy));
         let remedy = without_separator(remedy.strip_prefix("hint: ").unwrap_or(&remedy));
         Layout {
             summary: without_separator(summary).into(),

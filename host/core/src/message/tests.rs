@@ -120,8 +120,8 @@ fn a_remedy_is_rendered_for_its_audience() {
         ),
         (
             Audience::of_named(Form::Tenant, "a/s"),
-            "source.object: it is gone; fix source.key, set buffer.spill = \"1GiB\" (which the \
-             operator sets), or run `mz-wasm-sink resnapshot a/s --view 'a b'`",
+            "source.object: it is gone; fix source.key, set buffer.spill = \"1GiB\", or run \
+             `mz-wasm-sink resnapshot a/s --view 'a b'`. Only the operator can change buffer.spill",
         ),
         (
             Audience::of_named(Form::Resource, "a/s"),

@@ -2,6 +2,7 @@
 //! snapshot then has deletes for the rows that it has lost meanwhile.
 
 use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::ledger::{Layout, Table};
 use mz_sink_core::session::Write;
 
 use super::Ledger;
@@ -12,13 +13,21 @@ impl Ledger {
     pub(super) fn track_removed_views(&mut self, write: &Write) {
         let (sink_id, manifest) = (&self.sink_id, &mut self.log.manifest);
         let configured = |name: &str| write.views.iter().find(|view| view.name == name);
+        // Whole rows get NULL in an added column, and keep their deletes.
+        let converts = self.pairs_rows || write.info.snapshot_of.is_empty();
+        let envelope = self.envelope;
+        let is_converted = |view, table: &Table| {
+            converts && Layout::of(view, envelope).adds_columns_to(&table.layout)
+        };
         for (name, table) in &manifest.tables {
             // A delete has to name the view and the key under which its row was sent.
             let cause = match configured(name) {
                 None if manifest.removed.insert(name.clone()) => {
                     "the view was removed or renamed, so unless it is added again"
                 }
-                Some(view) if !table.layout.identifies_rows_of(view) => {
+                Some(view)
+                    if !table.layout.identifies_rows_of(view) && !is_converted(view, table) =>
+                {
                     "the view's key has changed, so"
                 }
                 _ => continue,

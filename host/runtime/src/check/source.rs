@@ -93,7 +93,9 @@ pub(super) async fn check(
             let proved = look_up::prove_keys(source, &mut found).await;
             if configured.key.is_empty() {
                 if let Err(error) = proved {
-                    report.add(check::failed("key", &object.name(), &error))?;
+                    // The check `subscribe` has the advice, which depends on the policy.
+                    let cause = error.cause();
+                    report.add(Finding::bad("key", &object.name(), Level::Error, cause))?;
                     continue;
                 }
                 configured.key = found.proved_key().unwrap_or_default();

@@ -8,6 +8,7 @@ use url::{Host, Url};
 
 use super::bad_flag;
 use crate::Failure;
+use crate::escape::without_tokens;
 
 /// Finds the addresses of a name; none if that fails.
 pub(super) type Resolve = fn(&str) -> Vec<IpAddr>;
@@ -90,7 +91,7 @@ pub(super) fn grant_private_ranges(
 pub(super) fn summary(config: &Config) -> Vec<String> {
     let http = config.grants.http.iter().map(|grant| {
         let methods = grant.methods.as_ref().map(|it| it.join(", ") + " ");
-        let mut line = format!("{}{}", methods.unwrap_or_default(), grant.url);
+        let mut line = methods.unwrap_or_default() + &without_tokens(&grant.url.to_string());
         for (label, values) in [
             ("headers", &grant.headers),
             ("private range", &grant.private),
@@ -103,7 +104,8 @@ pub(super) fn summary(config: &Config) -> Vec<String> {
     });
     let grants = config.target_addresses().into_values().chain(http);
     let secrets = config.secret_sources.iter().filter_map(|(name, secret)| {
-        let hosts = secret.hosts.as_ref()?.join(", ");
+        let hosts = secret.hosts.as_ref()?.iter().map(|it| without_tokens(it));
+        let hosts = Vec::from_iter(hosts).join(", ");
         Some(format!("secret   {name}, sent only to {hosts}"))
     });
     grants

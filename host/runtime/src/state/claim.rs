@@ -232,6 +232,33 @@ impl State {
     }
 }
 
+impl State {
+    /// Whether its checkpoint is outside its target. Internal.
+    #[doc(hidden)]
+    pub fn is_leased(&self) -> bool {
+        self.selected().facts.sink.is_leased
+    }
+
+    /// Removes this worker's marks, because its sink has refused the snapshot without writing a row.
+    pub(crate) fn withdraw(&self, has_committed: bool) {
+        let selected = &mut *self.selected();
+        // The records are as they were before the claim.
+        let rivals = selected.decision.rivals.iter();
+        let mut marked = rivals.filter(|it| it.superseded_by.is_none());
+        let mut result = marked.try_for_each(|it| it.set_superseded_by(None));
+        let record = &mut selected.decision.record;
+        if !has_committed {
+            // It is nobody's rival yet.
+            record.views.clear();
+            record.location = None;
+            result = result.and(record.write());
+        }
+        if let Err(error) = result {
+            tracing::debug!(%error, "the refused snapshot was not recorded in the state directory");
+        }
+    }
+}
+
 impl SinkState for State {
     fn spec(&self) -> &SinkSpec {
         &self.spec

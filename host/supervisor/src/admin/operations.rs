@@ -204,6 +204,10 @@ impl Operations for SinkOperations {
         })
     }
 
+    fn undeployed_failure(&self, name: &Name) -> Option<serde_json::Value> {
+        self.deployer.as_ref()?.undeployed_failure(name)
+    }
+
     fn runs_elsewhere(&self, name: &Name) -> bool {
         let catalog = self.catalog.as_ref();
         catalog.is_some_and(|catalog| catalog.contains(&sink_name(name)))

@@ -14,7 +14,7 @@ mod outcome;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
 use mz_sink_config::ComponentPlace;
@@ -22,7 +22,7 @@ use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_core::check::Level;
 use mz_sink_core::message::{Audience, Form, Message, Part};
 use mz_sink_runtime::escape::one_line;
-use mz_sink_runtime::{Builtin, UpstreamSlot, grants};
+use mz_sink_runtime::{Builtin, UpstreamSlot, grants, last_failure};
 
 use crate::directory::read_directory;
 use crate::env;
@@ -36,6 +36,8 @@ use files::SinkFiles;
 /// Implements `deploy`, `rollback` and `remove` of the admin API.
 pub struct Deployer {
     directory: WritableDirectory,
+    /// For each tenant, the last sink whose first deployment failed, and its failure.
+    undeployed: Mutex<BTreeMap<String, (Name, serde_json::Value)>>,
     resources: Arc<SharedResources>,
     fleet: Fleet,
     shard: Shard,
@@ -51,6 +53,7 @@ impl Deployer {
     ) -> Self {
         Self {
             directory,
+            undeployed: Mutex::default(),
             resources,
             fleet,
             shard,
@@ -198,6 +201,11 @@ impl Deployer {
         self.directory.reload.notify_one();
         if !files.exists() {
             outcome::stopped(&self.fleet, name, &self.directory.reload).await;
+            // No command could delete its file any more, and a later sink would inherit it.
+            if let Some(failure) = last_failure::take_served(&self.state_folder(&sink_name(name))) {
+                let failure = (name.clone(), serde_json::json!(failure));
+                self.undeployed().insert(name.tenant.clone(), failure);
+            }
         } else if !is_unchanged {
             outcome::replaced(&self.fleet, name, &sink).await;
         }
@@ -273,7 +281,7 @@ impl Deployer {
         files.clean_up().await;
         // A later sink of this name must not start paused. Usually there is no such file.
         let _ = std::fs::remove_file(self.state_folder(&own).join(PAUSED));
-        if let Err(error) = mz_sink_runtime::last_failure::remove_served(&self.state_folder(&own)) {
+        if let Err(error) = last_failure::remove_served(&self.state_folder(&own)) {
             tracing::warn!("{error}");
         }
         let state = if has_stopped {
@@ -284,6 +292,18 @@ impl Deployer {
         Ok(format!(
             "{state}; its target, checkpoint and dead letters are kept"
         ))
+    }
+
+    fn undeployed(&self) -> MutexGuard<'_, BTreeMap<String, (Name, serde_json::Value)>> {
+        self.undeployed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The failure of a tenant's last failed first deployment, unless that sink exists by now.
+    pub fn undeployed_failure(&self, name: &Name) -> Option<serde_json::Value> {
+        let (failed, failure) = self.undeployed().get(&name.tenant)?.clone();
+        (failed == *name && self.fleet.get(name).is_none()).then_some(failure)
     }
 
     fn state_folder(&self, name: &SinkName) -> PathBuf {

@@ -207,7 +207,10 @@ async fn a_repair_that_does_not_reach_every_row_is_no_success() {
     let newer = json!({ "patch_rows": [{ "id": "1", "v": "other", "mz_timestamp": 1_u64 << 52 }] });
     asked(&world, "POST", &committed.namespace, &newer).await;
     let repaired = verify(&world, &component, &["--repair", "--yes"]).await;
-    repaired.assert(1, &["the target still differs", "`mz-wasm-sink resnapshot "]);
+    repaired.assert(
+        1,
+        &["the target still differs", "`mz-wasm-sink resnapshot "],
+    );
 }
 
 /// The worker commits all the time, and each pass must still find nothing wrong.

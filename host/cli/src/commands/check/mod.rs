@@ -4,7 +4,6 @@ mod report;
 
 use clap::Args;
 use mz_sink_core::check::{Finding, Level};
-use mz_sink_core::message::Audience;
 use mz_sink_runtime::check::{self, CheckOptions, Report};
 use mz_sink_runtime::{Deployment, Failure};
 
@@ -13,7 +12,7 @@ use crate::commands::runtime::block_on;
 use crate::config::{ComponentPlace, Config};
 use crate::output;
 use crate::telemetry::{self, LogFormat};
-pub(super) use report::Printer;
+use report::Printer;
 
 /// Arguments of `check`.
 #[derive(Args)]
@@ -36,7 +35,7 @@ pub struct Arguments {
 /// # Errors
 /// With exit code 2 when the arguments, the configuration or the component cannot be used, and 1
 /// when an error was found.
-pub fn run(arguments: &Arguments, audience: Audience) -> Result<(), Failure> {
+pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     let options = CheckOptions {
         skip_data: arguments.no_data,
@@ -46,8 +45,7 @@ pub fn run(arguments: &Arguments, audience: Audience) -> Result<(), Failure> {
         for line in summary.iter().filter(|_| !arguments.json) {
             drop(output::tell(line));
         }
-        let printer = Printer::new(arguments.json, audience);
-        print(&sink.component()?, sink.config, options, printer)
+        print(&sink.component()?, sink.config, options, arguments.json)
     });
     checked.map_err(|error| arguments.sink.with_all_missing(error))
 }
@@ -57,10 +55,10 @@ pub(super) fn print(
     component: &ComponentPlace,
     config: Config,
     options: CheckOptions,
-    printer: Printer,
+    json: bool,
 ) -> Result<(), Failure> {
-    let each = printer.clone();
-    let mut report = Report::new(move |finding| each.print(finding));
+    let printer = Printer::new(json);
+    let mut report = Report::new(move |finding| printer.print(finding));
     if let Err(failure) = mz_sink_supervisor::admin_tokens(&config.admin) {
         report.add(Finding::bad("admin", "", Level::Error, failure.text()))?;
     }

@@ -3,30 +3,28 @@
 use std::io::IsTerminal;
 
 use mz_sink_core::check::{Finding, Level};
-use mz_sink_core::message::{Audience, Message};
 use mz_sink_runtime::Failure;
 use serde_json::json;
 
 use crate::output::{self, one_line};
+use crate::reader;
 
 /// The format of the JSON object, raised when its meaning changes.
 const FORMAT: u32 = 1;
 
 /// Formats findings for standard output.
-#[derive(Clone)]
+#[derive(Clone, Copy)]
 pub struct Printer {
     is_json: bool,
     has_colours: bool,
-    audience: Audience,
 }
 
 impl Printer {
     /// Uses colours if standard output is a terminal.
-    pub fn new(is_json: bool, audience: Audience) -> Self {
+    pub fn new(is_json: bool) -> Self {
         let is_terminal = std::io::stdout().is_terminal();
         Self {
             is_json,
-            audience,
             has_colours: is_terminal && std::env::var_os("NO_COLOR").is_none(),
         }
     }
@@ -53,7 +51,6 @@ impl Printer {
             true => format!("\u{1b}[{colour}m{word:<8}\u{1b}[0m"),
             false => format!("{word:<8}"),
         };
-        let worded = |text: &str| one_line(&Message::parse(text).text(&self.audience));
         let subject = match finding.subject.is_empty() {
             true => String::new(),
             false => format!("{}: ", one_line(&finding.subject)),
@@ -61,10 +58,14 @@ impl Printer {
         let mut line = format!(
             "{word} {:<12} {subject}{}\n",
             finding.check,
-            worded(&finding.message)
+            one_line(&reader::complete(&finding.message, None))
         );
         if let Some(remedy) = &finding.remedy {
-            line += &format!("{:22}-> {}\n", "", worded(remedy));
+            line += &format!(
+                "{:22}-> {}\n",
+                "",
+                one_line(&reader::complete(remedy, None))
+            );
         }
         line
     }

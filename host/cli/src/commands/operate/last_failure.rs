@@ -9,12 +9,17 @@ use serde_json::json;
 use super::table;
 use crate::format::{DurationStyle, duration};
 use crate::output::{self, one_line};
+use crate::reader;
 
 pub(super) fn print(failure: Option<LastFailure>, as_json: bool) -> Result<(), Failure> {
     output::print(&match failure {
         _ if as_json => output::json(&format!("{}\n", json!(failure))),
         Some(failure) => text(&failure),
-        None => "no failure is recorded for this sink\n".into(),
+        None => {
+            "no failure is recorded for this sink with these settings. Only failed calls of the \
+ component and errors of sources are kept; other errors are in the log\n"
+                .into()
+        }
     })
 }
 
@@ -32,7 +37,7 @@ fn text(failure: &LastFailure) -> String {
         ("failed", when(failure.time)),
         ("recovered", recovered),
         ("call", one_line(&failure.call)),
-        ("error", one_line(&error)),
+        ("error", one_line(&reader::complete(&error, None))),
     ];
     if let Some(origin) = &failure.origin {
         rows.push(match &failure.method {

@@ -26,6 +26,7 @@ use crate::commands::runtime::block_on;
 use crate::commands::target::{Intent, choose_namesake};
 use crate::format::{DurationStyle, duration};
 use crate::output::{self, one_line};
+use crate::reader;
 use crate::telemetry::{self, LogFormat};
 
 /// The time between two looks of `--watch`.
@@ -120,7 +121,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             }
             output::print(&match arguments.json {
                 true => output::json(&format!("{}\n", status.json())),
-                false => status.text(),
+                false => {
+                    let text = status.text();
+                    let lines = text.split_inclusive('\n');
+                    lines.map(|it| reader::complete(it, None)).collect()
+                }
             })?;
             if !arguments.watch {
                 return Ok(());

@@ -74,22 +74,29 @@ fn prefers_local(place: &ProcessArguments, sink: &str, action: &str) -> Result<b
         return Ok(false);
     };
     let sink_id = local.status()?.sink_id;
-    let served = ServedSink::find(place, sink).ok().flatten();
-    match served {
-        Some(served) if served.runs_here(&sink_id) => Ok(false),
-        Some(served) if stdin().is_terminal() => {
-            choose_local(&local.describe(), &served.describe())
-        }
-        _ => {
-            let command = local.selector.command_line(action, "");
-            drop(output::tell(&format!(
-                "warning: this command does not act on {}; for that one, run `env -u \
-                 MZ_WASM_SINK_URL {command}`",
-                local.describe()
-            )));
-            Ok(false)
-        }
+    // The request itself reports why the server cannot be used.
+    let Ok(found) = ServedSink::find(place, sink) else {
+        return Ok(false);
+    };
+    let Some(served) = found else {
+        drop(output::tell(
+            "warning: this command does not use MZ_WASM_SINK_URL; for a sink there, pass its name and \
+             --server",
+        ));
+        return Ok(true);
+    };
+    if served.runs_here(&sink_id) {
+        return Ok(false);
     }
+    if stdin().is_terminal() {
+        return choose_local(&local.describe(), &served.describe());
+    }
+    drop(output::tell(&format!(
+        "warning: this command does not act on {}; for that one, run `env -u MZ_WASM_SINK_URL {}`",
+        local.describe(),
+        local.selector.command_line(action, "")
+    )));
+    Ok(false)
 }
 
 /// Waits for the worker to stop, because the next command may need its dead-letter file.

@@ -139,12 +139,18 @@ fn cut(text: &str, width: usize) -> String {
     }
 }
 
-/// A text in lines of 80 columns at most, with an indent. Only a longer word makes a longer line.
+/// A text in lines of 80 columns at most, with an indent. Only a longer word or command makes a longer line.
 fn wrapped(text: &str) -> String {
     const WIDTH: usize = 80;
     let mut lines = String::new();
     let mut width = WIDTH;
-    for word in text.split(' ') {
+    // A command has to stay on one line to be pasted.
+    let mut is_code = false;
+    let words = text.split(|c| {
+        is_code ^= c == '`';
+        c == ' ' && !is_code
+    });
+    for word in words {
         let length = word.chars().count();
         if width + 1 + length > WIDTH {
             lines += if lines.is_empty() { "  " } else { "\n    " };

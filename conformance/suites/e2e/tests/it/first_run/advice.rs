@@ -22,7 +22,7 @@ fn advised_flag(ended: &Ended) -> &str {
 }
 
 fn advised_command<'a>(ended: &'a Ended, name: &str) -> &'a str {
-    let mut spans = ended.error().split('`');
+    let mut spans = ended.output.split('`');
     let command = spans.find(|it| it.starts_with(&format!("mz-wasm-sink {name}")));
     command.unwrap_or_else(|| panic!("no {name} in {}", ended.output))
 }
@@ -42,8 +42,13 @@ async fn advised_flags_grant_a_header_and_accept_a_status() {
     line = format!("{line} {}", advised_flag(&denied));
     let refused = shell.sh(&line, 1).await;
     assert!(refused.says("responded with 422"), "{}", refused.output);
+    let shown = shell.sh(advised_command(&refused, "status"), 0).await;
+    assert!(shown.output.contains("422"), "{}", shown.output);
     line = format!("{line} {}", advised_flag(&refused));
-    shell.sh(&line, 0).await;
+    // This one is in a warning.
+    let finished = shell.sh(&line, 0).await;
+    let listed = shell.sh(advised_command(&finished, "dlq list"), 0).await;
+    assert!(listed.output.contains("orders"), "{}", listed.output);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -142,6 +142,9 @@ async fn a_leased_sink_takes_a_snapshot_after_another_id_has_written_its_rows() 
     let failed = site.command(&format!("run --once {query}"), 1).await;
     assert!(failed.contains("has also written"), "{failed}");
     assert!(failed.contains("overwrite_on_snapshot"), "{failed}");
+    // That start has written nothing, so the first id continues as before.
+    let output = run(&view).await;
+    assert!(!output.contains("has also written"), "{output}");
     run(&format!("{query} --set sink.overwrite_on_snapshot=true")).await;
     // Only the query's ledger learns of this delete.
     site.sql(&["DELETE FROM data.blue WHERE k = 1"]).await;

@@ -45,6 +45,23 @@ async fn only_a_recovery_token_and_the_local_user_see_a_response_until_remove() 
     assert!(file.exists());
     fixture.run(DEPLOY, "remove s0").await.prints("removed");
     assert!(!file.exists());
+
+    // A sink whose first deployment fails is removed, but its cause can still be read.
+    fixture.directory.insert(0, 2).await.unwrap();
+    fixture.directory.kv.server.add_faults([FaultRule {
+        times: u64::MAX,
+        path: Some("/stores/acme-s0".into()),
+        ..FaultRule::next(Fault::Status {
+            code: 403,
+            retry_after_s: None,
+        })
+    }]);
+    let deploy = fixture.run(DEPLOY, "deploy s0.wasm --config s0.toml").await;
+    deploy.assert(1, &["it was removed", advised]);
+    fixture.run(RECOVERY, advised).await.prints(RESPONSE);
+    let refused = fixture.run(DEPLOY, advised).await;
+    refused.assert(1, &["`recovery_token`"]);
+    assert!(!file.exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]

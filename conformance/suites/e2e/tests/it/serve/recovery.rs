@@ -106,7 +106,7 @@ async fn a_project_that_is_also_deployed_is_told_which_sink_a_command_acts_on() 
     let mut local = Host::start_from(&home, &["run".as_ref()], &home, &[]).unwrap();
     super::says(&mut local, "claimed the sink").await;
     let paused = run(RECOVERY, "pause mine").await;
-    paused.assert(2, &["does not act on the sink run/mine"]);
+    paused.assert(0, &["does not use MZ_WASM_SINK_URL", "run/mine: paus"]);
     local.terminate().unwrap();
     local.end(PATIENCE).await.unwrap().assert_clean();
 
