@@ -51,7 +51,7 @@ async fn only_a_recovery_token_and_the_local_user_see_a_response_until_remove() 
     fixture.directory.kv.server.add_faults([FaultRule {
         times: u64::MAX,
         path: Some("/stores/acme-s0".into()),
-        ..FaultRule::next(Fault::Status {
+        ..FaultRule::next_change(Fault::Status {
             code: 403,
             retry_after_s: None,
         })
