@@ -165,8 +165,11 @@ fn without_secrets(id: &str, value: String) -> String {
     match (id, value.split_once('=')) {
         ("to" | "allow", _) => url_without_secrets(value),
         ("set", Some((key, text))) if !text.contains("{{secret:") => {
-            let words = ["auth", "body", "headers", "password", "token"];
-            if words.iter().any(|it| key.to_lowercase().contains(it)) {
+            let assignment = value.to_lowercase();
+            let has = |word: &&str| assignment.contains(word);
+            let is_credential = ["auth", "cookie", "password", "token"].iter().any(has)
+                || (key.contains("headers") && ["key", "secret", "sign"].iter().any(has));
+            if key.starts_with("sink") && is_credential {
                 format!("{key}={HIDDEN}")
             } else {
                 format!("{key}={}", url_without_secrets(text.into()))
@@ -256,8 +259,8 @@ mod tests {
                 " postgres --from t --to postgres://u:HIDDEN@h/d",
             ),
             (
-                "run webhook --from t --to https://h/?k=hunter2 --set sink.headers.k=hunter2",
-                " webhook --from t --to HIDDEN --set sink.headers.k=HIDDEN",
+                "run webhook --from t --to https://h/?k=hunter2 --set sink.headers.x-key=hunter2",
+                " webhook --from t --to HIDDEN --set sink.headers.x-key=HIDDEN",
             ),
         ] {
             let (text, notes) = advice(arguments, "it failed; run `mz-wasm-sink resnapshot`");

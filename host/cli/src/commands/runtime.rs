@@ -3,14 +3,27 @@
 use std::time::Duration;
 
 use mz_sink_runtime::Failure;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
+
+/// Commands and comparisons run on blocking threads, and need more than the default in a debug build.
+const STACK_BYTES: usize = 8 << 20;
+
+/// A runtime for workers and commands.
+///
+/// # Errors
+/// Returns the error of the system.
+pub fn new() -> Result<Runtime, Failure> {
+    let mut builder = Builder::new_multi_thread();
+    let built = builder.thread_stack_size(STACK_BYTES).enable_all().build();
+    built.map_err(|error| Failure::failed("runtime", error))
+}
 
 /// Runs it to its end.
 ///
 /// # Errors
 /// Its own, or that of the system.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
+    let runtime = new()?;
     let done = runtime.block_on(work);
     // A blocking task that never ends must not keep the process.
     runtime.shutdown_timeout(Duration::from_secs(1));

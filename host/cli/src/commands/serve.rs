@@ -10,7 +10,7 @@ use mz_sink_runtime::{Failure, machine};
 use mz_sink_supervisor::{
     DirectorySource, Launch, STOP_WITHIN, Shard, SupervisorOptions, supervise,
 };
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::signals;
@@ -77,7 +77,7 @@ fn drain_timeout(text: &str) -> Result<Duration, &'static str> {
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let log = telemetry::start_with_recent(arguments.log_format);
     let failed = |error| Failure::failed("runtime", error);
-    let runtime = Runtime::new().map_err(failed)?;
+    let runtime = super::runtime::new()?;
     let components = Builder::new_multi_thread()
         .thread_name("components")
         .enable_all()

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use mz_sink_config::provenance::Overridden;
 use mz_sink_config::{ComponentPlace, Config, ConfigError, Document};
+use mz_sink_core::message::setting;
 use mz_sink_http::{Binding, Secret};
 use mz_sink_sandbox::Inspection;
 
@@ -231,7 +232,12 @@ fn blame(document: &Document, error: ConfigError) -> Failure {
         Some(format!("{flag}: {rest}"))
     };
     if problems.iter().all(|it| with_flag(it).is_none()) {
-        return error.into();
+        let missing = problems
+            .iter()
+            .filter_map(|it| it.split_once(": is missing"));
+        return missing.fold(error.into(), |failure: Failure, (field, _)| {
+            failure.map_message(|it| it.advise_with("set {}", [setting(field)]))
+        });
     }
     let problems = problems.into_iter().map(|it| with_flag(&it).unwrap_or(it));
     bad_flag(problems.collect::<Vec<_>>().join("; "))

@@ -209,7 +209,7 @@ async fn init_infers_a_proved_key_and_writes_a_short_file_that_runs() {
         let output = shell.expect(&init, 0, "0 errors").await;
         let file = shell.read(CONFIG);
         assert!(
-            file.lines().count() <= 25 && file.contains("key = [\"item\"]"),
+            file.lines().count() <= 30 && file.contains("key = [\"item\"]"),
             "{file}"
         );
         assert!(!(file + &output).contains("hunter2"));

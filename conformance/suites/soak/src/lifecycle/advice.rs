@@ -37,15 +37,22 @@ const COMMANDS: [(&str, &str); 7] = [
     ("use --repair", "verify --repair --yes"),
 ];
 
-/// Removes the sink and the server from the commands that a server advises. The operator adds its own.
+/// Removes the arguments that select the sink from advised commands. The operator adds its own.
 fn without_selectors(text: &str) -> String {
     let spans = text.split('`').map(|span| {
-        if !span.starts_with("mz-wasm-sink ") {
+        let command = span.strip_prefix("mz-wasm-sink ").unwrap_or_default();
+        let mut names = ["resnapshot", "checkpoint reset", "verify"].into_iter();
+        let Some(name) = names.find(|it| command.starts_with(it)) else {
             return span.to_owned();
-        }
-        let command = span.split(" --server ").next().unwrap_or(span);
-        let words: Vec<_> = command.split(' ').filter(|it| !it.contains('/')).collect();
-        words.join(" ")
+        };
+        let options = [
+            " --accept-environment",
+            " --view items",
+            " --view notes",
+            " --repair",
+        ];
+        let options = options.into_iter().filter(|it| command.contains(it));
+        [name].into_iter().chain(options).collect()
     });
     spans.collect::<Vec<_>>().join("`")
 }

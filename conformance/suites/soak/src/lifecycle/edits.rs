@@ -161,8 +161,10 @@ impl<T: Target> Scenario<T> {
             REPAIR => self.may_differ || code.is_none(),
             _ => command.starts_with("verify") && code.is_none(),
         };
+        // Without a server, the operator runs it, and the sink may reject a row before any request.
+        let is_local = self.worker.is_none();
         let is_expected =
-            |it: &Report| code.map_or(it.code != "dead-letter", |code| it.code == code);
+            |it: &Report| code.map_or(is_local || it.code != "dead-letter", |code| it.code == code);
         ensure!(
             !must_fail || refusal.as_ref().is_some_and(is_expected),
             "{culprit} is not refused with {}\n{refusal:?}\n{}",

@@ -223,29 +223,34 @@ impl Sink {
         }
     }
 
-    /// The default files of dead letters that the first machine has for this id.
+    /// The files of dead letters that the first machine has for this id, and whose names the host chose.
     pub fn default_dead_letter_files(&self) -> Result<Vec<PathBuf>> {
         let mut files = e2e::release::files(&self.folder)?;
         files.retain(|file| !file.starts_with(SECOND_MACHINE));
         files.retain(|file| {
             let name = file.to_string_lossy();
-            name.contains(&self.id) && name.ends_with("dead-letters.jsonl")
+            let partition = name.strip_prefix(&format!("{}.letters.", self.label));
+            (name.contains(&self.id) && name.ends_with("dead-letters.jsonl"))
+                || partition.is_some_and(|it| it.chars().all(|c| c.is_ascii_hexdigit()))
         });
         Ok(files.iter().map(|file| self.folder.join(file)).collect())
     }
 
-    /// The default file that was written last. After a move, the old address keeps a copy.
+    /// The file that was written last. After a move, the old address keeps a copy.
     fn latest_dead_letter_file(&self) -> Result<Option<PathBuf>> {
+        let named = self.dead_letter_file();
         let paths = self.default_dead_letter_files()?.into_iter();
+        let paths = paths.filter(|it| named.is_some() != it.to_string_lossy().ends_with(".jsonl"));
+        let paths = paths.chain(named.clone());
         let paths = paths.filter(|path| !self.staging_files.contains(path));
         Ok(paths.max_by_key(|path| path.metadata().and_then(|it| it.modified()).ok()))
     }
 
     /// The dead letters as they are stored, whether or not the host finds them.
     pub fn dead_letter_lines(&self) -> Result<Vec<Value>> {
-        let file = match self.dead_letter_file() {
-            None => self.latest_dead_letter_file()?,
-            file => file,
+        let file = match self.mode {
+            Mode::Serve => self.dead_letter_file(),
+            Mode::Run | Mode::RunWithPaths => self.latest_dead_letter_file()?,
         };
         let text = match file.map(fs::read_to_string).transpose() {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
