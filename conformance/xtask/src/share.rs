@@ -23,7 +23,7 @@ pub struct Share {
 pub const DEFAULT: Share = Share {
     is_full: false,
     rotation: 0,
-    sweep_step: "79",
+    sweep_step: "157",
     soak_cycles: "4",
     serve_cycles: "2",
     batches: "500",
@@ -41,11 +41,13 @@ pub const FULL: Share = Share {
 
 /// End-to-end tests that spend most of their time compiling a project or a component of their own.
 /// A default run includes one of the groups. Tests that share a build are in the same group.
-const COMPILING: [&[&str]; 3] = [
+const COMPILING: [&[&str]; 4] = [
     &[
         "languages::first_sink::the_readme_leads_to",
-        "languages::projects::a_rust_sink_that_does_not_compile",
         "languages::projects::a_new_c_sink",
+    ],
+    &[
+        "languages::projects::a_rust_sink_that_does_not_compile",
         "kit::mistakes::the_same_sink_without_a_mistake",
     ],
     &[
@@ -66,7 +68,8 @@ const COMPILING: [&[&str]; 3] = [
 ];
 
 /// Large components that only the same group of [`COMPILING`] needs.
-const COMPONENTS: [&[&str]; 3] = [
+const COMPONENTS: [&[&str]; 4] = [
+    &[],
     &[],
     &[
         "plain-python",
@@ -88,7 +91,7 @@ impl Share {
         self.other_groups(COMPONENTS)
     }
 
-    fn other_groups(&self, groups: [&[&'static str]; 3]) -> Vec<&'static str> {
+    fn other_groups(&self, groups: [&[&'static str]; 4]) -> Vec<&'static str> {
         // Not the remainder, by which these tests choose among their own cases.
         let chosen = self.rotation as usize * groups.len() / ROTATIONS as usize;
         let groups = groups.into_iter().enumerate();

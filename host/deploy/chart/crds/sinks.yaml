@@ -354,6 +354,31 @@ spec:
                 - running
                 - paused
                 type: string
+              verify:
+                description: When the sink compares its target with its views, and whether it repairs it.
+                properties:
+                  interval:
+                    description: "Time between comparisons. Each reads the whole target and its views. Default: never."
+                    maxLength: 1024
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be greater than 0
+                      rule: "!self.matches('^[0.]+[^0-9]*$')"
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
+                  max_deletes:
+                    description: A repair that would delete more rows than this is left to an operator.
+                    minimum: 0
+                    type: integer
+                  on_start:
+                    description: "Whether views of up to 32 MiB are compared after each start. Default: only for a leased sink."
+                    type: boolean
+                  repair:
+                    description: Whether differences that a second comparison confirms are rewritten.
+                    type: boolean
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               version:
                 description: "With 2, the sink by default watches an unproved key, follows schema changes and waits for a failing view. Default: 1."
                 maximum: 2
@@ -453,6 +478,38 @@ spec:
                 - code
                 - message
                 - time
+                type: object
+              lastVerification:
+                description: The result of the sink's last comparison of its target with its views.
+                properties:
+                  different:
+                    description: Keys with other values in the target.
+                    minimum: 0
+                    type: integer
+                  error:
+                    description: The error code of a failure.
+                    type: string
+                  extra:
+                    description: Keys that only the target has.
+                    minimum: 0
+                    type: integer
+                  message:
+                    description: A human-readable explanation, with the next step.
+                    type: string
+                  missing:
+                    description: Keys that the target is known to lack.
+                    minimum: 0
+                    type: integer
+                  repaired:
+                    description: The rows that the repair wrote.
+                    minimum: 0
+                    type: integer
+                  result:
+                    description: "`matches`, `repaired`, `differs`, `failed` or `skipped`."
+                    type: string
+                  time:
+                    description: When it ended.
+                    type: string
                 type: object
               lease:
                 description: >-

@@ -249,7 +249,14 @@ impl Sink {
     /// The dead letters as they are stored, whether or not the host finds them.
     pub fn dead_letter_lines(&self) -> Result<Vec<Value>> {
         let file = match self.mode {
-            Mode::Serve => self.dead_letter_file(),
+            // Another environment has its own file.
+            Mode::Serve => {
+                let files = fs::read_dir(self.served_state()).into_iter().flatten().flatten();
+                let files = files.map(|it| it.path());
+                files
+                    .filter(|it| it.to_string_lossy().ends_with("dead-letters.jsonl"))
+                    .max_by_key(|path| path.metadata().and_then(|it| it.modified()).ok())
+            }
             Mode::Run | Mode::RunWithPaths => self.latest_dead_letter_file()?,
         };
         let text = match file.map(fs::read_to_string).transpose() {

@@ -142,7 +142,7 @@ async fn a_short_form_on_a_real_target_explains_its_list_and_its_cleanup() {
     let ended = kit.run(&["--only", "snapshot"]).await;
     super::says(&ended, 0, &["may only empty a table", "`test.clean`"]);
 
-    // The body is not JSON, so `list` throws when it parses it.
+    // The body has no items, so `list` throws.
     server.add_faults([kv_sim::FaultRule {
         method: Some("GET".into()),
         times: u64::MAX,
@@ -152,6 +152,6 @@ async fn a_short_form_on_a_real_target_explains_its_list_and_its_cleanup() {
         })
     }]);
     let ended = kit.run(&["--only", "snapshot"]).await;
-    let says = ["`list` failed", "/stores/s?… -> 200", "SyntaxError"];
+    let says = ["`list` failed", "/stores/s?… -> 200", "TypeError"];
     super::says(&ended, 2, &says);
 }
