@@ -251,7 +251,10 @@ impl Sink {
         let file = match self.mode {
             // Another environment has its own file.
             Mode::Serve => {
-                let files = fs::read_dir(self.served_state()).into_iter().flatten().flatten();
+                let files = fs::read_dir(self.served_state())
+                    .into_iter()
+                    .flatten()
+                    .flatten();
                 let files = files.map(|it| it.path());
                 files
                     .filter(|it| it.to_string_lossy().ends_with("dead-letters.jsonl"))

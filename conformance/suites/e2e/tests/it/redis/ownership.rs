@@ -155,7 +155,7 @@ async fn an_operator_hands_keys_back() {
     drop(old.start().await);
     drop(new.start().await);
     new.succeeds("retire --yes --keep-data").await;
-    old.fails("run", "run `resnapshot`").await;
+    old.fails("run", "run `mz-wasm-sink resnapshot").await;
     old.succeeds("resnapshot --yes").await;
     drop(old.start().await);
     assert_eq!(redis.keys("user:*").await.unwrap(), ["user:0", "user:1"]);

@@ -194,7 +194,7 @@ async fn a_key_with_array_bounds_is_repaired_or_reported() {
     node.cli(&["SET", "t:[0:0]={9}", r#"{"k":[9],"v":1}"#])
         .await
         .unwrap();
-    expect(repair, 1, "use `resnapshot` to rewrite all rows").await;
+    expect(repair, 1, "use `mz-wasm-sink resnapshot").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
