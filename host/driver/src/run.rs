@@ -261,7 +261,10 @@ impl<B: RowBlock> Run<B> {
             report = source::next_report(&mut self.sources, &mut self.turn, wants_rows) => {
                 let (connection, what) = report.ok_or("source")?;
                 let event = match what {
-                    What::Connected(result) => SourceEvent::Connected(result),
+                    What::Connected(result, release) => {
+                        session.set_release(release);
+                        SourceEvent::Connected(result)
+                    }
                     What::Ran(result) => SourceEvent::Ran(result),
                     What::Fetched(result) => SourceEvent::Fetched(result),
                     What::Rows(block) => {

@@ -9,6 +9,7 @@ use mz_sink_core::catalog::Table;
 use mz_sink_core::decode::Fields;
 use mz_sink_core::server_error::ServerError;
 use mz_sink_core::session::SourceCommand;
+use mz_sink_core::spelling;
 use tokio::sync::mpsc;
 use tracing::Instrument as _;
 
@@ -106,7 +107,8 @@ pub(crate) struct Report<B> {
 }
 
 pub(crate) enum What<B> {
-    Connected(Result<(), ServerError>),
+    /// With the server's release.
+    Connected(Result<(), ServerError>, Option<u32>),
     Ran(Result<Table, ServerError>),
     Rows(B),
     Fetched(Result<(), ServerError>),
@@ -194,7 +196,8 @@ pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::
             let what = match command {
                 SourceCommand::Connect => {
                     let span = tracing::info_span!("connect", sink_id);
-                    What::Connected(source.connect().instrument(span).await)
+                    let result = source.connect().instrument(span).await;
+                    What::Connected(result, source.server_version().and_then(spelling::release))
                 }
                 SourceCommand::Run { sql } => What::Ran(source.run_pipelined(&sql, &next).await),
                 SourceCommand::Disconnect => {

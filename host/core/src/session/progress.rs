@@ -74,6 +74,12 @@ impl Session {
         self.reader.environment()
     }
 
+    /// Notes the [release](crate::spelling::release) of a server that was connected to. Internal.
+    #[doc(hidden)]
+    pub fn set_release(&mut self, release: Option<u32>) {
+        self.reader.release = release.or(self.reader.release);
+    }
+
     /// What the sink is being opened for. A write in flight keeps the origin of its claim. Internal.
     #[doc(hidden)]
     pub fn origin(&self) -> Origin {

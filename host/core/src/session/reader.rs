@@ -100,6 +100,8 @@ pub(super) struct Reader {
     spec: Arc<SinkSpec>,
     config: Arc<SessionConfig>,
     pub(super) context: RunContext,
+    /// The [release](crate::spelling::release) of the server of the last connection.
+    pub(super) release: Option<u32>,
     /// The frontier that a session which runs once must commit.
     pub(super) goal: Option<Frontier>,
     phase: Phase,
@@ -132,6 +134,7 @@ impl Reader {
             objects: Vec::new(),
             views: Arc::from([]),
             lookups: Lookups::default(),
+            release: None,
             retries: SourceRetries::new(seed, context.prior >= Some(PriorRun::Connected)),
             backlog: Backlog::default(),
             expired: Expired::default(),

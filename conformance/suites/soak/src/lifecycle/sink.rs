@@ -257,7 +257,12 @@ impl Sink {
                     .flatten();
                 let files = files.map(|it| it.path());
                 files
-                    .filter(|it| it.to_string_lossy().ends_with("dead-letters.jsonl"))
+                    .filter(|it| {
+                        let name = it.to_string_lossy();
+                        let suffix = name.rsplit_once("dead-letters.jsonl").map(|it| it.1);
+                        suffix
+                            .is_some_and(|it| it.chars().all(|c| c == '.' || c.is_ascii_hexdigit()))
+                    })
                     .max_by_key(|path| path.metadata().and_then(|it| it.modified()).ok())
             }
             Mode::Run | Mode::RunWithPaths => self.latest_dead_letter_file()?,

@@ -127,7 +127,12 @@ impl Reader {
             (Resolving::Objects { cluster, look_up }, Step::Response(table)) => {
                 match look_up.handle(&table, cluster) {
                     None => first.query(look_up.query(), classify::Phase::SetUp, out),
-                    Some(results) => return self.looked_up(now, results, out),
+                    Some(mut results) => {
+                        for found in results.iter_mut().flatten() {
+                            found.release = self.release;
+                        }
+                        return self.looked_up(now, results, out);
+                    }
                 }
             }
             (Resolving::Keys, Step::Response(plan)) => {

@@ -187,6 +187,10 @@ async fn play(kind: Kind, actions: &[Action]) {
             AdvisedCommand => {
                 let (_, rest) = error.rsplit_once("`mz-wasm-sink ").unwrap();
                 let (command, _) = rest.split_once('`').unwrap();
+                // `command` adds the same component and file.
+                let words = command.split(' ');
+                let words = words.filter(|it| *it != "--config" && !it.contains('/'));
+                let command = Vec::from_iter(words).join(" ");
                 sink.command(&format!("{command} --yes"))
                     .await
                     .assert_clean();
