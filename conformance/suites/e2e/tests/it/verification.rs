@@ -168,7 +168,7 @@ async fn once_compares_when_it_is_due_and_fails_until_the_differences_are_gone()
     fixture.tamper().await;
     for _ in 0..2 {
         let failed = ended(world, daily).await;
-        failed.assert(1, &["error[different]", "1 different", "verify --repair"]);
+        failed.assert(1, &["error[different]", "1 different", " --repair`"]);
     }
     let status = ended(world, "status").await;
     status.assert(0, &["differs from its view in 1 row"]);
@@ -187,7 +187,7 @@ async fn too_many_deletes_and_rows_that_differ_again_are_left_to_a_command() {
     fixture.add(7).await;
     let limited = format!("{once} --set verify.max_deletes=0");
     let limited = ended(&fixture.world, &limited).await;
-    limited.assert(1, &["verify.max_deletes", "verify --repair"]);
+    limited.assert(1, &["verify.max_deletes", " --repair`"]);
     assert_eq!(fixture.documents().await.len(), 4);
 
     fixture.tamper().await;
@@ -195,7 +195,7 @@ async fn too_many_deletes_and_rows_that_differ_again_are_left_to_a_command() {
     repaired.assert(0, &["repaired 2 rows"]);
     fixture.tamper().await;
     let again = ended(&fixture.world, once).await;
-    again.assert(1, &["repaired rows differ again", "verify --repair"]);
+    again.assert(1, &["repaired rows differ again", " --repair`"]);
     assert_eq!(fixture.values().await, ["tampered", "two", "three"]);
 }
 
@@ -324,7 +324,7 @@ async fn a_leased_sink_notices_an_emptied_store_at_its_next_start() {
     let table = world.table(&[("id", "int")]).await.unwrap();
     let insert = format!("INSERT INTO {} VALUES (1), (2)", table.name);
     world.sql(&[&insert]).await.unwrap();
-    let (component, url) = (guest("minimal-rust").unwrap(), store.url());
+    let (component, url) = (guest("minimal-typescript").unwrap(), store.url());
     let config = format!(
         "sink_id = 'lease'\nmaterialize.url = '{}'\nsource = {{ object = '{}', key = ['id'] }}\n\
          checkpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']\nsink.url = '{url}/stores/s'\n\

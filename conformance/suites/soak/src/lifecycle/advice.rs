@@ -92,6 +92,7 @@ impl Report {
         if let Some(at) = text.find("run ALTER ").or(text.find("run COMMENT ")) {
             // The statement ends with its sentence.
             let rest = &text[at + "run ".len()..];
+            let rest = rest.split("; the response of").next()?;
             return Some(Advice::Execute(rest.split(". ").next()?.to_owned()));
         }
         if text.contains("= \"replace\"") {
@@ -115,6 +116,8 @@ impl Report {
             "create it again",
         ];
         let says_so = phrases.iter().any(|phrase| lower.contains(phrase));
-        (says_so || self.is_transient()).then_some(Advice::StartAgain)
+        // `serve` omits the advice to restart, because it does that by itself.
+        let restarts = self.code == "checkpoint-went-back";
+        (says_so || restarts || self.is_transient()).then_some(Advice::StartAgain)
     }
 }
