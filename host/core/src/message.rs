@@ -208,6 +208,12 @@ impl Message {
         &self.remedy
     }
 
+    /// For `tracing`, as in `warn!(message = it.logged())`. A subscriber that knows its reader can
+    /// downcast the value, and any other prints it for a file.
+    pub fn logged(&self) -> &(dyn std::error::Error + 'static) {
+        self
+    }
+
     /// Cuts the text for a file to `max` bytes.
     #[must_use]
     pub fn bounded(self, max: usize) -> Self {
@@ -224,3 +230,5 @@ impl std::fmt::Display for Message {
         f.write_str(&self.text(&Audience::default()))
     }
 }
+
+impl std::error::Error for Message {}

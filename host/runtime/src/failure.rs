@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
-use mz_sink_core::message::{Audience, Message};
+use mz_sink_core::message::{Audience, Message, Part};
 use mz_sink_core::session::SessionError;
 
 /// Codes of exhausted retries. The outage may still end by itself.
@@ -75,7 +75,7 @@ impl Failure {
         Self {
             kind,
             code: code.into(),
-            message: Message::parse_error(code, &text).into(),
+            message: Message::new(&text).into(),
             text,
             audience: None,
         }
@@ -96,6 +96,25 @@ impl Failure {
     #[doc(hidden)]
     pub fn failed_with(code: &str, message: Message) -> Self {
         Self::failed(code, "").map_message(|_| message)
+    }
+
+    /// As [`Self::usage`], with a typed remedy. Internal.
+    #[doc(hidden)]
+    pub fn usage_with(code: &str, message: Message) -> Self {
+        Self::usage(code, "").map_message(|_| message)
+    }
+
+    /// As [`Self::needs_operator`], with a typed remedy. Internal.
+    #[doc(hidden)]
+    pub fn needs_operator_with(code: &str, message: Message) -> Self {
+        Self::needs_operator(code, "").map_message(|_| message)
+    }
+
+    /// Adds a remedy in which each `{}` stands for one of `parts`. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn advise_with(self, remedy: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
+        self.map_message(|message| message.advise_with(remedy, parts))
     }
 
     /// Adds a remedy that names no setting or command of a sink. Internal.
