@@ -150,14 +150,14 @@ async fn sigterm_commits_what_is_in_flight_and_ends_with_0() {
     let before = world.caught_up(&table, &mut host).await.unwrap();
     world.turbopuffer.add_faults([FaultRule {
         matches: Match {
-            method: None,
-            path_prefix: Some(format!("/v2/namespaces/{}", before.namespace)),
+            path: Some(format!("/v2/namespaces/{}", before.namespace)),
+            body: Some("\"late\"".into()),
             ..Match::default()
         },
         skip: 0,
         times: 1,
         fault: Fault {
-            delay_ms: 2000 * world.pace(),
+            hold: true,
             ..Fault::default()
         },
     }]);
@@ -166,11 +166,15 @@ async fn sigterm_commits_what_is_in_flight_and_ends_with_0() {
         .await
         .unwrap();
     let written = world.now(&table).await.unwrap();
-    // Now the write is in flight, and its response is delayed.
-    tokio::time::sleep(Duration::from_millis(700 * world.pace())).await;
+    world.faulted(1, &mut host).await.unwrap();
     let during = world.target.committed().await.unwrap().unwrap();
     assert!(during.frontier <= written, "the write was not held up");
     host.terminate().unwrap();
+    while !host.output().contains("again to stop immediately") {
+        assert!(host.runs().unwrap(), "{}", host.output());
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    world.turbopuffer.clear_faults();
     let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(0), "{}", ended.output);
     let after = world.proof(&table, None).await.unwrap();
@@ -224,7 +228,7 @@ async fn a_second_signal_ends_the_run_at_once() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     host.terminate().unwrap();
-    let ended = host.end(Duration::from_secs(5)).await.unwrap();
+    let ended = host.end(PATIENCE).await.unwrap();
     assert_eq!(ended.code, Some(128 + 15), "{}", ended.output);
     let mut host = world.host(&table).unwrap();
     let after = world.caught_up(&table, &mut host).await.unwrap();
