@@ -175,9 +175,9 @@ async fn idling_in_a_transaction_ends_the_session_between_fetches_only() {
     let mut raw = Raw::connect(&server).await;
     for sql in [
         "SET idle_in_transaction_session_timeout = '300ms'",
-        "BEGIN",
-        "DECLARE c CURSOR FOR SUBSCRIBE t WITH (PROGRESS)",
-        "FETCH ALL c WITH (timeout = '500ms')",
+        // One message, so that a slow client is not idle between the statements.
+        "BEGIN; DECLARE c CURSOR FOR SUBSCRIBE t WITH (PROGRESS); \
+         FETCH ALL c WITH (timeout = '500ms')",
     ] {
         assert!(
             raw.query(sql)
