@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mz_sink_core::message::Message;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -71,7 +72,7 @@ impl Document {
             let replayed = document.set(&flag, &key, value);
             replayed.map_err(|message| ConfigError::Refused {
                 file: path.into(),
-                message,
+                message: message.to_string(),
             })?;
         }
         Ok(document)
@@ -83,7 +84,12 @@ impl Document {
     }
 
     /// Replaces a value on behalf of `flag`. An index just past the end of an array appends to it.
-    pub fn set(&mut self, flag: &str, key: &[impl AsRef<str>], value: Value) -> Result<(), String> {
+    pub fn set(
+        &mut self,
+        flag: &str,
+        key: &[impl AsRef<str>],
+        value: Value,
+    ) -> Result<(), Message> {
         let key: Vec<String> = key.iter().map(|part| part.as_ref().into()).collect();
         let mut at = &mut self.root;
         for (depth, part) in key.iter().enumerate() {
@@ -102,15 +108,15 @@ impl Document {
                     let len = items.len();
                     let index = part.parse().ok().filter(|index| *index <= len);
                     let index: usize = index.ok_or_else(|| {
-                        format!("{flag}: {parent} is a list; use an index from 0 to {len}")
+                        Message::new(format!("{flag}: {parent} is a list"))
+                            .advise(format!("use an index from 0 to {len}"))
                     })?;
                     items.extend((index == len).then_some(empty));
                     &mut items[index]
                 }
                 _ => {
-                    return Err(format!(
-                        "{flag}: {parent} is not a table; set it as a whole"
-                    ));
+                    return Err(Message::new(format!("{flag}: {parent} is not a table"))
+                        .advise("set it as a whole"));
                 }
             };
         }

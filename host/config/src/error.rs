@@ -3,15 +3,12 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use mz_sink_core::message::{Message, Part};
+
 /// Why a configuration cannot be used. Names the file and the field, never a value.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
-    #[error(
-        "cannot read the configuration {}: {source}; specify it with --config, create it with \
-         `mz-wasm-sink init`, or start from the output of `mz-wasm-sink example-config`",
-        file.display()
-    )]
     Read {
         /// The configuration.
         file: PathBuf,
@@ -19,7 +16,6 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// It is not TOML.
-    #[error("{}:{line}: invalid TOML: {message}", file.display())]
     Syntax {
         /// The configuration.
         file: PathBuf,
@@ -29,11 +25,6 @@ pub enum ConfigError {
         message: String,
     },
     /// A field is missing, unknown, or has a value it cannot have.
-    #[error(
-        "{}{}: {field}: {message}; `mz-wasm-sink example-config` explains every setting",
-        file.display(),
-        line.map(|line| format!(":{line}")).unwrap_or_default()
-    )]
     Field {
         /// The configuration.
         file: PathBuf,
@@ -45,7 +36,6 @@ pub enum ConfigError {
         message: String,
     },
     /// A library has refused a setting, with a text that names the field.
-    #[error("{}: {message}", file.display())]
     Refused {
         /// The configuration.
         file: PathBuf,
@@ -53,11 +43,6 @@ pub enum ConfigError {
         message: String,
     },
     /// The sink's own settings are not what it wants.
-    #[error(
-        "{}: {}; `mz-wasm-sink inspect` shows the settings of a sink",
-        file.display(),
-        wrong.join("; ")
-    )]
     Sink {
         /// The configuration.
         file: PathBuf,
@@ -65,7 +50,6 @@ pub enum ConfigError {
         wrong: Vec<String>,
     },
     /// The schema that the sink came with cannot be used.
-    #[error("the sink's configuration schema is invalid: {0}; fix it in the sink's code")]
     Schema(
         /// Why.
         String,
@@ -84,6 +68,77 @@ impl ConfigError {
             Self::Schema(_) => None,
         }
     }
+
+    /// The problem and the remedy as data. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        // The variants are released, so the advice in their strings cannot get a field of its own.
+        match self {
+            Self::Read { file, source } => {
+                let file = file.display();
+                Message::new(format!("cannot read the configuration {file}: {source}")).advise(
+                    "specify it with --config, create it with `mz-wasm-sink init`, or start from \
+                     the output of `mz-wasm-sink example-config`",
+                )
+            }
+            Self::Syntax {
+                file,
+                line,
+                message,
+            } => {
+                Message::parse(message).after(format!("{}:{line}: invalid TOML: ", file.display()))
+            }
+            Self::Field {
+                file,
+                line,
+                field,
+                message,
+            } => located(file, *line, field, message)
+                .advise("`mz-wasm-sink example-config` explains every setting"),
+            Self::Refused { file, message } => {
+                Message::parse(message).after(format!("{}: ", file.display()))
+            }
+            Self::Sink { file, wrong } => {
+                let all = wrong.join("; ");
+                let message = match all.split_once(": ") {
+                    Some((field, rest)) => located(file, None, field, rest),
+                    None => Message::parse(&all).after(format!("{}: ", file.display())),
+                };
+                message.advise("`mz-wasm-sink inspect` shows the settings of a sink")
+            }
+            Self::Schema(why) => {
+                Message::new(format!("the sink's configuration schema is invalid: {why}"))
+                    .advise("fix it in the sink's code")
+            }
+        }
+    }
+
+    /// The field of `file` that a result of [`Self::message`] is about. Internal.
+    #[doc(hidden)]
+    pub fn field_in<'a>(message: &'a Message, file: &Path) -> Option<&'a str> {
+        let mut parts = message.parts();
+        match (parts.next()?, parts.nth(1)?) {
+            (Part::Text(path), Part::Text(field)) if *path == file.to_string_lossy() => {
+                Some(field.as_str())
+            }
+            _ => None,
+        }
+    }
+}
+
+impl std::fmt::Display for ConfigError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.message())
+    }
+}
+
+/// The file, the line and the field are the first three parts, for [`ConfigError::field_in`].
+fn located(file: &Path, line: Option<usize>, field: &str, message: &str) -> Message {
+    Message::parse(message)
+        .after(": ")
+        .after(field)
+        .after(line.map_or_else(|| ": ".to_owned(), |line| format!(":{line}: ")))
+        .after(file.display())
 }
 
 /// Advice for a misspelled name, if one of `known` is close to it.

@@ -44,6 +44,7 @@ mod test;
 mod tests;
 mod values;
 mod verify;
+mod violation;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -78,6 +79,8 @@ pub use test::{Emulator, Test};
 pub use values::{bytes as deserialize_size, duration as deserialize_duration, parse_duration};
 #[doc(hidden)]
 pub use verify::VerifySettings;
+#[doc(hidden)]
+pub use violation::Violation;
 
 /// A configuration with every setting, its default and its meaning.
 pub const EXAMPLE: &str = include_str!("example.toml");

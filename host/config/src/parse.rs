@@ -172,11 +172,29 @@ pub(super) fn explain(error: &serde_path_to_error::Error<toml::de::Error>) -> (S
     }
 }
 
+impl ConfigError {
+    /// The name of an unknown top-level field that resembles no known one. Internal.
+    #[doc(hidden)]
+    pub fn unknown_section(&self) -> Option<&str> {
+        let Self::Field { message, .. } = self else {
+            return None;
+        };
+        let (name, known) = unknown_field(message)?;
+        // The top-level fields of every file begin with `version`.
+        known.starts_with("one of `version`").then_some(name)
+    }
+}
+
+/// The name and the list of known names in serde's error.
+fn unknown_field(message: &str) -> Option<(&str, &str)> {
+    message
+        .strip_prefix("unknown field `")?
+        .split_once("`, expected ")
+}
+
 /// Replaces serde's list of fields by the one that was probably meant.
 fn corrected(message: &str) -> Option<String> {
-    let (name, known) = message
-        .strip_prefix("unknown field `")?
-        .split_once("`, expected ")?;
+    let (name, known) = unknown_field(message)?;
     let advice = super::error::correction(name, known.split('`').skip(1).step_by(2))?;
     Some(format!("unknown field `{name}`{advice}"))
 }

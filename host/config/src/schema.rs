@@ -8,6 +8,7 @@ use jsonschema::{PatternOptions, ValidationError, Validator};
 use serde_json::Value;
 
 use super::error::{ConfigError, correction};
+use super::{Config, Violation};
 
 mod effort;
 
@@ -28,34 +29,49 @@ const PATTERN_SIZE: usize = 256 << 10;
 /// [`ConfigError::Sink`] names the settings, never a value. [`ConfigError::Schema`] if the schema
 /// is at fault.
 pub(super) fn validate(schema_json: &str, config: &Value, file: &Path) -> Result<(), ConfigError> {
+    let violations = violations(schema_json, config)?;
+    if violations.is_empty() {
+        Ok(())
+    } else {
+        Err(ConfigError::of_sink(file, &violations))
+    }
+}
+
+impl Config {
+    /// What [`Self::check_sink`] finds, by setting. Fails if the schema cannot be used. Internal.
+    #[doc(hidden)]
+    pub fn sink_violations(&self, schema_json: &str) -> Result<Vec<Violation>, ConfigError> {
+        violations(schema_json, &self.sink)
+    }
+}
+
+fn violations(schema_json: &str, config: &Value) -> Result<Vec<Violation>, ConfigError> {
     let validator = validator(schema_json, config)?;
     let schema = LazyCell::new(|| serde_json::from_str::<Value>(schema_json).unwrap_or_default());
-    let wrong: Vec<_> = validator
+    let violations: Vec<_> = validator
         .iter_errors(config)
         .take(MISSING_SHOWN)
         .enumerate()
         .filter_map(|(index, error)| {
             let place = place(config, error.instance_path().as_str());
-            if let Some(missing) = missing_setting(&error, &schema) {
-                return Some(format!("{}.{missing}", short(&place)));
+            if let Some(missing) = missing_setting(&short(&place), &error, &schema) {
+                return Some(missing);
             }
-            let problem = unknown_setting(&error, &schema);
-            let problem = problem.unwrap_or_else(|| error.masked_with("the value").to_string());
-            (index < SHOWN).then(|| short(&format!("{place}: {problem}")))
+            let found = unknown_setting(&place, &error, &schema).unwrap_or_else(|| {
+                Violation::invalid(&place, &error.masked_with("the value").to_string())
+            });
+            (index < SHOWN).then(|| Violation {
+                message: short(&found.message),
+                text: short(&found.text),
+                ..found
+            })
         })
         .collect();
-    if wrong.is_empty() {
-        Ok(())
-    } else {
-        Err(ConfigError::Sink {
-            file: file.to_owned(),
-            wrong,
-        })
-    }
+    Ok(violations)
 }
 
 /// Names a required setting that is missing, with its description.
-fn missing_setting(error: &ValidationError, schema: &Value) -> Option<String> {
+fn missing_setting(place: &str, error: &ValidationError, schema: &Value) -> Option<Violation> {
     let ValidationErrorKind::Required { property } = error.kind() else {
         return None;
     };
@@ -63,16 +79,13 @@ fn missing_setting(error: &ValidationError, schema: &Value) -> Option<String> {
     let (object, _) = error.schema_path().as_str().rsplit_once('/')?;
     let setting = &schema.pointer(object).unwrap_or(&Value::Null)["properties"][name];
     let description = setting["description"].as_str().or(setting["type"].as_str());
-    let description = description.map(|it| format!(" ({})", short(it.trim_end_matches('.'))));
-    Some(format!(
-        "{}: is missing{}",
-        short(name),
-        description.unwrap_or_default()
-    ))
+    let description = description.map(|it| short(it.trim_end_matches('.')));
+    let field = format!("{place}.{}", short(name));
+    Some(Violation::missing(&field, description.as_deref()))
 }
 
-/// Describes a setting that the schema does not list.
-fn unknown_setting(error: &ValidationError, schema: &Value) -> Option<String> {
+/// Describes the settings that the schema does not list. The field is the first of them.
+fn unknown_setting(place: &str, error: &ValidationError, schema: &Value) -> Option<Violation> {
     let ValidationErrorKind::AdditionalProperties { unexpected } = error.kind() else {
         return None;
     };
@@ -84,7 +97,11 @@ fn unknown_setting(error: &ValidationError, schema: &Value) -> Option<String> {
         let advice = correction(name, known.keys().map(String::as_str));
         format!("unknown setting `{name}`{}", advice.unwrap_or_default())
     };
-    Some(Vec::from_iter(unexpected.iter().map(describe)).join("; "))
+    let message = Vec::from_iter(unexpected.iter().map(describe)).join("; ");
+    Some(Violation {
+        field: format!("{place}.{}", unexpected.first()?),
+        ..Violation::invalid(place, &message)
+    })
 }
 
 /// Prepares a schema for these settings. The schema is not trusted: references to other documents

@@ -3,6 +3,7 @@
 use super::*;
 
 mod deprecated;
+mod errors;
 mod grants;
 mod identity;
 mod secrets;

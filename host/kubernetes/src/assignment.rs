@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use crate::catalog::Catalog;
 use crate::documents;
 use crate::grants::Grants;
-use crate::status::{Reason, Rejection, invalid_spec, without_field_list};
+use crate::status::{Reason, Rejection, invalid_spec};
 
 /// How often the supervisor reads an unchanged assignment.
 const RESYNC: Duration = Duration::from_secs(5);
@@ -80,6 +80,13 @@ impl Assignment {
             documents.sinks.extend(document);
         }
         let mut listing = documents.listing(&self.root, self.serve.clone(), |_| None);
+        let of_sinks = listing
+            .sinks
+            .values_mut()
+            .filter_map(|it| it.as_mut().err());
+        of_sinks
+            .chain(&mut listing.problems)
+            .for_each(refer_to_kubectl);
         let refused = |file, message: &str| ConfigError::Refused {
             file,
             message: message.into(),
@@ -156,8 +163,15 @@ impl Assignment {
         let message = replace_location(message, &sink_path(&self.root, name), "");
         let message = replace_location(&message, &tenant_path(&self.root, &name.tenant), &tenant);
         let secrets = format!("{}/secrets/", self.root.display());
-        let message = message.replace(&secrets, "the Secret ");
-        without_field_list(&message)
+        message.replace(&secrets, "the Secret ")
+    }
+}
+
+/// An error about an unknown section lists those of a file, which are not those of a resource.
+fn refer_to_kubectl(error: &mut ConfigError) {
+    let unknown = error.unknown_section().map(String::from);
+    if let (Some(name), ConfigError::Field { message, .. }) = (unknown, error) {
+        *message = format!("unknown field `{name}`; `kubectl explain` lists the fields");
     }
 }
 
@@ -237,6 +251,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_unknown_section_refers_to_kubectl() {
+        let tenant = AssignedTenant {
+            document: Ok("table = 1".into()),
+            generation: 1,
+            secret_versions: Vec::new(),
+        };
+        let assignment = Assignment {
+            root: "/m".into(),
+            tenants: [("acme".into(), tenant)].into(),
+            ..Assignment::default()
+        };
+        assert_eq!(
+            assignment.validate().tenants["acme"].message,
+            "spec.table: unknown field `table`; `kubectl explain` lists the fields"
+        );
+    }
+
+    #[test]
     fn messages_speak_of_resources_instead_of_files() {
         let assignment = Assignment {
             root: "/m".into(),
@@ -248,8 +280,8 @@ mod tests {
         };
         for (message, expected) in [
             (
-                "/m/sinks/acme/a.toml:1: stat: unknown field `stat`, expected one of `version`, `grants`",
-                "stat: unknown field `stat`; `kubectl explain` lists the fields",
+                "/m/sinks/acme/a.toml:1: stat: unknown field `stat`",
+                "stat: unknown field `stat`",
             ),
             (
                 "failed: /m/tenants/acme.toml: url",

@@ -68,8 +68,8 @@ pub async fn serve_with_drain(
         check_name("Deployment", "--deployment", deployment)?;
     }
     let mirror = Mirror::create().map_err(|error| {
-        let message = format!("cannot create a temporary directory: {error}; set TMPDIR");
-        Failure::usage("config", message)
+        let message = format!("cannot create a temporary directory: {error}");
+        Failure::usage("config", message).advise("set TMPDIR")
     })?;
     let config_dir = std::path::absolute(pod.config_dir.as_deref().unwrap_or(mirror.root()))
         .map_err(|error| Failure::usage("arguments", format!("--config-dir: {error}")))?;
@@ -77,9 +77,8 @@ pub async fn serve_with_drain(
     // Being fenced is a normal part of a move, and must never wait for an operator.
     serve.take_over_after = serve.take_over_after.or(Serve::default().take_over_after);
     let api = ApiServer::from_environment().await.map_err(|error| {
-        let message =
-            format!("cannot find an API server; run in a pod, or set KUBECONFIG: {error}");
-        Failure::usage("kubernetes", message)
+        Failure::usage("kubernetes", "cannot find an API server")
+            .advise(format!("run in a pod, or set KUBECONFIG: {error}"))
     })?;
     let _published = Launch::Serve(mirror.root().to_owned()).publish();
 

@@ -342,19 +342,11 @@ pub enum Urgency {
     Detail,
 }
 
-/// The top-level fields of a file, which begin with `version`, are not those of a resource.
-pub(crate) fn without_field_list(message: &str) -> String {
-    match message.split_once(", expected one of `version`") {
-        Some((head, _)) => format!("{head}; `kubectl explain` lists the fields"),
-        None => message.to_owned(),
-    }
-}
-
 /// Leaves out the file and the line, which the author of a resource has never seen.
 pub(crate) fn invalid_spec(error: &ConfigError) -> Rejection {
     let message = match error {
         ConfigError::Field { field, message, .. } => {
-            format!("spec.{field}: {}", without_field_list(message))
+            format!("spec.{field}: {message}")
         }
         ConfigError::Syntax { message, .. } | ConfigError::Refused { message, .. } => {
             message.clone()

@@ -27,6 +27,7 @@ use std::path::Path;
 use mz_sink_builtins::{Builtin, Preset, Protocol, TargetError};
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_core::evolution::address;
+use mz_sink_core::message::Message;
 use mz_sink_sandbox::Inspection;
 use sha2::{Digest, Sha256};
 use toml::{Table, Value};
@@ -43,7 +44,7 @@ pub use source::SourceObject;
 pub use {
     draft::{Configured, load_with},
     key_flag::split_key,
-    missing::missing_settings,
+    missing::{missing_settings, missing_settings_with},
     overrides::Overrides,
     request::Request,
 };
@@ -62,8 +63,12 @@ fn bad_flag(message: impl ToString) -> Failure {
     Failure::usage("arguments", message)
 }
 
+fn bad_flag_with(message: Message) -> Failure {
+    Failure::usage_with("arguments", message)
+}
+
 fn bad_target(error: &TargetError, example: &str) -> Failure {
-    bad_flag(format!("--to {error}; for example, --to {example}"))
+    bad_flag(format!("--to {error}")).advise(format!("for example, --to {example}"))
 }
 
 /// The first line of a file for this component. Internal.

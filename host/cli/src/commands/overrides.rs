@@ -7,7 +7,7 @@ use mz_sink_runtime::scaffold::{self, Overrides};
 use mz_sink_supervisor::locate::{self, LocatedSink};
 
 use crate::commands::runtime::block_on_thread;
-use crate::config::ComponentPlace;
+use crate::config::{ComponentPlace, ConfigError};
 
 /// A sink, and the lines that say what its flags have derived and granted.
 pub type SummarizedSink = (LocatedSink, Vec<String>);
@@ -80,12 +80,11 @@ impl OverrideArguments {
         config: Option<&Path>,
     ) -> Failure {
         let (component, file) = locate::component_and_file(argument, config);
-        let text = error.text();
-        if !text.starts_with(&*file.to_string_lossy()) || !text.contains(": is missing") {
+        let Some(field) = ConfigError::field_in(error.message(), &file) else {
             return error;
-        }
+        };
         let all = block_on_thread(async || {
-            Ok(scaffold::missing_settings(&file, component, &self.parse()?).await)
+            Ok(scaffold::missing_settings_with(field, &file, component, &self.parse()?).await)
         });
         all.ok().flatten().unwrap_or(error)
     }

@@ -222,11 +222,9 @@ impl Controller {
             Some(error) if !self.cluster.is_complete() => error,
             _ => "cannot renew its Lease",
         };
-        let message = format!(
-            "this pod {cause}; check that the API server is reachable, and that the chart's CRDs and \
-             roles are installed"
-        );
-        Failure::failed("kubernetes", message)
+        Failure::failed("kubernetes", format!("this pod {cause}")).advise(
+            "check that the API server is reachable, and that the chart's CRDs and roles are installed",
+        )
     }
 
     fn has_successor(&self) -> bool {

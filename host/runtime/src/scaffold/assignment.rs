@@ -1,6 +1,7 @@
 //! The syntax of `--set DOTTED.KEY=VALUE`.
 
 use mz_sink_config::input;
+use mz_sink_core::message::Message;
 use serde_json::Value as Schema;
 use toml::Value;
 
@@ -49,7 +50,7 @@ impl Assignment {
 
     /// The text as a TOML value if it is one, and otherwise as a string. Shells remove quotes, so
     /// the type that the sink's `schema` declares takes precedence.
-    pub(super) fn value(&self, schema: &Schema) -> Result<Value, String> {
+    pub(super) fn value(&self, schema: &Schema) -> Result<Value, Message> {
         let setting = match self.key.split_first() {
             Some((section, path)) if section == "sink" => property(schema, path),
             _ => &Schema::Null,
@@ -66,14 +67,12 @@ impl Assignment {
         }
     }
 
-    fn typed(&self, text: &str, schema: &Schema) -> Result<Value, String> {
+    fn typed(&self, text: &str, schema: &Schema) -> Result<Value, Message> {
         let is_string = has_type(schema, "string");
         match input::parse_value(text) {
             Ok(Some(value)) if value.is_str() || !(value.is_datetime() || is_string) => Ok(value),
-            Err(why) if !is_string => Err(format!(
-                "{}: {why}; simplify the value, or quote it if it is a string",
-                self.flag
-            )),
+            Err(why) if !is_string => Err(Message::new(format!("{}: {why}", self.flag))
+                .advise("simplify the value, or quote it if it is a string")),
             _ => Ok(text.into()),
         }
     }
@@ -138,7 +137,7 @@ mod tests {
             "sink.other=",
             "sink.list=a,",
         ] {
-            let error = value(key).unwrap_err();
+            let error = value(key).unwrap_err().to_string();
             assert!(
                 error.starts_with("--set ") && error.contains("too deeply"),
                 "{error}"

@@ -4,13 +4,13 @@ use mz_sink_config::provenance::Resolution;
 use mz_sink_config::{Config, closest};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::catalog::{CatalogError, ObjectRef, split_name};
-use mz_sink_core::message::shell_word;
+use mz_sink_core::message::{Message, shell_word};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements;
 use mz_sink_driver::{Source as _, look_up};
 
 use super::source::{SourceObject, sql_name};
-use super::{PASSWORD, URL, bad_flag, variable};
+use super::{PASSWORD, URL, bad_flag, bad_flag_with, variable};
 use crate::deployment::connect_options;
 use crate::failure::Failure;
 use crate::materialize::Materialize;
@@ -30,9 +30,8 @@ pub(super) struct Namespace {
 }
 
 pub(super) fn missing_url(flag: &str) -> Failure {
-    bad_flag(format!(
-        "{flag} requires {URL}; set it to postgres://USER@HOST:6875/materialize"
-    ))
+    bad_flag(format!("{flag} requires {URL}"))
+        .advise("set it to postgres://USER@HOST:6875/materialize")
 }
 
 pub(super) fn options_from_environment(flag: &str) -> Result<ConnectOptions, Failure> {
@@ -41,7 +40,8 @@ pub(super) fn options_from_environment(flag: &str) -> Result<ConnectOptions, Fai
         url: URL.into(),
         password: PASSWORD.into(),
     };
-    ConnectOptions::parse(names, &url, variable(PASSWORD)).map_err(bad_flag)
+    ConnectOptions::parse(names, &url, variable(PASSWORD))
+        .map_err(|error| bad_flag_with(Message::parse(&error.to_string())))
 }
 
 fn failure(error: impl Into<SessionError>) -> Failure {

@@ -92,10 +92,9 @@ fn setting(inspection: &Inspection, protocol: Protocol) -> Result<Option<String>
         [] if protocol == Protocol::Http => named("url").or(granted),
         [] => granted.or(named("connection")).or(named("url")),
         _ => {
-            let text = format!(
-                "the component marks several settings for --to; keep one {KEYWORD} in its schema"
-            );
-            return Err(Failure::usage("component", text));
+            let problem = "the component marks several settings for --to";
+            let remedy = format!("keep one {KEYWORD} in its schema");
+            return Err(Failure::usage("component", problem).advise(remedy));
         }
     };
     let fitting = found.filter(|name| grant(name).is_none_or(|it| it == protocol));

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use mz_sink_config::provenance::Overridden;
-use mz_sink_config::{ComponentPlace, Config, ConfigError, Document};
-use mz_sink_core::message::setting;
+use mz_sink_config::{ComponentPlace, Config, ConfigError, Document, Violation};
+use mz_sink_core::message::{Message, setting};
 use mz_sink_http::{Binding, Secret};
 use mz_sink_sandbox::Inspection;
 
 use super::grants::{self, Resolve};
-use super::{Overrides, bad_flag};
+use super::{Overrides, bad_flag, bad_flag_with};
 use crate::deployment::check_operator_settings;
 use crate::state::address;
 use crate::{Failure, fetch, load};
@@ -53,7 +53,7 @@ impl<'a> Draft<'a> {
         let applied =
             self.overrides
                 .apply(&mut document, &self.targets, &schema.unwrap_or_default());
-        applied.map_err(bad_flag)?;
+        applied.map_err(bad_flag_with)?;
         Ok(document)
     }
 
@@ -133,8 +133,11 @@ impl<'a> Draft<'a> {
         let mut document = self.edited(inspection)?;
         let config = self.parse(&document)?;
         if let Some(inspection) = inspection {
-            let checked = config.check_sink(&inspection.config_schema);
-            checked.map_err(|error| blame(&document, error))?;
+            let violations = config.sink_violations(&inspection.config_schema)?;
+            if !violations.is_empty() {
+                let error = ConfigError::of_sink(config.path(), &violations);
+                return Err(blame_all(&document, &violations, error));
+            }
         }
         let targets = self.targets.iter().map(|url| ("--to", url));
         let allowed = self.overrides.allowed.iter().map(|url| ("--allow", url));
@@ -173,7 +176,8 @@ pub(super) async fn inspect(
 ) -> Result<Inspection, Failure> {
     let (file, _temporary) = fetch::scoped(component, Some(config)).await?;
     let inspection = load::component(&file, config, None)?.inspect().await;
-    let inspection = inspection.map_err(|error| Failure::usage("component", error))?;
+    let inspection = inspection
+        .map_err(|error| Failure::usage_with("component", Message::parse(&error.to_string())))?;
     mz_sink_config::check_schema(&inspection.config_schema)?;
     Ok(inspection)
 }
@@ -200,45 +204,38 @@ fn check_secret(config: &Config, name: &str) -> Result<(), ConfigError> {
 
 /// Names the flag that caused an error.
 fn blame(document: &Document, error: ConfigError) -> Failure {
-    let problems = match &error {
-        ConfigError::Field { field, message, .. }
-            if !field.contains('.') && message.contains("expected one of") =>
-        {
-            vec![format!(
-                "{field}: there is no such section; for a setting of the component, write sink.{field}"
-            )]
-        }
-        ConfigError::Field { field, message, .. } => vec![format!("{field}: {message}")],
-        ConfigError::Refused { message, .. } => vec![message.clone()],
-        ConfigError::Sink { wrong, .. } => wrong.clone(),
-        _ => Vec::new(),
-    };
-    let with_flag = |problem: &String| {
-        let (field, message) = problem.split_once(' ')?;
-        let mut field = field.trim_end_matches(':').to_owned();
-        if let Some(rest) = message.strip_prefix("unknown setting `") {
-            field = format!("{field}.{}", rest.split('`').next()?);
-        }
-        // A conflict between two settings is reported for only one of them.
-        let mut mentioned = message.split([' ', ';', ',']).filter(|it| it.contains('.'));
-        let flag = document
-            .flag_for(&field)
-            .or_else(|| mentioned.find_map(|it| document.flag_for(it)))?;
-        let rest = if flag.ends_with(&field) {
-            message
-        } else {
-            problem
-        };
-        Some(format!("{flag}: {rest}"))
-    };
-    if problems.iter().all(|it| with_flag(it).is_none()) {
-        let missing = problems
-            .iter()
-            .filter_map(|it| it.split_once(": is missing"));
-        return missing.fold(error.into(), |failure: Failure, (field, _)| {
-            failure.map_message(|it| it.advise_with("set {}", [setting(field)]))
+    if let Some(name) = error.unknown_section()
+        && let Some(flag) = document.flag_for(name)
+    {
+        let problem = Violation::invalid(name, "there is no such section");
+        return bad_flag(with_flag(flag, &problem))
+            .advise(format!("for a setting of the component, write sink.{name}"));
+    }
+    let violation = error.violation();
+    blame_all(document, violation.as_slice(), error)
+}
+
+/// Names the flags that caused the violations of `error`. If none did, advises the missing settings.
+fn blame_all(document: &Document, violations: &[Violation], error: ConfigError) -> Failure {
+    let flag = |violation: &Violation| violation.causes().find_map(|it| document.flag_for(it));
+    if violations.iter().all(|it| flag(it).is_none()) {
+        let missing = violations.iter().filter(|it| it.is_missing);
+        return missing.fold(Failure::from(error), |failure, it| {
+            failure.advise_with("set {}", [setting(&it.field)])
         });
     }
-    let problems = problems.into_iter().map(|it| with_flag(&it).unwrap_or(it));
-    bad_flag(problems.collect::<Vec<_>>().join("; "))
+    let problems = violations.iter().map(|it| match flag(it) {
+        Some(flag) => with_flag(flag, it),
+        None => it.text.clone(),
+    });
+    // The strings of a `ConfigError` include their advice.
+    bad_flag_with(Message::parse(&Vec::from_iter(problems).join("; ")))
+}
+
+fn with_flag(flag: &str, violation: &Violation) -> String {
+    if flag.ends_with(&violation.field) {
+        format!("{flag}: {}", violation.message)
+    } else {
+        format!("{flag}: {}", violation.text)
+    }
 }

@@ -3,10 +3,11 @@
 use std::net::{IpAddr, ToSocketAddrs};
 
 use mz_sink_config::{Config, Document};
-use mz_sink_http::{AddressRules, HttpGrant, HttpPolicy, is_metadata, private_range};
+use mz_sink_core::message::Message;
+use mz_sink_http::{AddressRules, HttpGrant, HttpPolicy, PolicyError, is_metadata, private_range};
 use url::{Host, Url};
 
-use super::bad_flag;
+use super::{bad_flag, bad_flag_with};
 use crate::Failure;
 use crate::escape::without_tokens;
 
@@ -20,17 +21,20 @@ pub(super) fn system_resolver(name: &str) -> Vec<IpAddr> {
 
 /// Checks that a URL can be granted.
 pub(super) fn check_url(flag: &str, url: &str) -> Result<(), Failure> {
-    HttpPolicy::parse(&[HttpGrant::to(url)], &[])
-        .map_err(|error| bad_flag(error.to_string().replacen("grants.http[0]", flag, 1)))?;
+    HttpPolicy::parse(&[HttpGrant::to(url)], &[]).map_err(|mut error| {
+        if let PolicyError::Entry { field, .. } = &mut error {
+            *field = flag.into();
+        }
+        bad_flag_with(Message::parse(&error.to_string()))
+    })?;
     let address: IpAddr = match Url::parse(url).ok().as_ref().and_then(Url::host) {
         Some(Host::Ipv4(address)) => address.into(),
         Some(Host::Ipv6(address)) => address.into(),
         _ => return Ok(()),
     };
     if is_metadata(address) {
-        return Err(bad_flag(format!(
-            "{flag}: {address} is a link-local or cloud metadata address; use another URL"
-        )));
+        let problem = format!("{flag}: {address} is a link-local or cloud metadata address");
+        return Err(bad_flag(problem).advise("use another URL"));
     }
     Ok(())
 }
@@ -43,7 +47,8 @@ pub(super) fn grant_private_ranges(
     typed: &[(&str, &String)],
     resolve: Resolve,
 ) -> Result<Vec<String>, Failure> {
-    let rules = AddressRules::parse("", &[], &config.grants.nat64).map_err(bad_flag)?;
+    let rules = AddressRules::parse("", &[], &config.grants.nat64);
+    let rules = rules.map_err(|error| bad_flag_with(Message::parse(&error.to_string())))?;
     let mut notes = Vec::new();
     for (flag, url) in typed {
         let grants = &config.grants.http;
@@ -64,24 +69,26 @@ pub(super) fn grant_private_ranges(
         ranges.dedup();
         if !ranges.is_empty() {
             let key = ["grants", "http", &index.to_string(), "private"];
-            document.set(flag, &key, ranges.into()).map_err(bad_flag)?;
+            document
+                .set(flag, &key, ranges.into())
+                .map_err(bad_flag_with)?;
         } else if addresses.is_empty() {
             notes.push(format!(
                 "note     {name} does not resolve now, so no private range is granted for it"
             ));
         } else if !addresses.iter().any(|address| rules.allow(*address)) {
             let address = addresses[0];
-            let problem = if is_metadata(address) {
-                "a link-local or cloud metadata address; use another URL".into()
+            let resolves = format!("{flag}: {name} resolves to {address}");
+            return Err(if is_metadata(address) {
+                bad_flag(format!(
+                    "{resolves}, a link-local or cloud metadata address"
+                ))
+                .advise("use another URL")
             } else {
-                format!(
-                    "which is not granted automatically; to allow it, pass \
-                     --set 'grants.http[{index}].private=[\"{address}\"]'"
-                )
-            };
-            return Err(bad_flag(format!(
-                "{flag}: {name} resolves to {address}, {problem}"
-            )));
+                bad_flag(format!("{resolves}, which is not granted automatically")).advise(format!(
+                    "to allow it, pass --set 'grants.http[{index}].private=[\"{address}\"]'"
+                ))
+            });
         }
     }
     Ok(notes)

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use mz_sink_builtins::Protocol;
-use mz_sink_config::{ComponentPlace, ConfigError};
+use mz_sink_config::{ComponentPlace, Violation};
 
 use super::declaration::{expected_protocol, imports};
 use super::draft::{Draft, inspect};
@@ -19,6 +19,40 @@ pub async fn missing_settings(
     overrides: &Overrides,
 ) -> Option<Failure> {
     let draft = Draft::of_file(path, overrides).ok()?;
+    report(path, &find_missing(&draft, component).await?)
+}
+
+/// [`missing_settings`], if `field` is among them or is the table of one. Internal.
+#[doc(hidden)]
+pub async fn missing_settings_with(
+    field: &str,
+    path: &Path,
+    component: Option<&ComponentPlace>,
+    overrides: &Overrides,
+) -> Option<Failure> {
+    let draft = Draft::of_file(path, overrides).ok()?;
+    // An error about a value is no reason to load the component again.
+    let key = Vec::from_iter(field.split('.'));
+    if draft.edited(None).ok()?.get(&key).is_some() {
+        return None;
+    }
+    let missing = find_missing(&draft, component).await?;
+    let is_related = |it: &Violation| it.is_missing && it.field.starts_with(field);
+    report(path, &missing).filter(|_| missing.iter().any(is_related))
+}
+
+fn report(path: &Path, missing: &[Violation]) -> Option<Failure> {
+    let all = Vec::from_iter(missing.iter().map(|it| it.text.as_str())).join("; ");
+    (missing.len() > 1).then(|| {
+        Failure::usage("config", format!("{}: {all}", path.display()))
+            .advise("add them, or start from the output of `mz-wasm-sink example-config SINK`")
+    })
+}
+
+async fn find_missing(
+    draft: &Draft<'_>,
+    component: Option<&ComponentPlace>,
+) -> Option<Vec<Violation>> {
     let mut document = draft.edited(None).ok()?;
     let lacks = |key: &[&str]| document.get(key).is_none();
     let lacks_source = ["object", "query", "views"]
@@ -27,7 +61,7 @@ pub async fn missing_settings(
     let lacks_url = lacks(&["materialize", "url"]) && variable(URL).is_none();
     let lacks_grant =
         lacks(&["grants", "http"]) && lacks(&["postgres"]) && lacks(&["capabilities"]);
-    let describe = |key: &str, description: &str| format!("{key}: is missing ({description})");
+    let describe = |key: &str, description: &str| Violation::missing(key, Some(description));
     let mut missing = Vec::new();
     // With placeholders, the rest of the file can be parsed.
     for (is_missing, key, placeholder, description) in [
@@ -74,14 +108,8 @@ pub async fn missing_settings(
                 Protocol::Redis => describe("capabilities.redis.main.url", "the target server"),
             });
         }
-        if let Err(ConfigError::Sink { wrong, .. }) = config.check_sink(&inspection.config_schema) {
-            missing.extend(wrong);
-        }
+        let violations = config.sink_violations(&inspection.config_schema);
+        missing.extend(violations.unwrap_or_default());
     }
-    let text = format!(
-        "{}: {}; add them, or start from the output of `mz-wasm-sink example-config SINK`",
-        path.display(),
-        missing.join("; ")
-    );
-    (missing.len() > 1).then(|| Failure::usage("config", text))
+    Some(missing)
 }

@@ -1,6 +1,7 @@
 //! `--set`, `--secret`, `--allow` and `--sink-id`, for a file or a derived configuration.
 
 use mz_sink_config::Document;
+use mz_sink_core::message::Message;
 use serde_json::Value as Schema;
 use toml::Value;
 
@@ -61,7 +62,7 @@ impl SecretFlag {
     }
 
     /// Replaces the source of the secret, and keeps how an existing one is sent.
-    fn define(&self, document: &mut Document) -> Result<(), String> {
+    fn define(&self, document: &mut Document) -> Result<(), Message> {
         let key = ["secrets", &self.name];
         let mut secret = document
             .get(&key)
@@ -77,7 +78,7 @@ impl SecretFlag {
     }
 
     /// Binds the secret to `targets`, unless it has hosts or the host uses it.
-    fn bind(&self, document: &mut Document, targets: &[String]) -> Result<(), String> {
+    fn bind(&self, document: &mut Document, targets: &[String]) -> Result<(), Message> {
         let (name, flag) = (self.name.as_str(), self.flag());
         let key = ["secrets", name, "hosts"];
         let mut sections = HOST_SECTIONS.iter().filter_map(|it| document.get(&[it]));
@@ -85,10 +86,11 @@ impl SecretFlag {
             return Ok(());
         }
         if targets.is_empty() {
-            return Err(format!(
-                "{flag}: there is no HTTP --to that could receive it; write {flag}=ENV_VAR@URL, or \
-                 name it in a setting, as in --set postgres.main.password_secret={name}"
-            ));
+            let problem = format!("{flag}: there is no HTTP --to that could receive it");
+            return Err(Message::new(problem).advise(format!(
+                "write {flag}=ENV_VAR@URL, or name it in a setting, as in \
+                 --set postgres.main.password_secret={name}"
+            )));
         }
         document.set(&flag, &key, targets.to_vec().into())
     }
@@ -111,21 +113,21 @@ impl Overrides {
     ) -> Result<Self, Failure> {
         let assignments: Option<_> = assignments.iter().map(|it| Assignment::parse(it)).collect();
         let assignments = assignments.ok_or_else(|| {
-            bad_flag("--set must be DOTTED.KEY=VALUE; for example, --set commit.interval=5s")
+            bad_flag("--set must be DOTTED.KEY=VALUE")
+                .advise("for example, --set commit.interval=5s")
         })?;
         let secrets: Option<Vec<_>> = secrets.iter().map(|it| SecretFlag::parse(it)).collect();
         let secrets = secrets.ok_or_else(|| {
             bad_flag(
                 "--secret must be NAME=ENV_VAR or NAME=ENV_VAR@URL, with the variable's name and not \
-                 its value; for example, --secret token=API_TOKEN",
-            )
+                 its value",
+            ).advise("for example, --secret token=API_TOKEN")
         })?;
         for (index, secret) in secrets.iter().enumerate() {
             if secrets[..index].iter().any(|it| it.name == secret.name) {
-                return Err(bad_flag(format!(
-                    "{} is given twice; keep one",
-                    secret.flag()
-                )));
+                return Err(
+                    bad_flag(format!("{} is given twice", secret.flag())).advise("keep one")
+                );
             }
         }
         allowed
@@ -158,7 +160,7 @@ impl Overrides {
         document: &mut Document,
         targets: &[String],
         schema: &Schema,
-    ) -> Result<(), String> {
+    ) -> Result<(), Message> {
         // `init` and `new` name the checkpoint file after the id, so it follows a new one.
         let string = |key: &[&str]| document.get(key).and_then(Value::as_str);
         if let Some((old, new)) = string(&["sink_id"]).zip(self.sink_id())

@@ -14,7 +14,7 @@ use toml::Value;
 use super::catalog::missing_url;
 use super::draft::{Configured, Draft, inspect};
 use super::source::{SourceObject, View, keys_by_source};
-use super::{Overrides, Scaffold, URL, bad_flag, grants, portable_name, variable};
+use super::{Overrides, Scaffold, URL, bad_flag, bad_flag_with, grants, portable_name, variable};
 use crate::{Failure, load, state};
 
 /// The flags of a sink without a file. Internal.
@@ -104,7 +104,7 @@ impl Request<'_> {
             configured
                 .document
                 .set(flag, &setting, "resync".into())
-                .map_err(bad_flag)?;
+                .map_err(bad_flag_with)?;
             configured.config = draft.parse(&configured.document)?;
             let note = "note     the source is large, so source.on_history_loss is \"resync\"";
             configured.summary.push(note.into());
@@ -160,7 +160,7 @@ impl Request<'_> {
             configured
                 .document
                 .set("--to", &["checkpoint", "store"], store.into())
-                .map_err(bad_flag)?;
+                .map_err(bad_flag_with)?;
             configured.config = draft.parse(&configured.document)?;
         }
         Ok((draft, configured))
@@ -217,12 +217,13 @@ impl Request<'_> {
             "component.image",
         ];
         match keys.into_iter().find(|key| self.overrides.sets(key)) {
-            Some(key) => Err(bad_flag(format!(
-                "--set {key} conflicts with the other arguments; remove it"
-            ))),
-            None if self.query.is_some_and(|(_, name)| name.is_empty()) => Err(bad_flag(
-                "--name is empty; for example, --name large_orders",
-            )),
+            Some(key) => {
+                let problem = format!("--set {key} conflicts with the other arguments");
+                Err(bad_flag(problem).advise("remove it"))
+            }
+            None if self.query.is_some_and(|(_, name)| name.is_empty()) => {
+                Err(bad_flag("--name is empty").advise("for example, --name large_orders"))
+            }
             None => Ok(()),
         }
     }
@@ -234,9 +235,9 @@ impl Request<'_> {
         {
             let name = configured.name.unwrap_or_else(|| view.full_name[2].clone());
             if names.contains(&name) {
-                return Err(bad_flag(format!(
-                    "--from names two objects that are called {name}; remove one, or rename it with \
-                     --set source.views.{index}.name=NAME"
+                let problem = format!("--from names two objects that are called {name}");
+                return Err(bad_flag(problem).advise(format!(
+                    "remove one, or rename it with --set source.views.{index}.name=NAME"
                 )));
             }
             names.push(name);

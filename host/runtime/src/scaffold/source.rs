@@ -188,12 +188,10 @@ impl SourceObject {
     pub fn key(&self, given: &[String]) -> Result<Vec<String>, Failure> {
         let columns = self.columns();
         let refuse = |problem: &str| {
-            let text = format!(
-                "{} has {problem}; pass --key with the columns that identify a row (it has {})",
-                self.resolved.object.name(),
+            bad_flag(format!("{} has {problem}", self.resolved.object.name())).advise(format!(
+                "pass --key with the columns that identify a row (it has {})",
                 columns.join(", ")
-            );
-            Failure::usage("arguments", text)
+            ))
         };
         if given.is_empty() {
             return (self.earlier_key.clone())
@@ -213,10 +211,8 @@ impl SourceObject {
         };
         let key = given.iter().map(find).collect::<Result<Vec<_>, _>>()?;
         match (1..key.len()).find(|at| key[..*at].contains(&key[*at])) {
-            Some(at) => Err(bad_flag(format!(
-                "--key repeats the column {:?}; remove it, or write --key VIEW=COLUMNS for each view",
-                key[at]
-            ))),
+            Some(at) => Err(bad_flag(format!("--key repeats the column {:?}", key[at]))
+                .advise("remove it, or write --key VIEW=COLUMNS for each view")),
             None => Ok(key),
         }
     }
@@ -273,10 +269,8 @@ pub(super) fn keys_by_source(
                 .iter()
                 .map(|it| it.view(Vec::new()).label())
                 .collect();
-            return Err(bad_flag(format!(
-                "--key: {view:?} does not name exactly one source; use one of {}",
-                names.join(", ")
-            )));
+            let problem = format!("--key: {view:?} does not name exactly one source");
+            return Err(bad_flag(problem).advise(format!("use one of {}", names.join(", "))));
         };
         key.extend(split_key(columns, &source.columns()));
     }

@@ -250,3 +250,36 @@ fn an_error_names_the_flag_and_not_its_value() {
         );
     }
 }
+
+#[test]
+fn an_error_about_a_flag_keeps_its_remedy() {
+    for (flags, expected) in [
+        (
+            "--set table=a",
+            "for a setting of the component, write sink.table",
+        ),
+        ("--set sink.tabel=a", "rename it to `table`"),
+        ("--set sink.url.a=b", "set it as a whole"),
+    ] {
+        let error = derive(&http(), STORE, flags).err().expect(flags);
+        let help = error.message().layout(&Default::default()).help;
+        assert_eq!(help.as_deref(), Some(expected));
+    }
+}
+
+#[tokio::test]
+async fn only_an_error_about_a_missing_setting_lists_the_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("f.toml");
+    std::fs::write(&path, "retry.attempts = 0").unwrap();
+    let overrides = Overrides::parse(None, &[], &[], &[]).unwrap();
+    for (field, is_listed) in [
+        ("sink_id", true),
+        ("source", true),
+        ("retry.attempts", false),
+        ("buffer.dir", false),
+    ] {
+        let all = missing_settings_with(field, &path, None, &overrides).await;
+        assert_eq!(all.is_some(), is_listed, "{field}");
+    }
+}

@@ -5,7 +5,7 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::typed::ValueForm;
 use mz_sink_driver::{Sink as _, Source as _, look_up};
 
-use super::{Configured, bad_flag};
+use super::{Configured, bad_flag_with};
 use crate::{Deployment, Failure};
 
 impl Configured {
@@ -46,7 +46,7 @@ impl Configured {
             return Ok(());
         }
         let set = self.document.set("--typed-values", &key, true.into());
-        set.map_err(bad_flag)
+        set.map_err(bad_flag_with)
     }
 }
 

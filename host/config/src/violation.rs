@@ -1,0 +1,89 @@
+//! Errors by setting, for callers that report them in terms of flags.
+
+use std::path::Path;
+
+use crate::ConfigError;
+
+/// Checks that compare settings are reported for only one of them: that one, and the others.
+const COMPARED: [(&str, &[&str]); 5] = [
+    ("commit.max_bytes", &["buffer.memory", "buffer.spill"]),
+    ("dead_letter.store", &["dead_letter.path"]),
+    ("retry.max_backoff", &["retry.min_backoff"]),
+    ("source.query", &["source.object", "source.views"]),
+    ("source.views", &["source.object"]),
+];
+
+/// What is wrong with one setting. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// The path of the setting.
+    pub field: String,
+    /// Whether it is required and absent.
+    pub is_missing: bool,
+    /// What is wrong and what to do.
+    pub message: String,
+    /// The message after the path of the setting, or of the table that has an unknown setting.
+    pub text: String,
+}
+
+#[doc(hidden)]
+impl Violation {
+    /// A setting that has a value it cannot have.
+    pub fn invalid(field: &str, message: &str) -> Self {
+        Self {
+            field: field.into(),
+            is_missing: false,
+            message: message.into(),
+            text: format!("{field}: {message}"),
+        }
+    }
+
+    /// A required setting that is absent.
+    pub fn missing(field: &str, description: Option<&str>) -> Self {
+        let description = description.map(|it| format!(" ({it})"));
+        let message = format!("is missing{}", description.unwrap_or_default());
+        Self {
+            is_missing: true,
+            ..Self::invalid(field, &message)
+        }
+    }
+
+    /// The setting, and then those that it is compared with.
+    pub fn causes(&self) -> impl Iterator<Item = &str> {
+        let compared = COMPARED.iter().find(|it| it.0 == self.field);
+        let others: &[&str] = compared.map_or(&[], |it| it.1);
+        std::iter::once(self.field.as_str()).chain(others.iter().copied())
+    }
+}
+
+#[doc(hidden)]
+impl ConfigError {
+    /// The error for what [`crate::Config::sink_violations`] has found.
+    pub fn of_sink(file: &Path, violations: &[Violation]) -> Self {
+        Self::Sink {
+            file: file.to_owned(),
+            wrong: violations.iter().map(|it| it.text.clone()).collect(),
+        }
+    }
+
+    /// Decodes an error about one setting. These variants are released with only a string for it.
+    pub fn violation(&self) -> Option<Violation> {
+        let (field, message, text) = match self {
+            Self::Field { field, message, .. } => {
+                let text = format!("{field}: {message}");
+                (field.as_str(), message.as_str(), text)
+            }
+            Self::Refused { message, .. } => {
+                let (field, rest) = message.split_once(' ')?;
+                (field.trim_end_matches(':'), rest, message.clone())
+            }
+            _ => return None,
+        };
+        Some(Violation {
+            is_missing: message.starts_with("is missing"),
+            text,
+            ..Violation::invalid(field, message)
+        })
+    }
+}
