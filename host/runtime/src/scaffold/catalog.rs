@@ -119,7 +119,8 @@ impl Catalog {
             if let Ok(resolved) = &mut result
                 && let Err(error) = look_up::prove_keys(&mut self.source, resolved).await
             {
-                tracing::warn!("cannot infer a key: {error}");
+                let message = error.message().after("cannot infer a key: ");
+                tracing::warn!(message = message.logged());
             }
             found.push(result.map(|it| SourceObject::new(it, &self.cluster, &self.role)));
         }

@@ -34,10 +34,9 @@ impl Declaration {
         let setting = setting(inspection, protocol)?;
         let expected = expected_protocol(inspection);
         if protocol != expected && (setting.is_none() || !imports(inspection, protocol)) {
-            return Err(bad_flag(format!(
-                "--to is a kind of URL that this component does not take; for example, --to {}",
-                expected.example()
-            )));
+            let problem = "--to is a kind of URL that this component does not take";
+            let example = expected.example();
+            return Err(bad_flag(problem).advise(format!("for example, --to {example}")));
         }
         Ok(Self {
             name: inspection.name.clone(),
