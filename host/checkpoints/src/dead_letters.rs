@@ -12,6 +12,7 @@ use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect}
 use mz_sink_core::dead_letter::index::{self, Index};
 use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Letters, ReadError, Refused};
 use mz_sink_core::duplicates::ResolvedViolations;
+use mz_sink_core::message::{Message, quoted_setting, text};
 use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{DeadLetters, LogDeadLetters};
 use tokio::runtime::{Builder, Runtime};
@@ -89,7 +90,7 @@ static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
 #[non_exhaustive]
 pub enum DeadLetterTableError {
     /// The server cannot be reached. A statement may have been carried out.
-    #[error("the database of dead_letter.store is unavailable: {0}")]
+    #[error("{}", self.message())]
     Unavailable(String),
     /// The server refused a statement.
     #[error(
@@ -99,22 +100,48 @@ pub enum DeadLetterTableError {
     )]
     Refused(ServerError),
     /// Another command holds the lock.
-    #[error("another dlq command is working on the dead letters of this sink; wait for it")]
+    #[error("{}", self.message())]
     Locked,
     /// A row is not a dead letter.
-    #[error("mz_wasm_sink_dead_letters, ordered by position: {0}")]
+    #[error("{}", self.message())]
     Content(ReadError),
     /// The sink has reached its limit.
-    #[error(
-        "the dead letters would grow to {size} bytes, but `limits.dead_letter_file` allows {max}; \
-         remove some with `mz-wasm-sink dlq`, or raise the limit"
-    )]
+    #[error("{}", self.message())]
     Full {
         /// Bytes with the new dead letter.
         size: u64,
         /// The limit.
         max: u64,
     },
+}
+
+impl DeadLetterTableError {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Unavailable(why) => {
+                Message::parse(why).after("the database of dead_letter.store is unavailable: ")
+            }
+            Self::Locked => {
+                Message::new("another dlq command is working on the dead letters of this sink")
+                    .advise("wait for it")
+            }
+            Self::Content(error) => error
+                .message()
+                .after("mz_wasm_sink_dead_letters, ordered by position: "),
+            Self::Full { size, max } => Message::with(
+                "the dead letters would grow to {} bytes, but {} allows {}",
+                [
+                    text(size),
+                    quoted_setting("limits.dead_letter_file"),
+                    text(max),
+                ],
+            )
+            .advise("remove some with `mz-wasm-sink dlq`, or raise the limit"),
+            Self::Refused(_) => Message::new(self),
+        }
+    }
 }
 
 use DeadLetterTableError as Error;

@@ -164,7 +164,7 @@ fn main() -> ExitCode {
     let invocation = Invocation::new(&matches);
     reader::set(invocation.audience());
     let is_server = matches!(arguments.command, Command::Serve(_));
-    output::name_sinks_in_log(is_server);
+    telemetry::name_sinks_in_log(is_server);
     let format = match &arguments.command {
         Command::Run(run) => run.log_format,
         Command::Serve(serve) => serve.log_format,

@@ -3,19 +3,14 @@
 //! `println!` and `eprintln!` panic when the reader has gone, as `head` does: they are denied in
 //! this crate. What comes from servers and components goes through [`one_line`] or [`json`] first.
 
-use std::borrow::Cow;
 use std::io::{self, ErrorKind, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use indicatif::ProgressBar;
 use mz_sink_admin::Diagnostic;
-use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
 use mz_sink_runtime::Failure;
 pub use mz_sink_runtime::escape::{json, one_line};
-
-use crate::reader;
 
 /// Writes to standard output. It is no failure if the reader has closed the pipe.
 ///
@@ -74,22 +69,11 @@ fn error_lines(error: &Failure) -> Vec<String> {
 }
 
 /// Where log lines go: standard error. A reader that has gone stops the log, not the program.
-pub struct Log {
-    /// Whether the lines are JSON.
-    pub json: bool,
-}
+pub struct Log;
 
 impl Write for Log {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(line);
-        let text = if self.json {
-            json(&edited_fields(&text)).into()
-        } else {
-            let field = text.split_once(" sink_id=").map(|it| it.1);
-            let id = field.and_then(|it| it.split_whitespace().next());
-            reader::complete(&text, served(id))
-        };
-        let written = above_live_line(|| io::stderr().lock().write_all(text.as_bytes()));
+        let written = above_live_line(|| io::stderr().lock().write_all(line));
         // There is no other place to report a failure.
         drop(written);
         Ok(line.len())
@@ -98,41 +82,6 @@ impl Write for Log {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-static IS_SERVER: AtomicBool = AtomicBool::new(false);
-
-/// Says whether the log is that of many sinks.
-pub fn name_sinks_in_log(is_server: bool) {
-    IS_SERVER.store(is_server, Ordering::Relaxed);
-}
-
-fn served(sink_id: Option<&str>) -> Option<&str> {
-    sink_id.filter(|_| IS_SERVER.load(Ordering::Relaxed))
-}
-
-/// Bounds the fields of a JSON log line, and completes its commands. The JSON formatter has no hook for
-/// this.
-fn edited_fields(line: &str) -> Cow<'_, str> {
-    if line.len() <= MAX_MESSAGE && !line.contains('`') {
-        return line.into();
-    }
-    let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_str(line) else {
-        return excerpt(line, MAX_MESSAGE);
-    };
-    let id = fields
-        .get("sink_id")
-        .and_then(|it| it.as_str())
-        .map(String::from);
-    if let Some(serde_json::Value::String(text)) = fields.get_mut("message") {
-        *text = reader::complete(text, served(id.as_deref())).into();
-    }
-    for value in fields.values_mut() {
-        if let serde_json::Value::String(text) = value {
-            *text = excerpt(text, MAX_MESSAGE).into();
-        }
-    }
-    format!("{}\n", serde_json::Value::Object(fields)).into()
 }
 
 /// The line that changes in place, while there is one.
@@ -191,17 +140,6 @@ mod tests {
     fn an_error_message_cannot_add_lines_or_control_the_terminal() {
         let error = Failure::failed("code", "a\nerror[b]: c\u{1b}");
         assert_eq!(error_lines(&error), ["error[code]: a error[b]: c\\u{1b}"]);
-    }
-
-    #[test]
-    fn a_long_json_log_line_is_cut_and_stays_json() {
-        let line = serde_json::json!({ "message": "x".repeat(1 << 20), "code": "c" }).to_string();
-        let cut = edited_fields(&line);
-        assert!(cut.len() < MAX_MESSAGE + 100 && cut.ends_with('\n'));
-        assert_eq!(
-            serde_json::from_str::<serde_json::Value>(&cut).unwrap()["code"],
-            "c"
-        );
     }
 
     #[test]

@@ -1,10 +1,12 @@
-//! Completes the commands in log lines and reports. Pasted without the arguments of this process, they
-//! would act on the sink in the working directory.
+//! Words the commands in log lines and reports. Pasted without the arguments of this process, they would
+//! act on the sink in the working directory.
 
-use std::borrow::Cow;
 use std::sync::OnceLock;
 
-use mz_sink_core::message::{Audience, Form, Message};
+use mz_sink_core::message::{Audience, Form, Message, Part};
+use mz_sink_core::redact::HIDDEN;
+
+use crate::output::one_line;
 
 static AUDIENCE: OnceLock<Audience> = OnceLock::new();
 
@@ -17,14 +19,41 @@ pub fn set(audience: Audience) {
     });
 }
 
-/// Adds the arguments that select the sink to each command in `text`. A server has no such arguments,
-/// so it names the sink by its id.
-pub fn complete<'a>(text: &'a str, served_id: Option<&str>) -> Cow<'a, str> {
-    let served = served_id.map(|id| Audience::of_named(Form::File, id));
-    match served.as_ref().or(AUDIENCE.get()) {
-        Some(audience) if !audience.sink.is_empty() && text.contains('`') => {
-            Message::parse(text).text(audience).into()
-        }
-        _ => text.into(),
+/// The reader of everything that this process prints.
+pub fn audience() -> Audience {
+    AUDIENCE.get().cloned().unwrap_or_default()
+}
+
+/// A message as one escaped line for `audience`.
+pub fn line(message: &Message, audience: &Audience) -> String {
+    let hides_value = message.parts().any(|part| {
+        matches!(part, Part::Command { name, .. } if audience.command_line(name, "").contains(HIDDEN))
+    });
+    let line = one_line(&message.text(audience));
+    if hides_value {
+        format!("{line} (replace {HIDDEN} by what you passed)")
+    } else {
+        line
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mz_sink_core::message::command;
+
+    use super::*;
+
+    #[test]
+    fn only_a_line_with_a_hidden_value_explains_it() {
+        let audience = Audience {
+            sink: " webhook --to HIDDEN".into(),
+            ..Audience::default()
+        };
+        let plain = Message::new("it\nfailed");
+        assert_eq!(line(&plain, &audience), "it failed");
+        assert_eq!(
+            line(&plain.advise_with("run {}", [command("check")]), &audience),
+            "it failed; run `mz-wasm-sink check webhook --to HIDDEN` (replace HIDDEN by what you passed)"
+        );
     }
 }

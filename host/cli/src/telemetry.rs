@@ -1,20 +1,20 @@
 //! Logs: to standard error, as text or as one JSON object a line.
 
-use std::fmt::Debug;
+mod format;
+
 use std::io::IsTerminal;
 
 use clap::ValueEnum;
 use mz_sink_admin::RecentLog;
-use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
-use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::filter_fn;
-use tracing_subscriber::fmt::format::{self, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 
-use crate::output::{Log, one_line};
+use crate::output::Log;
 use crate::traces;
+pub use format::name_sinks_in_log;
+use format::{JsonEvents, TextFields};
 
 /// How log lines look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -49,14 +49,16 @@ fn start_with(format: LogFormat, recent: Option<RecentLog>) {
         .into_iter()
         .fold(filter, EnvFilter::add_directive);
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(move || Log {
-            json: format == LogFormat::Json,
-        })
+        .with_writer(|| Log)
         .with_ansi(has_colours())
         .with_target(false);
     let lines = match format {
-        LogFormat::Text => lines.fmt_fields(fields()).boxed(),
-        LogFormat::Json => lines.json().flatten_event(true).boxed(),
+        LogFormat::Text => lines.fmt_fields(TextFields).boxed(),
+        LogFormat::Json => lines
+            .json()
+            .flatten_event(true)
+            .map_event_format(JsonEvents)
+            .boxed(),
     };
     // Spans are for traces. In lines, they would only repeat what is there.
     let lines = lines.with_filter(filter_fn(|about| about.is_event()));
@@ -92,25 +94,11 @@ fn has_colours() -> bool {
     std::io::stderr().is_terminal() && !is_set("NO_COLOR", None) && !is_set("TERM", Some("dumb"))
 }
 
-/// The message and `name=value` pairs, each bounded and on the same line, whatever a server or a
-/// component has put into it.
-fn fields() -> impl for<'writer> FormatFields<'writer> + 'static {
-    format::debug_fn(
-        |writer: &mut Writer<'_>, field: &tracing::field::Field, value: &dyn Debug| {
-            let value = one_line(&format!("{value:?}"));
-            let value = excerpt(&value, MAX_MESSAGE);
-            match field.name() {
-                "message" => write!(writer, "{value}"),
-                name => write!(writer, "{name}={value}"),
-            }
-        },
-    )
-    .delimited(" ")
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use mz_sink_core::excerpt::MAX_MESSAGE;
+
     use super::*;
 
     #[test]
@@ -126,7 +114,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let writer = std::sync::Mutex::new(file.reopen().unwrap());
         let subscriber = tracing_subscriber::fmt()
-            .fmt_fields(fields())
+            .fmt_fields(TextFields)
             .with_writer(writer)
             .with_ansi(false)
             .finish();

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::chunk::{Chunk, Value};
+use crate::message::{Message, short_command};
 use crate::types::{Column, Timestamp, View};
 use crate::{json, keys, text};
 
@@ -181,27 +182,37 @@ fn number<'de, D: serde::Deserializer<'de>>(d: D) -> Result<u64, D::Error> {
 /// Why a file of dead letters cannot be read. Never contains values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[error("{}", self.message())]
 pub enum ReadError {
     /// Edited by hand, or something else.
-    #[error(
-        "line {line} is not a valid dead letter; restore the file, or remove the line, which \
-         discards its row"
-    )]
     Damaged {
         /// Counted from 1.
         line: usize,
     },
     /// Written by a later version.
-    #[error(
-        "line {line} has format {found}, but this version reads only up to {FORMAT}; use the \
-         version that wrote it, or a newer one"
-    )]
     NewerFormat {
         /// Counted from 1.
         line: usize,
         /// In the line.
         found: u32,
     },
+}
+
+impl ReadError {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Damaged { line } => {
+                Message::new(format!("line {line} is not a valid dead letter"))
+                    .advise("restore the file, or remove the line, which discards its row")
+            }
+            Self::NewerFormat { line, found } => Message::new(format!(
+                "line {line} has format {found}, but this version reads only up to {FORMAT}"
+            ))
+            .advise("use the version that wrote it, or a newer one"),
+        }
+    }
 }
 
 /// The content of a file.
@@ -292,16 +303,30 @@ pub struct Selection {
 /// An id that does not identify one dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[error("{}", self.message())]
 pub enum SelectionError {
     /// It is empty, and so the beginning of every id.
-    #[error("an id is empty; `dlq list` shows the ids")]
     Empty,
     /// No id begins with it.
-    #[error("there is no dead letter {0}; `dlq list` shows the ids")]
     Unknown(String),
     /// Several ids begin with it.
-    #[error("several ids begin with {0}; use a longer prefix")]
     Ambiguous(String),
+}
+
+impl SelectionError {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Empty => Message::new("an id is empty")
+                .advise_with("{} shows the ids", [short_command("dlq list")]),
+            Self::Unknown(id) => Message::new(format!("there is no dead letter {id}"))
+                .advise_with("{} shows the ids", [short_command("dlq list")]),
+            Self::Ambiguous(id) => {
+                Message::new(format!("several ids begin with {id}")).advise("use a longer prefix")
+            }
+        }
+    }
 }
 
 impl Selection {

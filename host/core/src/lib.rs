@@ -51,6 +51,8 @@ pub mod planted;
 pub mod plural;
 #[doc(hidden)]
 pub mod recovery;
+#[doc(hidden)]
+pub mod redact;
 pub mod release;
 pub mod replay;
 pub mod retry;

@@ -4,8 +4,14 @@
 //! resource and the subscribe library. So an error builds a [`Message`], and whoever prints it passes
 //! the [`Audience`]. `Display` renders it for a file.
 //!
-//! Text that arrives as a string goes through [`Message::parse`]: that of guests and servers, and of
-//! released error types that hold only a string. No other code looks for advice in text.
+//! [`Message::parse`] is only for text that arrives as a string, and no other code looks for advice in
+//! text. These are parsed:
+//!
+//! - what a guest says: its errors, warnings and rejections, also when they were stored;
+//! - what a server says: Materialize, PostgreSQL, a registry, or a `serve` through the admin API;
+//! - strings in released types that cannot gain a field, such as `SessionError::Ledger`,
+//!   `Notice::TextValues`, `Finding`, `ConfigError` and the admin API's `Status`;
+//! - a message that [`Message::bounded`] has cut.
 
 mod parse;
 mod render;
@@ -59,6 +65,15 @@ pub fn setting(name: &str) -> Part {
     }
 }
 
+/// A setting without a value, in backticks.
+pub fn quoted_setting(name: &str) -> Part {
+    Part::Setting {
+        name: name.into(),
+        value: None,
+        text: format!("`{name}`"),
+    }
+}
+
 /// A setting with a value in TOML.
 pub fn assign(name: &str, value: &str) -> Part {
     Part::Setting {
@@ -71,6 +86,15 @@ pub fn assign(name: &str, value: &str) -> Part {
 /// A command without arguments.
 pub fn command(name: &'static str) -> Part {
     command_with(name, [])
+}
+
+/// A command that lacks the program's name unless it needs arguments that select the sink.
+pub fn short_command(name: &'static str) -> Part {
+    Part::Command {
+        name,
+        arguments: String::new(),
+        is_short: true,
+    }
 }
 
 /// A command with arguments other than those that select the sink.
@@ -176,6 +200,14 @@ impl Message {
             matches!(remedy.first(), Some(Part::Text(it)) if it.starts_with(char::is_uppercase));
         let mut message = self.append(if is_sentence { ". " } else { "; " });
         message.remedy.extend(remedy);
+        message
+    }
+
+    /// Adds a remedy after a separator other than the usual ones.
+    #[must_use]
+    pub fn advise_after(self, separator: &str, remedy: impl ToString) -> Self {
+        let mut message = self.append(separator);
+        message.remedy.push(text(remedy));
         message
     }
 

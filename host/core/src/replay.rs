@@ -19,6 +19,7 @@ use crate::chunk::Chunk;
 use crate::dead_letter::{Entry, KEY_VIOLATION};
 use crate::decode::{DecodeError, Decoded, Decoder, Fields};
 use crate::keys;
+use crate::message::Message;
 use crate::netting;
 use crate::release::{StreamError, resume_as_of};
 use crate::types::{Envelope, Frontier, Timestamp, View};
@@ -43,18 +44,11 @@ pub use outcome::{Refusal, Replayed};
 /// Why dead letters cannot be replayed. Never contains values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[error("{}", self.message())]
 pub enum ReplayError {
     /// The target has no checkpoint, or one without a commit.
-    #[error(
-        "nothing is committed in the target yet, so the first snapshot will deliver these rows; \
-         run the sink instead"
-    )]
     NothingCommitted,
     /// Its batch is not committed, so its row comes again.
-    #[error(
-        "the target is only committed up to {frontier}, but a dead letter is from {time}; run the \
-         sink until it has committed that time, then try again"
-    )]
     TooEarly {
         /// Of the checkpoint.
         frontier: Frontier,
@@ -62,19 +56,11 @@ pub enum ReplayError {
         time: Timestamp,
     },
     /// The view is not one of this configuration.
-    #[error(
-        "a dead letter belongs to the view {view:?}, which this configuration does not have; \
-         select others with --view, or discard it"
-    )]
     OtherView {
         /// Of the dead letter.
         view: String,
     },
     /// The deployment is not that of this configuration.
-    #[error(
-        "a dead letter belongs to the sink id {found:?}, but the configuration has {expected:?}; \
-         select others with --sink-id"
-    )]
     OtherSink {
         /// Of the dead letter.
         found: String,
@@ -86,11 +72,26 @@ pub enum ReplayError {
     Stream(#[from] StreamError),
     /// The sink has read back something else than rows.
     #[doc(hidden)]
-    #[error("a page of the target cannot be read: {0}")]
     Page(#[from] PageError),
     /// The checkpoint cannot be written.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
+}
+
+impl ReplayError {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+Self::NothingCommitted => Message::new("nothing is committed in the target yet, so the first snapshot will deliver these rows").advise("run the sink instead"),
+Self::TooEarly { frontier, time } => Message::new(format!("the target is only committed up to {frontier}, but a dead letter is from {time}")).advise("run the sink until it has committed that time, then try again"),
+Self::OtherView { view } => Message::new(format!("a dead letter belongs to the view {view:?}, which this configuration does not have")).advise("select others with --view, or discard it"),
+Self::OtherSink { found, expected } => Message::new(format!("a dead letter belongs to the sink id {found:?}, but the configuration has {expected:?}")).advise("select others with --sink-id"),
+Self::Stream(error) => Message::new(error),
+Self::Page(error) => Message::new(format!("a page of the target cannot be read: {error}")),
+Self::Checkpoint(error) => error.message(),
+}
+    }
 }
 
 impl From<DecodeError> for ReplayError {

@@ -3,6 +3,7 @@
 
 use crate::catalog::{CatalogError, check_identity};
 use crate::checkpoint::{Checkpoint, CheckpointError, ViewIdentity};
+use crate::message::{Message, command};
 use crate::types::{Envelope, Frontier};
 
 /// Why a checkpoint cannot be written. Contains no values.
@@ -49,15 +50,31 @@ pub enum SteerError {
     Refused(#[from] CatalogError),
     /// The input of an import is not a checkpoint.
     #[doc(hidden)]
-    #[error(
-        "the input is not an exported checkpoint; the stored one is unchanged. Pass the output of \
-         `mz-wasm-sink checkpoint export`"
-    )]
+    #[error("{}", self.message())]
     NotExported,
     /// The sink would still refuse the views that were not selected.
     #[doc(hidden)]
-    #[error("every view needs a new snapshot, so --view cannot be used: {0}")]
+    #[error("{}", self.message())]
     NeedsAllViews(CatalogError),
+}
+
+impl SteerError {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::NotExported => {
+                Message::new("the input is not an exported checkpoint; the stored one is unchanged")
+                    .advise_with("Pass the output of {}", [command("checkpoint export")])
+            }
+            Self::NeedsAllViews(error) => error
+                .message()
+                .after("every view needs a new snapshot, so --view cannot be used: "),
+            Self::Checkpoint(error) => error.message(),
+            Self::Refused(error) => error.message(),
+            other => Message::new(other),
+        }
+    }
 }
 
 /// Who writes, and what is higher than everything that was counted so far.

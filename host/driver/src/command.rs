@@ -5,6 +5,7 @@
 
 use mz_sink_core::batch::{BatchInfo, SinkError};
 use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::message::Message;
 use mz_sink_core::replay::Writes;
 use mz_sink_core::session::SessionError;
 
@@ -15,19 +16,27 @@ use crate::writer::{Payload, WriteError, Writer};
 /// Why a command could not write.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[error("{}", self.message())]
 pub enum CommandFailure {
     /// The sink. Nothing was written.
     #[error(transparent)]
     Session(#[from] SessionError),
     /// Another writer came first.
-    #[error(
-        "nothing was written, because a worker committed concurrently or another command is \
-         running; try again"
-    )]
     Overtaken,
     /// It is not known whether it was written.
-    #[error("the outcome of the write is unknown: {0}. Try again: repeating the write is safe")]
     Unknown(SessionError),
+}
+
+impl CommandFailure {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+Self::Session(error) => error.message(),
+Self::Overtaken => Message::new("nothing was written, because a worker committed concurrently or another command is running").advise("try again"),
+Self::Unknown(error) => error.message().after("the outcome of the write is unknown: ").advise("Try again: repeating the write is safe"),
+}
+    }
 }
 
 impl CommandFailure {

@@ -6,6 +6,7 @@ use std::sync::PoisonError;
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::message::Message;
 use mz_sink_core::pairing;
 use mz_sink_core::replay::events::EventKind;
 use mz_sink_core::replay::{ReplayError, Replayed, Writes};
@@ -22,6 +23,7 @@ use read::{PageReader, for_current_rows, read_all};
 /// Why a replay failed. Nothing was written unless the error says so.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[error("{}", self.message())]
 pub enum ReplayFailure {
     /// Materialize, the object or the sink.
     #[error(transparent)]
@@ -33,8 +35,22 @@ pub enum ReplayFailure {
     #[error(transparent)]
     Write(#[from] CommandFailure),
     /// No longer returned, because a running worker now waits for the replay.
-    #[error("a worker is running; stop it, and try again")]
     WorkerRuns,
+}
+
+impl ReplayFailure {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Session(error) => error.message(),
+            Self::Replay(error) => error.message(),
+            Self::Write(error) => error.message(),
+            Self::WorkerRuns => {
+                Message::new("a worker is running").advise("stop it, and try again")
+            }
+        }
+    }
 }
 
 /// What a sink has declared about replays. Internal.

@@ -5,6 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use mz_sink_core::catalog::{self, Frontiers};
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::message::Message;
 use mz_sink_core::owner::Owner;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
@@ -42,6 +43,18 @@ pub enum SteerFailure {
     /// The target.
     #[error(transparent)]
     Write(#[from] CommandFailure),
+}
+
+impl SteerFailure {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Session(error) => error.message(),
+            Self::Steer(error) => error.message(),
+            Self::Write(error) => error.message(),
+        }
+    }
 }
 
 /// Reads where a sink is. A running worker does not notice it.

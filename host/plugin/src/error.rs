@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use mz_sink_core::message::{Message, quoted_setting, text};
+
 /// Why the engine could not be made, or a component could not be loaded or inspected.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -36,8 +38,7 @@ pub enum LoadError {
         found: String,
     },
     /// The component exceeds a limit, before it has run.
-    #[error("{path} {found}, but `limits.component.{setting}` allows {allowed}; raise it if you \
-             trust the component", path = path.display())]
+    #[error("{}", self.message())]
     Limit {
         /// The file.
         path: PathBuf,
@@ -50,8 +51,7 @@ pub enum LoadError {
     },
     /// The component instantiates something that is passed to it, so the number of its instances is
     /// not known.
-    #[error("{path} instantiates a module or component that is passed to it, which this host does \
-             not support; compose it so that each is instantiated where it is defined", path = path.display())]
+    #[error("{}", self.message())]
     HandedOn {
         /// The file.
         path: PathBuf,
@@ -74,15 +74,14 @@ pub enum LoadError {
         path: PathBuf,
     },
     /// The file is a core module.
-    #[error("{path} is a core WebAssembly module; convert it to a component with `wasm-tools component new`", path = path.display())]
+    #[error("{}", self.message())]
     CoreModule {
         /// The file.
         path: PathBuf,
     },
     /// The component uses a WebAssembly feature that the engine lacks.
     #[doc(hidden)]
-    #[error("{path} uses a WebAssembly feature that this host lacks: {reason}; {}", feature_remedy(reason),
-            path = path.display())]
+    #[error("{}", self.message())]
     UnsupportedFeature {
         /// The file.
         path: PathBuf,
@@ -106,8 +105,7 @@ pub enum LoadError {
         missing: &'static str,
     },
     /// A sink for a version of the contract that this host does not know.
-    #[error("{path} uses `{found}`, but this host supports versions {supported} of the contract; \
-             rebuild the sink, or use a host that supports that version", path = path.display())]
+    #[error("{}", self.message())]
     ContractVersion {
         /// The file.
         path: PathBuf,
@@ -117,8 +115,7 @@ pub enum LoadError {
         supported: &'static str,
     },
     /// The component wants something that the host does not offer.
-    #[error("{path} has imports that this host does not provide: {}; {}", some(imports), remedy(imports),
-            path = path.display())]
+    #[error("{}", self.message())]
     UnknownImports {
         /// The file.
         path: PathBuf,
@@ -134,6 +131,63 @@ pub enum LoadError {
 }
 
 impl LoadError {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Limit {
+                path,
+                found,
+                setting,
+                allowed,
+            } => {
+                let setting = quoted_setting(&format!("limits.component.{setting}"));
+                Message::with(
+                    "{} {}, but {} allows {}",
+                    [text(path.display()), text(found), setting, text(allowed)],
+                )
+                .advise("raise it if you trust the component")
+            }
+            Self::HandedOn { path } => Message::new(format!(
+                "{} instantiates a module or component that is passed to it, which this host does \
+                 not support",
+                path.display()
+            ))
+            .advise("compose it so that each is instantiated where it is defined"),
+            Self::CoreModule { path } => {
+                Message::new(format!("{} is a core WebAssembly module", path.display()))
+                    .advise("convert it to a component with `wasm-tools component new`")
+            }
+            Self::UnsupportedFeature { path, reason } => Message::new(format!(
+                "{} uses a WebAssembly feature that this host lacks: {reason}",
+                path.display()
+            ))
+            .advise(feature_remedy(reason)),
+            Self::ContractVersion {
+                path,
+                found,
+                supported,
+            } => Message::new(format!(
+                "{} uses `{found}`, but this host supports versions {supported} of the contract",
+                path.display()
+            ))
+            .advise("rebuild the sink, or use a host that supports that version"),
+            Self::UnknownImports { path, imports } => Message::new(format!(
+                "{} has imports that this host does not provide: {}",
+                path.display(),
+                some(imports)
+            ))
+            .advise_after("; ", remedy(imports)),
+            // Their strings can end with advice.
+            Self::CacheDirectory { .. }
+            | Self::Compiler { .. }
+            | Self::Invalid { .. }
+            | Self::Shape(_)
+            | Self::Describe(_) => Message::parse(&self.to_string()),
+            other => Message::new(other),
+        }
+    }
+
     /// A stable word for the kind of error.
     pub fn code(&self) -> &'static str {
         match self {

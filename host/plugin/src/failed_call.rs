@@ -113,16 +113,17 @@ impl Evidence {
         });
         let pointer = match (origin, command) {
             (Some(origin), Some(command)) if has_response => {
-                format!("the response of {origin} is shown by `{command}`")
+                format!("The response of {origin} is shown by `{command}`")
             }
             (Some(origin), _) if !failure.message.contains(&origin) => {
-                format!("the request went to {origin}")
+                format!("The request went to {origin}")
             }
-            (_, Some(command)) if has_exception => format!("the trace is shown by `{command}`"),
+            (_, Some(command)) if has_exception => format!("The trace is shown by `{command}`"),
             _ => return,
         };
         let message = failure.message.trim_end_matches(['.', ' ']);
-        failure.message = format!("{message}; {pointer}");
+        // After a semicolon, it would look like the next statement of advised SQL.
+        failure.message = format!("{message}. {pointer}");
     }
 }
 
@@ -162,7 +163,7 @@ mod tests {
         };
         let (kept, mut error) = (Kept::default(), failure("it failed."));
         evidence.record(&kept, "write", &mut error);
-        let expected = "it failed; the response of http://h is shown by `show`";
+        let expected = "it failed. The response of http://h is shown by `show`";
         assert_eq!(error, failure(expected));
         Evidence::default().record(&kept, "write", &mut SinkError::Conflict(None));
         let kept = kept.0.lock().expect("no panic");

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mz_sink_core::message::Message;
 use tokio::time::Instant;
 
 use crate::bindings::materialize::sink::log::Level;
@@ -73,9 +74,18 @@ impl GuestLog {
         match level {
             Level::Trace => tracing::trace!(target: "sink", sink, fields, "{message}"),
             Level::Debug => tracing::debug!(target: "sink", sink, fields, "{message}"),
-            Level::Info => tracing::info!(target: "sink", sink, fields, "{message}"),
-            Level::Warn => tracing::warn!(target: "sink", sink, fields, "{message}"),
-            Level::Error => tracing::error!(target: "sink", sink, fields, "{message}"),
+            Level::Info => {
+                let message = Message::parse(&message);
+                tracing::info!(target: "sink", message = message.logged(), sink, fields);
+            }
+            Level::Warn => {
+                let message = Message::parse(&message);
+                tracing::warn!(target: "sink", message = message.logged(), sink, fields);
+            }
+            Level::Error => {
+                let message = Message::parse(&message);
+                tracing::error!(target: "sink", message = message.logged(), sink, fields);
+            }
         }
         self.tell_dropped(now);
     }

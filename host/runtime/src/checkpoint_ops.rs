@@ -111,10 +111,10 @@ async fn update_with(
         SteerFailure::Session(cause) => session_failure(cause),
         SteerFailure::Steer(SteerError::Refused(cause)) => session_failure(&cause.clone().into()),
         SteerFailure::Steer(SteerError::NeedsAllViews(_)) => {
-            Failure::failed("component-changed", error)
+            Failure::failed_with("component-changed", error.message())
         }
         SteerFailure::Write(cause) => write_failure(cause),
-        _ => Failure::failed("checkpoint", error),
+        _ => Failure::failed_with("checkpoint", error.message()),
     })
 }
 
@@ -160,7 +160,7 @@ pub fn session_failure(error: &SessionError) -> Failure {
 pub fn write_failure(error: &CommandFailure) -> Failure {
     match error {
         CommandFailure::Session(cause) => session_failure(cause),
-        _ => Failure::needs_operator("conflict", error),
+        _ => Failure::needs_operator_with("conflict", error.message()),
     }
 }
 

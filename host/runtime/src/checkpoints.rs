@@ -28,7 +28,7 @@ pub fn attach<S>(
     config: &Config,
     inspection: &Inspection,
 ) -> Result<Checkpointed<S, Checkpoints>, Failure> {
-    let wrong = |text: &str| Failure::usage("config", config.wrong("checkpoint.store", text));
+    let wrong = |text: &str| Failure::from(config.wrong("checkpoint.store", text));
     if is_leased(inspection) {
         let place = config.checkpoint.store.as_ref().ok_or_else(|| {
             wrong(
@@ -63,7 +63,7 @@ pub fn attach<S>(
 }
 
 pub(crate) fn open(config: &Config, place: &CheckpointStore) -> Result<Checkpoints, Failure> {
-    let wrong = |text: String| Failure::usage("config", config.wrong("checkpoint.store", text));
+    let wrong = |text: String| Failure::from(config.wrong("checkpoint.store", text));
     if let Some(table) = place.materialize_table() {
         let (sink_id, cluster) = (config.sink_id.clone(), config.materialize.cluster.clone());
         let config = config.clone();

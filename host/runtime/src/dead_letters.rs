@@ -73,7 +73,8 @@ pub async fn locate(
         return Err(Failure::failed_with(error.code(), message));
     }
     if presumed.is_doubtful || is_conflict {
-        tracing::warn!("{DOUBT}: {error}");
+        let message = error.message().clone().after(format!("{DOUBT}: "));
+        tracing::warn!(message = message.logged());
     }
     Ok(presumed.config)
 }
@@ -126,7 +127,7 @@ pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
     config.dead_letter.path.clone().ok_or_else(|| {
         let missing =
             "is not set, so rejected rows were only reported in the log; set it to store them";
-        Failure::usage("config", config.wrong("dead_letter.path", missing))
+        Failure::from(config.wrong("dead_letter.path", missing))
     })
 }
 
@@ -163,8 +164,8 @@ pub fn lock(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
     let is_located = config.provenance.dead_letters.is_some();
     let presumed = (!is_located).then(|| state::presume(config));
     if presumed.as_ref().is_some_and(|it| it.is_doubtful) {
-        let text = format!("{DOUBT}; use `mz-wasm-sink dlq`, or start the sink first");
-        return Err(Failure::needs_operator("foreign-state", text));
+        return Err(Failure::needs_operator("foreign-state", DOUBT)
+            .advise("use `mz-wasm-sink dlq`, or start the sink first"));
     }
     let config = presumed.as_ref().map_or(config, |it| &it.config);
     if let Some(mut table) = table(config)? {
@@ -178,7 +179,7 @@ pub fn lock(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
 /// Returns the selected entries, or an error if an id is unknown or ambiguous.
 pub fn entries(letters: &dyn LetterStore, selection: &Selection) -> Result<Vec<Entry>, Failure> {
     let chosen = selection.of(&letters.letters().entries);
-    let chosen = chosen.map_err(|e| Failure::usage("arguments", e))?;
+    let chosen = chosen.map_err(|e| Failure::usage_with("arguments", e.message()))?;
     Ok(chosen.into_iter().cloned().collect())
 }
 
@@ -314,7 +315,7 @@ pub fn replay_failure(error: ReplayFailure) -> Failure {
         ),
         ReplayFailure::Session(cause) => Failure::of_session(cause),
         ReplayFailure::Write(cause) => write_failure(cause),
-        _ => Failure::failed("dead-letter", error),
+        _ => Failure::failed_with("dead-letter", error.message()),
     }
 }
 

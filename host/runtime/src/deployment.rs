@@ -205,10 +205,8 @@ pub async fn load_component(
     let inspection = component
         .inspect()
         .await
-        .map_err(|e| Failure::usage("component", e))?;
-    config
-        .check_sink(&inspection.config_schema)
-        .map_err(|e| Failure::usage("config", e))?;
+        .map_err(|e| Failure::usage_with("component", e.message()))?;
+    config.check_sink(&inspection.config_schema)?;
     Ok((component, inspection))
 }
 
@@ -246,11 +244,9 @@ fn value_form(config: &Config, inspection: &Inspection) -> ValueForm {
 /// # Errors
 /// When the URL or the password cannot be used.
 pub fn connect_options(config: &Config) -> Result<ConnectOptions, Failure> {
-    let password = config
-        .materialize_password()
-        .map_err(|e| Failure::usage("config", e))?;
+    let password = config.materialize_password()?;
     ConnectOptions::parse(Names::materialize(), &config.materialize.url, password)
-        .map_err(|e| Failure::usage("config", config.refused_url(e)))
+        .map_err(|e| Failure::from(config.refused_url(e)))
 }
 
 /// Checks the operator's settings that the configuration leaves to other crates, without reading a

@@ -1,5 +1,8 @@
 //! Escapes untrusted strings for logs and terminals.
 
+#[doc(hidden)]
+pub use mz_sink_core::redact::without_tokens;
+
 /// Whether a character could end a line, control a terminal, or change the direction of the text.
 fn is_unsafe(c: char) -> bool {
     c.is_control()
@@ -27,16 +30,6 @@ pub fn one_line(text: &str) -> String {
         after_break = false;
     }
     line
-}
-
-/// Hides the segments of a URL's path that are long enough to be a token, as in Slack's webhooks.
-/// Internal.
-#[doc(hidden)]
-pub fn without_tokens(url: &str) -> String {
-    let is_token = |segment: &str| segment.len() >= 20 && segment.contains(char::is_uppercase);
-    let segments = url.split('/').enumerate();
-    let shown = segments.map(|(at, it)| if at > 2 && is_token(it) { "HIDDEN" } else { it });
-    Vec::from_iter(shown).join("/")
 }
 
 /// JSON that means the same and cannot control a terminal. Newlines between values stay.

@@ -50,7 +50,7 @@ enum Kind {
 
 impl From<mz_sink_config::ConfigError> for Failure {
     fn from(error: mz_sink_config::ConfigError) -> Self {
-        Self::usage("config", error)
+        Self::usage_with("config", error.message())
     }
 }
 

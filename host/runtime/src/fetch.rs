@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mz_sink_config::{ComponentPlace, Config, Image, Registry, input};
+use mz_sink_core::message::{Message, setting};
 use mz_sink_http::AddressRules;
 use mz_sink_registry::{FetchError, Login, Options, PublicKey};
 use tempfile::TempDir;
@@ -53,11 +54,12 @@ pub async fn scoped(
                 FetchError::TooLarge { .. } => "component-limit",
                 _ => "registry",
             };
-            let text = format!("{image}: {error}");
+            // It quotes the registry.
+            let message = Message::parse(&format!("{image}: {error}"));
             if error.may_pass() {
-                Failure::failed(code, text)
+                Failure::failed_with(code, message)
             } else {
-                Failure::usage(code, text)
+                Failure::usage_with(code, message)
             }
         })
 }
@@ -72,9 +74,11 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
         .fetched_dir
         .or_else(|| Some(cache?.join("fetched")));
     let folder = folder.ok_or_else(|| {
-        let text = "there is no cache directory for components from registries; set \
-                    component.cache_dir or the environment variable HOME";
-        Failure::usage("config", text)
+        let problem = "there is no cache directory for components from registries";
+        Failure::usage("config", problem).advise_with(
+            "set {} or the environment variable HOME",
+            [setting("component.cache_dir")],
+        )
     })?;
     let options = Options {
         registry: image.registry.clone(),
@@ -93,8 +97,7 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
         Some(config) => config.registry(image).map(|found| Some((config, found?))),
         None => Ok(None),
     };
-    let registry = registry.map_err(|error| Failure::usage("config", error))?;
-    match registry {
+    match registry? {
         Some((config, (name, registry))) => with(options, config, name, registry),
         None => Ok(Options {
             may_reach: may_reach(AddressRules::default()),
@@ -112,9 +115,9 @@ fn with(
 ) -> Result<Options, Failure> {
     let wrong = |field: &str, message: String| {
         let field = format!("registries.{name}.{field}");
-        Failure::usage("config", config.wrong(&field, message))
+        Failure::from(config.wrong(&field, message))
     };
-    let refused = |error| Failure::usage("config", config.refused(error));
+    let refused = |error| Failure::from(config.refused(error));
     let field = format!("registries.{name}.private");
     let addresses = AddressRules::parse(&field, &registry.private, &config.grants.nat64);
     let public_key = registry.public_key.as_deref().map(key).transpose();

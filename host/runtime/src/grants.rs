@@ -7,6 +7,7 @@ mod requirements;
 
 use mz_sink_config::Config;
 use mz_sink_core::check::{Finding, Level};
+use mz_sink_core::message::Message;
 use mz_sink_http::{HttpClient, HttpError, Request};
 use mz_sink_postgres::PostgresClient;
 use mz_sink_redis::RedisClient;
@@ -65,7 +66,7 @@ pub fn require(worker: &mut Worker) -> Result<(), Failure> {
     };
     let remedy = finding.remedy.map(|remedy| format!("; {remedy}"));
     let text = finding.message + &remedy.unwrap_or_default();
-    Err(Failure::usage("grants", text))
+    Err(Failure::usage_with("grants", Message::parse(&text)))
 }
 
 fn findings(

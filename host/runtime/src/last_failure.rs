@@ -8,6 +8,7 @@ use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
 use mz_sink_config::Config;
+use mz_sink_core::message::{Audience, Part, shell_word};
 use mz_sink_core::recovery::Runner;
 use mz_sink_sandbox::{CallFailure, FailureRecorder};
 use serde::{Deserialize, Serialize};
@@ -98,11 +99,8 @@ fn remove_at(path: &Path) -> Result<(), Failure> {
 }
 
 fn file_error(path: &Path, action: &str, error: &io::Error) -> Failure {
-    let text = format!(
-        "{} cannot be {action}: {error}; check its permissions, or delete it",
-        path.display()
-    );
-    Failure::failed("last-failure", text)
+    let problem = format!("{} cannot be {action}: {error}", path.display());
+    Failure::failed("last-failure", problem).advise("check its permissions, or delete it")
 }
 
 fn read_at(path: &Path) -> io::Result<Option<LastFailure>> {
@@ -120,6 +118,23 @@ pub(crate) fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
 
+/// The command that shows the last failure.
+pub(crate) fn show_command(config: &Config) -> Part {
+    Part::Command {
+        name: "status",
+        arguments: show_arguments(config),
+        is_short: false,
+    }
+}
+
+fn show_arguments(config: &Config) -> String {
+    if config.source_settings().runner == Runner::Supervisor {
+        format!(" {} --failure", shell_word(&config.sink_id))
+    } else {
+        " --failure".into()
+    }
+}
+
 /// Writes the file. A sink runs all the same if it cannot be written.
 pub(crate) struct FailureFile {
     path: PathBuf,
@@ -130,11 +145,7 @@ pub(crate) struct FailureFile {
 
 impl FailureFile {
     pub(crate) fn new(config: &Config) -> Self {
-        let command = if config.source_settings().runner == Runner::Supervisor {
-            format!("mz-wasm-sink status {} --failure", config.sink_id)
-        } else {
-            "mz-wasm-sink status --failure".into()
-        };
+        let command = Audience::default().command_line("status", &show_arguments(config));
         Self::at(failure_file::path(config), command)
     }
 

@@ -1,6 +1,7 @@
 //! Looks at the ledger of a sink's [state](crate::state). Internal to the host; not a stable API.
 
 use mz_sink_core::ledger::{self, Manifest};
+use mz_sink_core::message::Message;
 use mz_sink_core::session::SessionError;
 use mz_sink_driver::ledger::{LedgerStore, StoreError};
 
@@ -38,7 +39,7 @@ impl SinkLedger {
         match self.store.load(None).await {
             Ok(manifest) => Ok(manifest.is_some() && self.state.owns_ledger()),
             Err(StoreError::Corrupt) => Ok(true),
-            Err(error) => Err(Failure::failed("ledger", error)),
+            Err(error) => Err(store_failure(error)),
         }
     }
 
@@ -78,6 +79,10 @@ impl SinkLedger {
     /// Returns an error if the store cannot be written.
     pub async fn remove(mut self) -> Result<(), Failure> {
         let removed = self.store.remove().await;
-        removed.map_err(|error| Failure::failed("ledger", error))
+        removed.map_err(store_failure)
     }
+}
+
+fn store_failure(error: StoreError) -> Failure {
+    Failure::failed_with("ledger", Message::parse(&error.to_string()))
 }

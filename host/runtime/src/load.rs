@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_builtins::Builtin;
 use mz_sink_config::{self as config, ComponentPlace, Config};
+use mz_sink_core::message::Message;
 use mz_sink_sandbox::{
     Compiler, CompilerProcess, ComponentLimits, Engine, EngineOptions, Limits, LoadError,
     SinkComponent,
@@ -35,7 +36,7 @@ pub fn config_of(component: &ComponentPlace) -> PathBuf {
 /// Reads the configuration: the one given, or that of the component.
 pub fn config(component: &ComponentPlace, given: Option<&Path>) -> Result<Config, Failure> {
     let path = given.map_or_else(|| config_of(component), Path::to_path_buf);
-    Config::load(&path, |name| std::env::var(name).ok()).map_err(|e| Failure::usage("config", e))
+    Config::load(&path, |name| std::env::var(name).ok()).map_err(Failure::from)
 }
 
 /// What to do about a target that no capability reaches.
@@ -84,9 +85,9 @@ fn load(
     pinned: Option<&str>,
     shared: Option<&Engine>,
 ) -> Result<SinkComponent, Failure> {
-    let wrong = |field: &str, message: &dyn ToString| match config {
-        Some(config) => Failure::usage("component", config.wrong(field, message.to_string())),
-        None => Failure::usage("component", message.to_string()),
+    let wrong = |field: &str, message: Message| match config {
+        Some(config) => Failure::usage_with("component", config.wrong(field, message).message()),
+        None => Failure::usage_with("component", message),
     };
     let component = config.map(|config| config.component.clone());
     let component = component.unwrap_or_default();
@@ -105,8 +106,10 @@ fn load(
         }),
     };
     let engine = engine.map_err(|error| match &error {
-        LoadError::CacheDirectory { .. } if is_own_dir => wrong("component.cache_dir", &error),
-        _ => Failure::usage(error.code(), error),
+        LoadError::CacheDirectory { .. } if is_own_dir => {
+            wrong("component.cache_dir", error.message())
+        }
+        _ => Failure::usage_with(error.code(), error.message()),
     })?;
     let engine = engine.with_capabilities(CAPABILITIES);
     let loaded = match Builtin::resolve(path) {
@@ -121,13 +124,13 @@ fn load(
     loaded.map_err(|error| match &error {
         LoadError::Read { .. } if is_unknown(path) => unknown_sink(error.code(), path),
         LoadError::Digest { pinned, found, .. } => {
-            let message = format!(
-                "pins {pinned}, but {} is {found}; update the pin if you trust it",
-                path.display()
-            );
-            wrong("component.digest", &message)
+            let message = Message::new(format!("pins {pinned}, but {} is {found}", path.display()));
+            wrong(
+                "component.digest",
+                message.advise("update the pin if you trust it"),
+            )
         }
-        _ => Failure::usage(error.code(), error),
+        _ => Failure::usage_with(error.code(), error.message()),
     })
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use mz_sink_core::catalog::Change;
 use mz_sink_core::check::{unproved_key, watched_key};
 use mz_sink_core::ledger::Status;
+use mz_sink_core::message::{Message, command};
 use mz_sink_core::recovery::{Cause, History, Recovery, SinkSpec};
 use mz_sink_core::release::Start;
 use mz_sink_core::session::{Notice, OnHistoryLoss, ReadPlan, SessionError};
@@ -36,23 +37,27 @@ pub fn logger(
             tracing::warn!(%sink_id, %object, "{}", one_line(&unproved_key(key)));
         }
         Notice::TextValues { object, warning } => {
-            tracing::warn!(%sink_id, %object, "{}", one_line(warning));
+            let message = Message::parse(&one_line(warning));
+            tracing::warn!(message = message.logged(), %sink_id, %object);
         }
         Notice::KeyWatched { object, key } => {
             tracing::info!(%sink_id, %object, "{}", one_line(&watched_key(key)));
         }
-        Notice::HoldingHistory { object, policy } => tracing::info!(
-            %sink_id,
-            %object,
-            "the object retains too little history, so this process holds it while it runs; after a \
-             stop, {}",
-            match policy {
-                OnHistoryLoss::Stall if resyncs => "only the difference is sent",
-                OnHistoryLoss::Resnapshot => "the object is read again",
-                OnHistoryLoss::SkipToNow => "the changes in between are skipped",
-                OnHistoryLoss::Stall => "the sink may need `mz-wasm-sink resnapshot`",
-            }
-        ),
+        Notice::HoldingHistory { object, policy } => {
+            let message = match policy {
+                OnHistoryLoss::Stall if resyncs => Message::new("only the difference is sent"),
+                OnHistoryLoss::Resnapshot => Message::new("the object is read again"),
+                OnHistoryLoss::SkipToNow => Message::new("the changes in between are skipped"),
+                OnHistoryLoss::Stall => {
+                    Message::with("the sink may need {}", [command("resnapshot")])
+                }
+            };
+            let message = message.after(
+                "the object retains too little history, so this process holds it while it runs; \
+                 after a stop, ",
+            );
+            tracing::info!(message = message.logged(), %sink_id, %object);
+        }
         Notice::AwaitingRefresh { frontier } => {
             tracing::trace!(%sink_id, frontier, "waiting for the next refresh");
         }
@@ -100,34 +105,39 @@ pub fn logger(
                 format!(" (the target asked for a delay of {asked}, which is too long)")
             });
             let untold = Some(std::mem::take(&mut untold)).filter(|untold| *untold > 0);
+            let start = if *is_first {
+                " (nothing was committed since the start)"
+            } else {
+                ""
+            };
+            let prefix = format!("trying again{start}{}: ", asked.unwrap_or_default());
+            let message = error.cause_message().after(prefix);
             tracing::warn!(
+                message = message.logged(),
                 %sink_id,
                 code = %error.code(),
                 %wait,
                 failures,
-                untold,
-                "trying again{}{}: {}",
-                if *is_first { " (nothing was committed since the start)" } else { "" },
-                asked.unwrap_or_default(),
-                one_line(&error.cause())
+                untold
             );
         }
         Notice::ObjectChanged { object, change } => object_changed(&sink_id, object, change),
-        Notice::HistoryLost { object, policy } => tracing::warn!(
-            %sink_id,
-            %object,
-            "the history since the last commit is lost: {}",
-            match policy {
-                OnHistoryLoss::Resnapshot => {
+        Notice::HistoryLost { object, policy } => {
+            let message = match policy {
+                OnHistoryLoss::Resnapshot => Message::with(
                     "taking a new snapshot of the object. To avoid this, start the next process \
                      before stopping the previous one, keep pauses well below source.hold_limit, \
-                     or give the object enough RETAIN HISTORY (`mz-wasm-sink check` explains how \
-                     on this server)"
+                     or give the object enough RETAIN HISTORY ({} explains how on this server)",
+                    [command("check")],
+                ),
+                OnHistoryLoss::SkipToNow => {
+                    Message::new("the changes in between never reach the target")
                 }
-                OnHistoryLoss::SkipToNow => "the changes in between never reach the target",
-                OnHistoryLoss::Stall => "stopping",
-            }
-        ),
+                OnHistoryLoss::Stall => Message::new("stopping"),
+            };
+            let message = message.after("the history since the last commit is lost: ");
+            tracing::warn!(message = message.logged(), %sink_id, %object);
+        }
         Notice::Resyncing { object } => tracing::warn!(
             %sink_id,
             %object,
@@ -224,25 +234,28 @@ pub fn logger(
             "cannot determine how far back the history reaches: {}",
             one_line(&error.to_string())
         ),
-        Notice::MaintenanceFailed { error } => tracing::warn!(
-            %sink_id,
-            "the sink's maintenance failed and will be retried later: {}",
-            one_line(&error.to_string())
-        ),
+        Notice::MaintenanceFailed { error } => {
+            let prefix = "the sink's maintenance failed and will be retried later: ";
+            let message = error.message().after(prefix);
+            tracing::warn!(message = message.logged(), %sink_id);
+        }
         Notice::Skipped {
             rows,
             lower,
             upper,
             error,
-        } => tracing::error!(
-            %sink_id,
-            code = %error.code(),
-            rows,
-            lower,
-            upper,
-            "a batch was skipped, and its undelivered rows are dead letters: {}",
-            one_line(&error.to_string())
-        ),
+        } => {
+            let prefix = "a batch was skipped, and its undelivered rows are dead letters: ";
+            let message = error.message().after(prefix);
+            tracing::error!(
+                message = message.logged(),
+                %sink_id,
+                code = %error.code(),
+                rows,
+                lower,
+                upper
+            );
+        }
         Notice::ComponentChanged { from, to } => {
             tracing::info!(%sink_id, %from, %to, "the component changed since the last run");
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_core::catalog::{ObjectName, Table, is_allowed};
+use mz_sink_core::message::{Message, Part, text};
 use mz_sink_core::statements::literal;
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::{Progress, Source as _, Staleness, StoppedSource, look_up};
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::Deployment;
 use crate::escape::one_line;
-use crate::last_failure::{FailureFile, SOURCE, now_ms};
+use crate::last_failure::{FailureFile, SOURCE, now_ms, show_command};
 use crate::materialize::Materialize;
 
 /// Frontiers normally advance every second.
@@ -56,6 +57,7 @@ pub(crate) fn watch(deployment: &Deployment, progress: Arc<Progress>) -> JoinSet
         let watcher = Watcher {
             sink_id: deployment.config.sink_id.clone(),
             failures: deployment.failures(),
+            show_failure: show_command(&deployment.config),
             probe,
             progress,
         };
@@ -190,6 +192,7 @@ struct Watcher {
     probe: Probe,
     progress: Arc<Progress>,
     failures: Arc<FailureFile>,
+    show_failure: Part,
 }
 
 impl Watcher {
@@ -247,8 +250,15 @@ impl Watcher {
         });
         let previous = self.progress.set_staleness(Some(staleness.clone()));
         if previous.as_ref() != Some(&staleness) {
-            let pointer = command.map(|it| format!("; its error is shown by `{it}`"));
-            tracing::warn!(%sink_id, "{staleness}{}", pointer.unwrap_or_default());
+            let message = if command.is_some() {
+                Message::with(
+                    "{}; its error is shown by {}",
+                    [text(&staleness), self.show_failure.clone()],
+                )
+            } else {
+                Message::new(&staleness)
+            };
+            tracing::warn!(message = message.logged(), %sink_id);
             let event = format!("{} stopped advancing", staleness.object);
             self.progress.record_warning("stale", event);
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::message::{Message, command};
 use mz_sink_core::session::context::PriorRun;
 use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
@@ -87,7 +88,7 @@ impl Worker {
         let folder = config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir);
         let spill = SpillFiles::open(folder.clone()).map_err(|error| {
             let text = format!("{} cannot be written: {error}", folder.display());
-            Failure::usage("config", config.wrong("buffer.dir", text))
+            Failure::from(config.wrong("buffer.dir", text))
         })?;
         Ok(Self {
             dead_letters: Arc::new(WorkerDeadLetters::new(config, deployment.state()?.clone())?),
@@ -247,12 +248,13 @@ impl Worker {
                 }
                 log(notice);
                 if is_unverifiable && matches!(notice, Notice::Resyncing { .. }) {
-                    tracing::warn!(
-                        %sink_id,
+                    let message = Message::with(
                         "a resync writes only what has changed in the view, and this sink has no \
                          `list` to check its target; if the target has lost rows, only \
-                         `mz-wasm-sink resnapshot` restores them"
+                         {} restores them",
+                        [command("resnapshot")],
                     );
+                    tracing::warn!(message = message.logged(), %sink_id);
                 }
             };
             let options = Options {
@@ -282,9 +284,10 @@ impl Worker {
                 break Outcome::Failed(CatalogError::Dropped(name).into());
             }
             let error = SessionError::from(CatalogError::Awaited(one_line(&name)));
-            tracing::warn!(sink_id = %config.sink_id, "{error}");
+            let message = error.message();
+            tracing::warn!(message = message.logged(), sink_id = %config.sink_id);
             self.progress.begin();
-            self.progress.mention_message(error.code(), error.message());
+            self.progress.mention_message(error.code(), message);
             tokio::select! {
                 () = fall_through::wait(&self.deployment, &name) => {}
                 true = async { shutdown.wait_for(|is_asked| *is_asked).await.is_ok() } => {
@@ -354,14 +357,17 @@ impl Worker {
 /// Includes those of earlier runs, because their rows are still missing from the target.
 fn report_dead_letters(config: &Config, rejected: u64) {
     let stored = match crate::dead_letters::list(config) {
-        Ok(None) if rejected > 0 => "they are not stored; set dead_letter.path".to_owned(),
-        Ok(Some(stored)) if !stored.is_empty() => {
-            format!("{} stored; see `mz-wasm-sink dlq list`", stored.len())
-        }
+        Ok(None) if rejected > 0 => Message::new("they are not stored; set dead_letter.path"),
+        Ok(Some(stored)) if !stored.is_empty() => Message::new(format!("{} stored", stored.len()))
+            .advise_with("see {}", [command("dlq list")]),
         Ok(_) => return,
-        Err(failure) => format!("the stored ones cannot be read: {failure}"),
+        Err(failure) => failure
+            .message()
+            .clone()
+            .after("the stored ones cannot be read: "),
     };
-    tracing::warn!(sink_id = %config.sink_id, "dead letters: {rejected} in this run, and {stored}");
+    let message = stored.after(format!("dead letters: {rejected} in this run, and "));
+    tracing::warn!(message = message.logged(), sink_id = %config.sink_id);
 }
 
 /// `category=count` of each, if there is any.

@@ -1,5 +1,7 @@
 //! What was not granted: a code for the guest, and the rest for the operator.
 
+use mz_sink_core::redact::without_tokens;
+
 /// The denial code that a guest sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
@@ -57,6 +59,8 @@ impl Denial {
     ) -> Self {
         let values = values.map(|value| format!("{value:?}"));
         let values = values.collect::<Vec<_>>().join(", ");
+        // A tenant can read the log, and the grant is the operator's.
+        let url = without_tokens(url);
         let text = format!(
             "{what}; to allow it, change the entry in the configuration: [grants] http = \
              [{{ url = {url:?}, {setting} = [{values}] }}]"

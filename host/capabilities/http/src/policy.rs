@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use http::{HeaderName, Method};
+use mz_sink_core::redact::without_tokens;
 use url::{Origin, Url};
 
 use super::address::AddressRules;
@@ -146,7 +147,7 @@ impl HttpPolicy {
         let places = self.0.iter().map(|grant| &grant.place);
         let granted: Vec<_> = places
             .filter(|place| place.origin == url.origin())
-            .map(|place| place.text.as_str())
+            .map(|place| without_tokens(&place.text))
             .collect();
         let what = match granted.is_empty() {
             true => format!("HTTP to {origin} is not granted to this sink"),

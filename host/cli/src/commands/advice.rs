@@ -3,6 +3,7 @@
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use mz_sink_core::message::{Audience, Form, Part, shell_word};
+use mz_sink_core::redact::{HIDDEN, without_tokens};
 use mz_sink_runtime::Failure;
 use reqwest::Url;
 
@@ -31,12 +32,6 @@ const SELECTING: [&str; 9] = [
 const FILES: [&str; 3] = ["config", "config_dir", "sink"];
 const ENDPOINTS: [&str; 5] = ["from", "query", "name", "to", "key"];
 const OVERRIDES: [&str; 4] = ["set", "secret", "allow", "sink_id"];
-
-/// Stands for a value that may be secret, because errors end up in logs.
-const HIDDEN: &str = "HIDDEN";
-
-/// A longer segment of a URL's path may be a token, as in Slack's webhooks.
-const MAX_PLAIN_SEGMENT: usize = 19;
 
 /// The command that is running, and its arguments.
 pub struct Invocation<'a> {
@@ -187,7 +182,7 @@ fn url_without_secrets(text: String) -> String {
         return HIDDEN.into();
     };
     let is_http = url.scheme().starts_with("http");
-    let has_token = is_http && url.path().split('/').any(|it| it.len() > MAX_PLAIN_SEGMENT);
+    let has_token = is_http && without_tokens(&text) != text;
     let has_secret_query = url
         .query()
         .is_some_and(|it| is_http || it.contains("password"));
@@ -232,6 +227,7 @@ fn note_for(name: &str, value: Option<&str>) -> String {
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
+    use mz_sink_core::message::Message;
 
     use super::*;
 
@@ -239,7 +235,8 @@ mod tests {
         let words = ["mz-wasm-sink"].into_iter().chain(arguments.split(' '));
         let matches = crate::Arguments::command().get_matches_from(words);
         let invocation = Invocation::new(&matches);
-        let error = Failure::failed("code", text).for_audience(&invocation.audience());
+        let error =
+            Failure::failed_with("code", Message::parse(text)).for_audience(&invocation.audience());
         (error.text().into(), invocation.notes(&error))
     }
 

@@ -1,4 +1,5 @@
-//! Finds the remedy in text that arrives as a string, above all that of guests.
+//! Finds the remedy in text that arrives as a string: that of a guest, of a server, or of a released type.
+//! The [parent module](super) lists them. The host builds all its other messages from parts.
 //!
 //! By convention, such text states the problem and then the advice, in clauses that end with `;` or
 //! `.`. These forms become typed parts, and rendering them for a file restores the text:

@@ -12,13 +12,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mz_sink_core::dead_letter::{Entry, Letters, ReadError};
+use mz_sink_core::message::{Message, command};
 
 /// Why a file of dead letters cannot be used. Never contains values.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[error("{}", self.message())]
 pub enum LetterFileError {
     /// The system refused.
-    #[error("{path} cannot be {what}: {error}; check the path and its permissions")]
     Io {
         /// The file.
         path: PathBuf,
@@ -28,22 +29,42 @@ pub enum LetterFileError {
         error: io::Error,
     },
     /// Not regular: a folder, a pipe, a device.
-    #[error("{0} is not a regular file; use a dedicated file")]
     NotAFile(PathBuf),
     /// A worker appends to it, or somebody takes lines out.
-    #[error(
-        "{0} is in use by a running sink or another dlq command; stop that first. `mz-wasm-sink \
-         pause` stops a sink without releasing held history"
-    )]
     InUse(PathBuf),
     /// Its content is not that of such a file.
-    #[error("{path}: {error}")]
     Content {
         /// The file.
         path: PathBuf,
         /// What is wrong.
         error: ReadError,
     },
+}
+
+impl LetterFileError {
+    /// What is wrong, and what to do. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Io { path, what, error } => {
+                Message::new(format!("{} cannot be {what}: {error}", path.display()))
+                    .advise("check the path and its permissions")
+            }
+            Self::NotAFile(path) => {
+                Message::new(format!("{} is not a regular file", path.display()))
+                    .advise("use a dedicated file")
+            }
+            Self::InUse(path) => Message::new(format!(
+                "{} is in use by a running sink or another dlq command",
+                path.display()
+            ))
+            .advise_with(
+                "stop that first. {} stops a sink without releasing held history",
+                [command("pause")],
+            ),
+            Self::Content { path, error } => error.message().after(format!("{}: ", path.display())),
+        }
+    }
 }
 
 fn io_error(path: &Path, what: &'static str) -> impl FnOnce(io::Error) -> LetterFileError {

@@ -216,11 +216,11 @@ impl Progress {
     }
 
     /// Sets since when and why the names cannot be watched. Returns whether they could be before.
-    pub(crate) fn set_names_unchecked(&self, failure: Option<(Instant, &str)>) -> bool {
+    pub(crate) fn set_names_unchecked(&self, failure: Option<(Instant, &Message)>) -> bool {
         let mut course = lock(&self.course);
         // An error of the worker itself says more.
         if let Some((_, message)) = failure.filter(|_| course.failing_since.is_none()) {
-            course.tell("names-unchecked", Message::parse(message), Instant::now());
+            course.tell("names-unchecked", message.clone(), Instant::now());
         }
         let since = failure.map(|(since, _)| since);
         std::mem::replace(&mut course.names_unchecked_since, since).is_none()

@@ -96,10 +96,10 @@ pub(crate) fn table_at(config: &Config, key: &str) -> Result<Option<DeadLetterTa
 }
 
 pub(crate) fn table_failure(error: DeadLetterTableError) -> Failure {
-    Failure::failed("dead-letter", error)
+    Failure::failed_with("dead-letter", error.message())
 }
 
 /// Converts an error of the dead-letter file.
 pub fn file_failure(error: LetterFileError) -> Failure {
-    Failure::failed("dead-letter", error)
+    Failure::failed_with("dead-letter", error.message())
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use mz_sink_checkpoints::ledger::LedgerKeys;
 use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::message::{Message, command};
 use mz_sink_core::owner::Claim;
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::SessionError;
@@ -94,26 +95,24 @@ impl State {
     }
 
     /// What an operator should know about a start that is not refused.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<Message> {
         let selected = self.selected();
         let decision = &selected.decision;
         let mut ids: Vec<_> = decision.rivals.iter().map(|it| &it.sink_id).collect();
         ids.dedup();
         let rival = |id: &String| {
-            one_line(&format!(
+            Message::new(one_line(&format!(
                 "the sink {id} has also written this view to this target, and readers may still get \
                  its rows. To continue that sink instead, use its id; if it is no longer needed, run \
                  `mz-wasm-sink retire` with its flags or file"
-            ))
+            )))
         };
         let mut warnings: Vec<_> = ids.into_iter().map(rival).collect();
         if decision.has_new_receiver {
-            warnings.push(
-                "the receiver has changed since the last run: the new one gets only the changes from \
+            warnings.push(Message::with(
+"the receiver has changed since the last run: the new one gets only the changes from \
                  the checkpoint on, and the former one gets none. To send all rows to the new one, \
-                 run `mz-wasm-sink resnapshot`"
-                    .into(),
-            );
+                 run {}", [command("resnapshot")]));
         }
         if decision.verdict == Verdict::New && decision.dead_letters.own.is_own() {
             let place = match &selected.dead_letters {
@@ -123,10 +122,10 @@ impl State {
                     decision.dead_letters.own.key(&self.config.sink_id)
                 ),
             };
-            warnings.push(format!(
+            warnings.push(Message::new(format!(
                 "another sink with this id uses the same store of dead letters, so this one keeps its \
                  own {place}"
-            ));
+)));
         }
         warnings
     }
@@ -282,7 +281,7 @@ impl SinkState for State {
         self.take_files()?;
         if intent == Intent::Run && !self.has_warned.swap(true, Ordering::Relaxed) {
             for warning in self.warnings() {
-                tracing::warn!(sink_id = %self.config.sink_id, "{warning}");
+                tracing::warn!(message = warning.logged(), sink_id = %self.config.sink_id);
             }
         }
         let (home, mut selected) = (Home::read(&self.config), self.selected());

@@ -61,7 +61,7 @@ async fn a_response_outlasts_the_run_until_retire_and_a_copy_has_its_own() {
     let (sink, copy) = (flags(&receiver), flags(&staging));
     receiver.order([refusal("no such column \u{1b}[2Jcanary-row")]);
     let run = command(&world, &format!("run {sink} --once")).await;
-    let origin = format!("the response of {}", receiver.url());
+    let origin = format!("The response of {}", receiver.url());
     run.assert(1, &[&origin, "--failure"]);
     assert!(!run.output.contains("canary-row"), "{}", run.output);
 

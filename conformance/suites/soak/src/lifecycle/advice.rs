@@ -92,7 +92,6 @@ impl Report {
         if let Some(at) = text.find("run ALTER ").or(text.find("run COMMENT ")) {
             // The statement ends with its sentence.
             let rest = &text[at + "run ".len()..];
-            let rest = rest.split("; the response of").next()?;
             return Some(Advice::Execute(rest.split(". ").next()?.to_owned()));
         }
         if text.contains("= \"replace\"") {

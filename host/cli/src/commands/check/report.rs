@@ -3,6 +3,7 @@
 use std::io::IsTerminal;
 
 use mz_sink_core::check::{Finding, Level};
+use mz_sink_core::message::Message;
 use mz_sink_runtime::Failure;
 use serde_json::json;
 
@@ -55,17 +56,15 @@ impl Printer {
             true => String::new(),
             false => format!("{}: ", one_line(&finding.subject)),
         };
+        // A finding is a released type that holds only strings.
+        let worded = |text: &str| reader::line(&Message::parse(text), &reader::audience());
         let mut line = format!(
             "{word} {:<12} {subject}{}\n",
             finding.check,
-            one_line(&reader::complete(&finding.message, None))
+            worded(&finding.message)
         );
         if let Some(remedy) = &finding.remedy {
-            line += &format!(
-                "{:22}-> {}\n",
-                "",
-                one_line(&reader::complete(remedy, None))
-            );
+            line += &format!("{:22}-> {}\n", "", worded(remedy));
         }
         line
     }

@@ -85,7 +85,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             with_sink(sink, Intent::query("checkpoint show"), async |deployment| {
                 let text = stored(&deployment).await?;
                 let found = Checkpoint::parse(&text, &deployment.config.sink_id);
-                let found = found.map_err(|e| Failure::failed("checkpoint-unusable", e))?;
+                let found =
+                    found.map_err(|e| Failure::failed_with("checkpoint-unusable", e.message()))?;
                 Ok(if *json {
                     output::json(&format!("{text}\n"))
                 } else {
@@ -127,10 +128,10 @@ async fn stored(deployment: &Deployment) -> Result<String, Failure> {
     let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
     match standing.stored {
         Some(text) => Ok(text),
-        None => Err(Failure::failed(
-            "nothing-committed",
-            "there is no checkpoint yet: run the sink first",
-        )),
+        None => Err(
+            Failure::failed("nothing-committed", "there is no checkpoint yet")
+                .map_message(|it| it.advise_after(": ", "run the sink first")),
+        ),
     }
 }
 

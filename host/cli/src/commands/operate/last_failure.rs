@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use mz_sink_core::message::Message;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::last_failure::LastFailure;
 use serde_json::json;
@@ -32,12 +33,12 @@ fn when(time: u64) -> String {
 
 fn text(failure: &LastFailure) -> String {
     let recovered = failure.recovered_at.map_or("not yet".into(), when);
-    let error = format!("{} ({})", failure.message, failure.code);
+    let error = Message::parse(&failure.message).append(format!(" ({})", failure.code));
     let mut rows = vec![
         ("failed", when(failure.time)),
         ("recovered", recovered),
         ("call", one_line(&failure.call)),
-        ("error", one_line(&reader::complete(&error, None))),
+        ("error", reader::line(&error, &reader::audience())),
     ];
     if let Some(origin) = &failure.origin {
         rows.push(match &failure.method {

@@ -1,6 +1,7 @@
 //! `mz-wasm-sink retire`.
 
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::message::{Message, short_command};
 use mz_sink_driver::{Belongings, SteerFailure};
 use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters, last_failure};
@@ -81,9 +82,12 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             && dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
         let is_shared = (file.is_some() || has_rows) && state.shares_dead_letters();
         if is_shared {
-            tracing::warn!(
-                "the dead letters are kept, because this sink id may have used their store at another address too; `dlq discard` removes them"
+            let message = Message::with(
+                "the dead letters are kept, because this sink id may have used their store at \
+                 another address too; {} removes them",
+                [short_command("dlq discard")],
             );
+            tracing::warn!(message = message.logged());
         }
         let (letters, in_table) = (file.filter(|_| !is_shared), has_rows && !is_shared);
         found.extend(letters.map(|path| format!("{copy}the dead letters in {}", path.display())));
@@ -141,8 +145,8 @@ fn remove_dead_letters(config: &Config) -> Result<(), Failure> {
     }
     let path = dead_letters::configured_path(config)?;
     std::fs::remove_file(&path).map_err(|error| {
-        let text = format!("{}: {error}; remove it manually", path.display());
-        Failure::failed("dead-letter", text)
+        Failure::failed("dead-letter", format!("{}: {error}", path.display()))
+            .advise("remove it manually")
     })
 }
 
@@ -162,13 +166,14 @@ async fn remove(deployment: &Deployment, keep_data: bool) -> Result<(), Failure>
         Ok(false) => Err(unable()),
         Err(SteerFailure::Session(cause)) => Err(checkpoint_ops::session_failure(&cause)),
         Err(SteerFailure::Write(cause)) => Err(checkpoint_ops::write_failure(&cause)),
-        Err(error) => Err(Failure::failed("checkpoint", error)),
+        Err(error) => Err(Failure::failed_with("checkpoint", error.message())),
     }
 }
 
 fn unable() -> Failure {
     Failure::usage(
         "component",
-        "this sink cannot remove its data from the target; stop it, and remove the data manually",
+        "this sink cannot remove its data from the target",
     )
+    .advise("stop it, and remove the data manually")
 }

@@ -7,6 +7,7 @@ use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::ledger::Gap;
+use mz_sink_core::message::{Audience, Message, short_command};
 use mz_sink_core::recovery::Recovery;
 use mz_sink_core::release::resume_as_of;
 use mz_sink_core::session::SessionError;
@@ -121,11 +122,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             }
             output::print(&match arguments.json {
                 true => output::json(&format!("{}\n", status.json())),
-                false => {
-                    let text = status.text();
-                    let lines = text.split_inclusive('\n');
-                    lines.map(|it| reader::complete(it, None)).collect()
-                }
+                false => status.text(&reader::audience()),
             })?;
             if !arguments.watch {
                 return Ok(());
@@ -139,8 +136,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 /// Shows what the worker knows, because only the server can read the target.
 fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Failure> {
     if arguments.rows {
-        let text = "--rows needs the sink's configuration; on a server, use `verify` instead";
-        return Err(Failure::usage("arguments", text));
+        let text = "--rows needs the sink's configuration";
+        return Err(Failure::usage("arguments", text).advise("on a server, use `verify` instead"));
     }
     if arguments.failure {
         return last_failure::print(sink.last_failure()?, arguments.json);
@@ -173,7 +170,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
             rows.extend(stale::row(&stale));
             rows.extend(verification::row(verified.as_ref()));
             rows.extend(worker.epoch.map(|epoch| ("epoch", epoch.to_string())));
-            rows.extend(worker_rows(&worker));
+            rows.extend(worker_rows(&worker, &Audience::default()));
             let letters = letters.map_or_else(|it| format!("unknown: {it}"), |it| it.to_string());
             rows.push(("dead letters", one_line(&letters)));
             table(&rows)
@@ -227,7 +224,7 @@ impl Status {
         let found = found
             .map(|text| Checkpoint::parse(text, sink_id))
             .transpose();
-        let found = found.map_err(|e| Failure::failed("checkpoint-unusable", e))?;
+        let found = found.map_err(|e| Failure::failed_with("checkpoint-unusable", e.message()))?;
         let committed = found.as_ref().and_then(|found| found.frontier);
         let written = standing.frontiers.iter().map(|found| found.write);
         let written = written.filter(|write| *write != CLOSED).max();
@@ -281,12 +278,13 @@ impl Status {
         self.worker = worker;
     }
 
-    fn text(&self) -> String {
+    fn text(&self, audience: &Audience) -> String {
+        let worker = self.worker.iter().flat_map(|it| worker_rows(it, audience));
         let mut rows = vec![("sink id", one_line(&self.sink_id))];
         let Some(found) = &self.found else {
             if self.lacks_view {
                 rows.push(("frontier", "unknown while a view is missing".into()));
-                rows.extend(self.worker.iter().flat_map(worker_rows));
+                rows.extend(worker);
             } else {
                 rows.push(("frontier", "the sink was never started".into()));
             }
@@ -304,7 +302,7 @@ impl Status {
             ));
         }
         rows.extend(stale::row(&self.stale));
-        rows.push(("history", self.margin()));
+        rows.push(("history", self.margin(audience)));
         if let Some(gap) = Gap::last(found) {
             let length = Duration::from_millis(gap.upper.saturating_sub(gap.lower));
             let text = format!(
@@ -331,7 +329,7 @@ impl Status {
                 ),
             },
         ));
-        rows.extend(self.worker.iter().flat_map(worker_rows));
+        rows.extend(worker);
         let waiting = found.views.iter().filter(|view| view.needs_snapshot);
         let waiting: Vec<_> = waiting.map(|view| view.name.as_str()).collect();
         if !waiting.is_empty() {
@@ -341,25 +339,29 @@ impl Status {
             rows.push(("rows", one_line(&format!("{count} in {view}"))));
         }
         let letters = match self.letters.as_deref() {
-            None => "not stored: dead_letter.path is not set".into(),
-            Some([.., last]) => format!(
-                "{}, most recently because of {}: {}",
-                self.letters.as_ref().map_or(0, Vec::len),
-                last.category,
-                last.message
-            ),
-            Some([]) => "none".into(),
+            None => Message::new("not stored: dead_letter.path is not set"),
+            Some(all @ [.., last]) => Message::parse(&last.message).after(format!(
+                "{}, most recently because of {}: ",
+                all.len(),
+                last.category
+            )),
+            Some([]) => Message::new("none"),
         };
-        rows.push(("dead letters", one_line(&letters)));
+        rows.push(("dead letters", reader::line(&letters, audience)));
         rows.extend(self.state.rows());
         table(&rows)
     }
 
     /// What the history means for a stop.
-    fn margin(&self) -> String {
+    fn margin(&self, audience: &Audience) -> String {
+        let lost = |effect: &str| {
+            let message = Message::new(format!("LOST: {effect}"))
+                .advise_with("run {}", [short_command("resnapshot")]);
+            reader::line(&message, audience)
+        };
         let stuck = self.worker.as_ref().and_then(|it| it.stuck.as_ref());
         if stuck.is_some_and(|it| it.code == "history-lost") {
-            return "LOST: the sink cannot resume; run `resnapshot`".into();
+            return lost("the sink cannot resume");
         }
         match self.history_left_ms {
             None if self.lacks_view => "unknown while a view is missing".into(),
@@ -370,7 +372,7 @@ impl Status {
                 Recovery::Resync => "lost: the next start resyncs",
                 Recovery::Snapshot => "LOST: the next start takes a new snapshot",
                 Recovery::Skip => "LOST: the next start skips the changes in between",
-                Recovery::Stop => "LOST: the next start stops; run `resnapshot`",
+                Recovery::Stop => return lost("the next start stops"),
             }),
             Some(margin) => {
                 let margin = Duration::from_secs(u64::try_from(margin / 1000).unwrap_or(u64::MAX));
@@ -412,7 +414,7 @@ impl Status {
     }
 }
 
-fn worker_rows(worker: &mz_sink_admin::Status) -> Vec<(&'static str, String)> {
+fn worker_rows(worker: &mz_sink_admin::Status, audience: &Audience) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
     let commit = worker.last_commit_ago_ms.map(|ago| {
         let ago = duration(Duration::from_millis(ago), DurationStyle::Column);
@@ -426,8 +428,10 @@ fn worker_rows(worker: &mz_sink_admin::Status) -> Vec<(&'static str, String)> {
     rows.push(("worker", one_line(&text)));
     if let Some(error) = &worker.last_error {
         let ago = humantime::format_duration(Duration::from_secs(error.ago_ms / 1000));
-        let text = format!("{ago} ago: {} ({})", error.text, error.code);
-        rows.push(("last error", one_line(&text)));
+        let message = Message::parse(&error.text)
+            .after(format!("{ago} ago: "))
+            .append(format!(" ({})", error.code));
+        rows.push(("last error", reader::line(&message, audience)));
     }
     rows
 }

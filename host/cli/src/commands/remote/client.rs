@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mz_sink_admin::recovery::CommandError;
 use mz_sink_connect::tls::CaFile;
+use mz_sink_core::message::Message;
 use mz_sink_runtime::Failure;
 use reqwest::{Client, Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
@@ -35,13 +36,16 @@ impl Process {
     /// When the system refuses.
     pub fn at(url: &str, token: Option<String>, ca_file: Option<&Path>) -> Result<Self, Failure> {
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            let text = format!("{url} is not a URL; use the form http://127.0.0.1:6880");
-            return Err(Failure::usage("arguments", text));
+            let text = format!("{url} is not a URL");
+            return Err(
+                Failure::usage("arguments", text).advise("use the form http://127.0.0.1:6880")
+            );
         }
         let mut tls = mz_sink_registry::tls(None).map_err(|error| Failure::failed("tls", error))?;
         if let Some(path) = ca_file {
             // Unlike the default verifier, this one accepts what `openssl req -x509` writes.
-            let trusted = CaFile::open(path).map_err(|error| Failure::usage("tls", error))?;
+            let trusted = CaFile::open(path)
+                .map_err(|error| Failure::usage_with("tls", Message::parse(&error.to_string())))?;
             tls.dangerous()
                 .set_certificate_verifier(trusted.into_verifier());
         }
@@ -108,8 +112,8 @@ impl Process {
             } else {
                 "check the address, and that the process is running"
             };
-            let text = format!("{} does not respond: {causes}; {advice}", self.place);
-            Failure::failed("unreachable", text)
+            let text = format!("{} does not respond: {causes}", self.place);
+            Failure::failed("unreachable", text).advise(advice)
         })?;
         if response.status().is_success() {
             return Ok(response);
@@ -137,11 +141,8 @@ impl Process {
     pub async fn json<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, Failure> {
         let response = self.send(request).await?;
         response.json().await.map_err(|error| {
-            let text = format!(
-                "{} sent an unexpected response: {error}; check that it runs the same version",
-                self.place
-            );
-            Failure::failed("http", text)
+            let text = format!("{} sent an unexpected response: {error}", self.place);
+            Failure::failed("http", text).advise("check that it runs the same version")
         })
     }
 }
@@ -149,10 +150,11 @@ impl Process {
 /// Converts an error response, keeping its exit code.
 pub fn refusal(CommandError { problem, exit_code }: CommandError) -> Failure {
     let (code, detail) = (one_line(&problem.code), one_line(&problem.detail));
+    let message = Message::parse_error(&code, &detail);
     match exit_code {
-        Some(2) => Failure::usage(&code, detail),
-        Some(3) => Failure::needs_operator(&code, detail),
-        _ => Failure::failed(&code, detail),
+        Some(2) => Failure::usage_with(&code, message),
+        Some(3) => Failure::needs_operator_with(&code, message),
+        _ => Failure::failed_with(&code, message),
     }
 }
 

@@ -67,8 +67,9 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
     let mut body = json!({ "config": upload.config });
     let name = arguments.name.clone();
     let name = name.or_else(|| default_name(&upload.path, upload.component.as_ref()));
-    let name =
-        name.ok_or_else(|| Failure::usage("arguments", "the sink has no name; add --name NAME"))?;
+    let name = name.ok_or_else(|| {
+        Failure::usage("arguments", "the sink has no name").advise("add --name NAME")
+    })?;
     block_on(async {
         let sink = arguments.server.sink(&name, "deploy").await?;
         match &upload.component {
@@ -87,13 +88,9 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
         drop(output::tell(&progress));
         let sent = sink.send(sink.request(Method::PUT).json(&body)).await;
         sent.map_err(|failure| match failure.code() {
-            "unreachable" => {
-                let text = format!(
-                    "{}. The upload may have been applied; see `sinks`",
-                    failure.text()
-                );
-                Failure::failed("unreachable", text)
-            }
+            "unreachable" => failure
+                .map_message(|it| it.append(". The upload may have been applied"))
+                .advise("see `sinks`"),
             _ => failure,
         })
     })
@@ -147,8 +144,8 @@ impl Upload {
         }
         let config = read(&path, LONGEST, "a sink's configuration")?;
         let config = String::from_utf8(config).map_err(|_| {
-            let text = format!("{} is not UTF-8; save it as plain text", path.display());
-            Failure::usage("config", text)
+            let text = format!("{} is not UTF-8", path.display());
+            Failure::usage("config", text).advise("save it as plain text")
         })?;
         let config = config.trim_start_matches('\u{feff}').to_owned();
         let upload = Self {
@@ -174,8 +171,8 @@ impl Upload {
         {
             let file = directory.join(file);
             if !file.exists() {
-                let text = format!("there is no {}; run `mz-wasm-sink build`", file.display());
-                return Err(Failure::usage("component", text));
+                let text = format!("there is no {}", file.display());
+                return Err(Failure::usage("component", text).advise("run `mz-wasm-sink build`"));
             }
             #[cfg(not(server_only))]
             stale::rebuild(&file)?;
@@ -234,8 +231,8 @@ impl Server {
                     .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
         };
         if !is_valid(tenant) || !is_valid(sink) {
-            let text = format!("{name:?} is not a valid sink name; use only A-Z a-z 0-9 _ -");
-            return Err(usage(&text));
+            let text = format!("{name:?} is not a valid sink name");
+            return Err(usage(&text).advise("use only A-Z a-z 0-9 _ -"));
         }
         let selector = self.place.selector(&format!("{tenant}/{sink}"));
         Intent::action(command, true).announce(&process.describe(&selector.name));

@@ -74,10 +74,8 @@ fn one(mut processes: Vec<Process>) -> Result<Process, Failure> {
     match (processes.pop(), processes.len()) {
         (Some(process), 0) => Ok(process),
         (None, _) => Err(Failure::usage("arguments", "no process is running")),
-        _ => Err(Failure::usage(
-            "arguments",
-            "several processes are running; name a sink, or pass --socket or --url",
-        )),
+        _ => Err(Failure::usage("arguments", "several processes are running")
+            .advise("name a sink, or pass --socket or --url")),
     }
 }
 

@@ -113,13 +113,13 @@ impl ProcessArguments {
     /// The only process, for a request that may change a sink or return its rows.
     fn single(&self) -> Result<Process, Failure> {
         if self.is_plaintext() {
-            let text = "refusing to send the token over an unencrypted connection; use an \
-                        https:// address, which requires `tls` in serve.toml";
-            return Err(Failure::usage("tls-required", text));
+            let text = "refusing to send the token over an unencrypted connection";
+            return Err(Failure::usage("tls-required", text)
+                .advise("use an https:// address, which requires `tls` in serve.toml"));
         }
         let Ok([process]) = <[Process; 1]>::try_from(self.processes()?) else {
-            let text = "no process was specified; pass --server URL or --socket PATH";
-            return Err(Failure::usage("arguments", text));
+            return Err(Failure::usage("arguments", "no process was specified")
+                .advise("pass --server URL or --socket PATH"));
         };
         Ok(process)
     }
@@ -183,18 +183,16 @@ impl ProcessArguments {
         found.retain(|(_, status)| is_meant(status));
         found.sort_by_key(|(_, status)| status.state == STANDING_BY);
         let Some((_, first)) = found.first() else {
-            return Err(Failure::usage(
-                "unknown-sink",
-                format!(
-                    "no sink {wanted} is running; `mz-wasm-sink sinks` lists the running sinks"
-                ),
-            ));
+            return Err(
+                Failure::usage("unknown-sink", format!("no sink {wanted} is running"))
+                    .advise("`mz-wasm-sink sinks` lists the running sinks"),
+            );
         };
         if found.iter().any(|(_, status)| name(status) != name(first)) {
-            return Err(Failure::usage(
-                "arguments",
-                format!("several sinks are named {wanted}; use TENANT/NAME"),
-            ));
+            return Err(
+                Failure::usage("arguments", format!("several sinks are named {wanted}"))
+                    .advise("use TENANT/NAME"),
+            );
         }
         Ok(found)
     }

@@ -197,7 +197,6 @@ async fn play(kind: Kind, actions: &[Action]) {
             }
             AdvisedSql(word) => {
                 let sql = &error[error.find(word).unwrap()..];
-                let sql = sql.split("; the response of").next().unwrap();
                 as_superuser(&sink, sql.split(". ").next().unwrap()).await;
             }
         }
