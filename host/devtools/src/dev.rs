@@ -9,6 +9,7 @@ use std::time::Duration;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::batch::SinkError;
+use mz_sink_core::message::Message;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Guarantee, View};
 use mz_sink_driver::{ReadBack as _, Sink as _};
@@ -112,7 +113,8 @@ impl DevSession {
         }
         for (name, connection) in &config.postgres {
             let options = load::connect_source(&Arc::new(config.clone()), name, connection)?();
-            let options = options.map_err(|error| Failure::usage("config", error))?;
+            let options =
+                options.map_err(|error| Failure::usage_with("config", Message::parse(&error)))?;
             lines += &format!(
                 "The target is the REAL PostgreSQL server {} (postgres.{name})\n",
                 options.target()

@@ -37,10 +37,7 @@ impl Emulation {
         if target.is_some() && emulators.is_empty() {
             let message =
                 "is empty, so the sink could not reach an emulator; add the URL that it uses";
-            return Err(Failure::usage(
-                "config",
-                config.wrong("grants.http", message),
-            ));
+            return Err(config.wrong("grants.http", message).into());
         }
         let is_emulated = |url: &str| {
             let mut prefixes = emulators.keys().map(|prefix| prefix.trim_end_matches('/'));
@@ -58,10 +55,7 @@ impl Emulation {
                  server; add it, for example with \"receiver\", which accepts every request",
                 grant.url
             );
-            return Err(Failure::usage(
-                "config",
-                config.wrong("test.emulate", message),
-            ));
+            return Err(config.wrong("test.emulate", message).into());
         }
         Ok(Self {
             file: file.to_owned(),
@@ -116,8 +110,7 @@ fn parse(text: &str, file: &Path, is_emulated: bool) -> Result<Config, Failure> 
         Err(_) if name == "MATERIALIZE_URL" => Some("postgres://test@localhost/test".into()),
         Err(_) => None,
     };
-    let config = Config::parse(text, file, env).and_then(Config::for_test);
-    let config = config.map_err(|error| Failure::usage("config", error))?;
+    let config = Config::parse(text, file, env).and_then(Config::for_test)?;
     Ok(if is_emulated {
         config.with_placeholder_secrets(SECRET)
     } else {

@@ -37,7 +37,7 @@ pub struct RecordOptions<'a> {
 }
 
 fn failed(error: SessionError) -> Failure {
-    Failure::failed(error.code(), error)
+    Failure::failed_with(error.code(), error.message())
 }
 
 /// Records an object, and returns the number of rows.
@@ -121,8 +121,8 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
             }
         }
         if until.is_none() && recording.rows + recording.progress == before {
-            let text = "a view of constants has no changes to record; put its rows into a scenario";
-            return Err(cannot(io::Error::other(text)));
+            let error = io::Error::other("a view of constants has no changes to record");
+            return Err(cannot(error).advise("put its rows into a scenario"));
         }
         // The second progress closes the snapshot.
         if recording.progress > 1 && until.is_none() {

@@ -28,8 +28,8 @@ const GENERATED: [&str; 8] = [
 /// When `folder` cannot be watched.
 pub fn watch(folder: &Path, mut test: impl FnMut()) -> Result<(), Failure> {
     if !folder.is_dir() {
-        let text = "--watch rebuilds a project; specify its directory instead of a component";
-        return Err(Failure::usage("arguments", text));
+        return Err(Failure::usage("arguments", "--watch rebuilds a project")
+            .advise("specify its directory instead of a component"));
     }
     let failed = |error: notify::Error| Failure::failed("watch", error);
     let (changed, changes) = mpsc::channel();

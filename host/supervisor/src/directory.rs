@@ -14,7 +14,7 @@ use crate::watcher::DirectoryWatcher;
 
 /// Reads a configuration directory once. See [`DesiredStateSource::read`].
 pub fn read_directory(path: &Path, running: Option<&Serve>) -> Result<Listing, Failure> {
-    tenants::read(path, running, env).map_err(|error| Failure::usage("config", error))
+    tenants::read(path, running, env).map_err(Failure::from)
 }
 
 /// Watches a directory with `tenants/`, `sinks/` and an optional `serve.toml`.

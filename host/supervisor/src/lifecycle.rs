@@ -249,11 +249,12 @@ impl SinkSupervisor {
         let most = sink.sessions.min(self.launcher.resources.connections);
         if connections > most {
             let text = format!(
-                "it needs {connections} connections to Materialize, but is limited to {most}; \
-                 read fewer objects, or raise `sessions` in the tenant's file or in serve.toml"
+                "it needs {connections} connections to Materialize, but is limited to {most}"
             );
             return WorkerOutcome::Failed {
-                failure: Failure::usage("sessions", text),
+                failure: Failure::usage("sessions", text).advise(
+                    "read fewer objects, or raise `sessions` in the tenant's file or in serve.toml",
+                ),
                 has_committed: false,
             };
         }

@@ -10,6 +10,7 @@
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::{ComponentPlace, Config, Document};
+use mz_sink_core::message::Message;
 use mz_sink_runtime::load::{self, CONFIG_FILE};
 use mz_sink_runtime::{Builtin, Failure, dead_letters};
 
@@ -172,27 +173,26 @@ pub fn by_name(name: &str, directory: Option<&Path>) -> Result<LocatedSink, Fail
     };
     if found.len() > 1 {
         let files: Vec<_> = found.iter().map(|it| it.file.to_string_lossy()).collect();
-        let text = format!(
-            "several sinks are named {name} ({}); use TENANT/NAME, or pass --config or \
-             --config-dir",
-            files.join(", ")
-        );
-        return Err(Failure::usage("arguments", text));
+        let text = format!("several sinks are named {name} ({})", files.join(", "));
+        return Err(Failure::usage("arguments", text)
+            .advise("use TENANT/NAME, or pass --config or --config-dir"));
     }
     match found.pop() {
         Some(candidate) => candidate.sink,
         None if directory.is_some() => Err(Failure::usage(
             "arguments",
-            format!("there is no sink {name}; `plan` lists them as TENANT/NAME"),
-        )),
+            format!("there is no sink {name}"),
+        )
+        .advise("`plan` lists them as TENANT/NAME")),
         None => Err(Failure::usage(
             "unknown-sink",
             format!(
-                "no sink {name} is running on this machine, and it is neither a file nor a built-in \
-                 sink ({}); for a stopped sink, pass --config or --config-dir",
+                "no sink {name} is running on this machine, and it is neither a file nor a \
+                 built-in sink ({})",
                 Builtin::names()
             ),
-        )),
+        )
+        .advise("for a stopped sink, pass --config or --config-dir")),
     }
 }
 
@@ -270,7 +270,7 @@ fn reload(
         return Err(config.wrong("sink_id", text).into());
     }
     let component = ComponentPlace::read(component.into())
-        .map_err(|error| Failure::usage("component", error))?;
+        .map_err(|error| Failure::usage_with("component", Message::parse(&error)))?;
     Ok(LocatedSink {
         derived: derived.map(String::from),
         ..LocatedSink::new(Some(component), config)
@@ -284,7 +284,7 @@ fn in_directory(wanted: &str, directory: &Path) -> Result<Vec<Candidate>, Failur
         if wanted == name.sink || wanted.split_once(['/', '.']) == parts {
             let sink = sink
                 .map(|sink| LocatedSink::new(Some(sink.component), sink.config))
-                .map_err(|error| Failure::failed("config", error));
+                .map_err(|error| Failure::failed_with("config", error.message()));
             found.push(Candidate::new(
                 directory.join(format!("sinks/{name}.toml")),
                 sink,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mz_sink_admin::{Access, Fleet, Listening, Name, RecentLog, Record};
 use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::message::{Message, command};
 use mz_sink_health::Activity;
 use mz_sink_runtime::{Failure, Worker, WorkerContext};
 use tokio::runtime::Handle;
@@ -41,7 +42,9 @@ pub async fn run_single(
         if request.rests() {
             record.is(Activity::Paused);
             if request.is_paused {
-                tracing::info!("paused; run `mz-wasm-sink resume` to continue");
+                let paused =
+                    Message::new("paused").advise_with("run {} to continue", [command("resume")]);
+                tracing::info!(message = paused.logged());
             }
             tokio::select! {
                 _ = requests.changed() => continue,

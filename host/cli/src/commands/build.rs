@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use mz_sink_core::message::Message;
 use mz_sink_runtime::{Failure, load};
 
 use crate::commands::inspect;
@@ -33,7 +34,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         folder.display()
     ));
     let built = mz_sink_project::build(&arguments.folder, arguments.out.as_deref())
-        .map_err(|error| Failure::usage("build", error))?;
+        .map_err(|error| project_failure("build", &error))?;
     let config = built.project.join("mz-wasm-sink.toml");
     // What only a run needs, such as Materialize's URL or a secret, does not matter here.
     let env = |name: &str| {
@@ -52,4 +53,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         inspection.size.div_ceil(1024),
         inspect::permissions_text(&inspection, config.as_ref()),
     ))
+}
+
+/// The project crate does not depend on the core, so its errors have their advice in their text.
+pub(super) fn project_failure(code: &str, error: &mz_sink_project::Error) -> Failure {
+    Failure::usage_with(code, Message::parse(&error.to_string()))
 }

@@ -144,8 +144,9 @@ impl Scope {
             None if server.is_explicit() => Err(Failure::usage(
                 "arguments",
                 "--server and --socket need the sink's name, and cannot be combined with files, \
-                 --from or --set; pass NAME or TENANT/NAME",
-            )),
+                 --from or --set",
+            )
+            .advise("pass NAME or TENANT/NAME")),
             _ => Ok(None),
         }
     }
@@ -196,8 +197,9 @@ impl Scope {
         }
         if self.is_named(argument, endpoints) {
             let text = "--from, --set, --secret, --allow and --sink-id cannot be combined with a sink's \
-                        name, --config-dir or --sink; pass its component or file instead";
-            return Err(Failure::usage("arguments", text));
+                        name, --config-dir or --sink";
+            let failure = Failure::usage("arguments", text);
+            return Err(failure.advise("pass its component or file instead"));
         }
         match endpoints.derive(argument, &self.overrides)? {
             Some(sink) => Ok(sink),
@@ -219,10 +221,10 @@ impl Scope {
             (Some(name), ..) => locate::by_name(name, directory),
             (None, None, _) => locate::find(argument, self.config.as_deref()),
             (None, Some(_), Some(name)) => locate::by_name(&name.to_string(), directory),
-            (None, Some(_), None) => Err(Failure::usage(
-                "arguments",
-                "--config-dir requires a sink; add --sink TENANT/NAME",
-            )),
+            (None, Some(_), None) => {
+                Err(Failure::usage("arguments", "--config-dir requires a sink")
+                    .advise("add --sink TENANT/NAME"))
+            }
         }
     }
 }

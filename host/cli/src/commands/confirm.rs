@@ -15,9 +15,9 @@ pub fn confirm(question: &str, is_sure: bool) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(
             "arguments",
-            "cannot ask for confirmation because standard input is not a terminal; use --yes to \
-             continue",
-        ));
+            "cannot ask for confirmation because standard input is not a terminal",
+        )
+        .advise("use --yes to continue"));
     }
     let response = prompt(&format!("{question} [y/N]"))?;
     Ok(matches!(response.as_deref(), Some("y" | "Y" | "yes")))

@@ -34,8 +34,8 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let address = arguments.listen;
     let failed = |error: io::Error| {
-        let text = format!("cannot listen on {address}: {error}; choose another with --listen");
-        Failure::failed("emulator", text)
+        Failure::failed("emulator", format!("cannot listen on {address}: {error}"))
+            .advise("choose another with --listen")
     };
     block_on(async {
         match arguments.emulator {

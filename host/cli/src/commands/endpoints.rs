@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use mz_sink_core::message::Message;
 use mz_sink_runtime::scaffold::Request;
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate::{self, LocatedSink};
@@ -76,11 +77,10 @@ impl Endpoints {
         };
         let component = component.filter(|it| locate::as_config_file(it).is_none());
         let component = component.ok_or_else(|| {
-            let text = format!(
-                "--to needs a component; pass a .wasm file, an oci:// image or one of {}",
+            Failure::usage("arguments", "--to needs a component").advise(format!(
+                "pass a .wasm file, an oci:// image or one of {}",
                 Builtin::names()
-            );
-            Failure::usage("arguments", text)
+            ))
         })?;
         let request = Request {
             component,
@@ -95,7 +95,7 @@ impl Endpoints {
         };
         let (found, preset) = block_on_thread(async || request.derive().await)?;
         if let Some(reason) = preset.needs_file {
-            return Err(Failure::usage("arguments", reason));
+            return Err(Failure::usage_with("arguments", Message::parse(reason)));
         }
         let sink = LocatedSink::derived(component.clone(), found.config, found.document.text());
         Ok(Some((sink, found.summary)))

@@ -57,17 +57,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let builtin = Builtin::named(&arguments.sink.to_string());
     let sink = builtin.map_or(arguments.sink.clone(), |it| ComponentPlace::File(it.path()));
     if path.exists() && !arguments.force {
-        let text = format!(
-            "{} already exists; pass --force to overwrite it, or --config to choose another path",
-            path.display()
-        );
-        return Err(Failure::usage("arguments", text));
+        let text = format!("{} already exists", path.display());
+        return Err(Failure::usage("arguments", text)
+            .advise("pass --force to overwrite it, or --config to choose another path"));
     }
     let missing = |flag: &str, example: &str| {
-        Failure::usage(
-            "arguments",
-            format!("{flag} is missing; for example, {flag} {example}"),
-        )
+        Failure::usage("arguments", format!("{flag} is missing"))
+            .advise(format!("for example, {flag} {example}"))
     };
     let mut objects = arguments.from.clone();
     if objects.is_empty() && arguments.query.is_none() {

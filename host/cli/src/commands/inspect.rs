@@ -1,6 +1,7 @@
 //! `mz-wasm-sink inspect`.
 
 use clap::Args;
+use mz_sink_core::message::Message;
 use mz_sink_http::HttpClient;
 use mz_sink_runtime::capabilities::CAPABILITIES;
 use mz_sink_runtime::checkpoints::is_leased;
@@ -65,7 +66,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 /// # Errors
 /// When it could not.
 pub(super) fn check_schema(inspection: &Inspection) -> Result<(), Failure> {
-    config::check_schema(&inspection.config_schema).map_err(|e| Failure::usage("component", e))
+    config::check_schema(&inspection.config_schema)
+        .map_err(|e| Failure::usage_with("component", e.message()))
 }
 
 /// Asks a component what it is.
@@ -76,7 +78,7 @@ pub(super) fn ask(component: &SinkComponent) -> Result<Inspection, Failure> {
     let runtime = Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
     runtime
         .block_on(component.inspect())
-        .map_err(|e| Failure::usage("component", e))
+        .map_err(|e| Failure::usage_with("component", Message::parse(&e.to_string())))
 }
 
 /// One import as a permission.

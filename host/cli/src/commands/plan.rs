@@ -55,11 +55,11 @@ fn find<'a>(listing: &'a Listing, wanted: &str) -> Result<&'a TenantSink, Failur
     let mut sinks = listing.sinks.iter();
     match sinks.find(|(name, _)| name.to_string() == wanted) {
         Some((_, Ok(sink))) => Ok(sink),
-        Some((_, Err(error))) => Err(Failure::failed("config", error)),
-        None => Err(Failure::usage(
-            "arguments",
-            format!("there is no sink {wanted}; `plan` lists them as TENANT/NAME"),
-        )),
+        Some((_, Err(error))) => Err(Failure::failed_with("config", error.message())),
+        None => Err(
+            Failure::usage("arguments", format!("there is no sink {wanted}"))
+                .advise("`plan` lists them as TENANT/NAME"),
+        ),
     }
 }
 
@@ -163,11 +163,8 @@ fn finish(arguments: &Arguments, mut text: String, mistakes: &[String]) -> Resul
     output::print(&text)?;
     match mistakes.len() {
         0 => Ok(()),
-        1 => Err(Failure::failed("config", "found 1 error; see above")),
-        n => Err(Failure::failed(
-            "config",
-            format!("found {n} errors; see above"),
-        )),
+        1 => Err(Failure::failed("config", "found 1 error").advise("see above")),
+        n => Err(Failure::failed("config", format!("found {n} errors")).advise("see above")),
     }
 }
 

@@ -62,11 +62,9 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
     let (sink, summary) = match arguments.endpoints.derive(named, &arguments.overrides)? {
         Some(derived) => derived,
         None if arguments.config.is_none() && component.is_some() && !file.exists() => {
-            let text = format!(
-                "there is no {}; pass --from OBJECT --to URL, or --config FILE",
-                file.display()
-            );
-            return Err(Failure::usage("config", text));
+            let text = format!("there is no {}", file.display());
+            return Err(Failure::usage("config", text)
+                .advise("pass --from OBJECT --to URL, or --config FILE"));
         }
         None => arguments
             .overrides
@@ -110,8 +108,8 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
         run_single(&component, config, log, shutdown, on_start).await
     })?;
     if has_finished.is_some_and(|it| !it.load(Ordering::Relaxed)) {
-        let text = "a signal stopped the sink before it had caught up; run it again to continue";
-        return Err(Failure::failed("interrupted", text));
+        let text = "a signal stopped the sink before it had caught up";
+        return Err(Failure::failed("interrupted", text).advise("run it again to continue"));
     }
     Ok(())
 }

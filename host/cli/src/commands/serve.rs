@@ -138,6 +138,6 @@ async fn serve_pod(arguments: &Arguments, options: SupervisorOptions) -> Result<
 
 #[cfg(server_only)]
 async fn serve_pod(_: &Arguments, _: SupervisorOptions) -> Result<(), Failure> {
-    let message = "mz-wasm-sink-server has no Kubernetes support; use mz-wasm-sink";
-    Err(Failure::usage("arguments", message))
+    let message = "mz-wasm-sink-server has no Kubernetes support";
+    Err(Failure::usage("arguments", message).advise("use mz-wasm-sink"))
 }

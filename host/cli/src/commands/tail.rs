@@ -12,7 +12,7 @@ use clap::{Args, ValueEnum};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::live::{Live, LiveConfig};
-use mz_sink_core::message::Audience;
+use mz_sink_core::message::{Audience, Message};
 use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LiveFailure, SpillFiles, look_up};
 use mz_sink_runtime::deployment::connect_options;
@@ -183,15 +183,20 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
         memory_bytes: arguments.memory.as_u64() as usize,
         spill_bytes: arguments.spill.as_u64(),
     });
-    let spill = SpillFiles::open(arguments.spill_dir())
-        .map_err(|e| Failure::failed("spill", LiveFailure::Spill(e)))?;
+    let spill =
+        SpillFiles::open(arguments.spill_dir()).map_err(|e| live_failure(LiveFailure::Spill(e)))?;
     let shown = mz_sink_driver::tail(source, live, Arc::new(spill), show, shutdown).await;
-    shown.map_err(|error| match error {
-        LiveFailure::Server(error) => failure(error),
-        LiveFailure::Live(error) => Failure::failed("live", error),
-        LiveFailure::Output(error) => output_failure(&error),
-        other => Failure::failed("spill", other),
-    })
+    shown.map_err(live_failure)
+}
+
+fn live_failure(error: LiveFailure) -> Failure {
+    let code = match error {
+        LiveFailure::Server(error) => return failure(error),
+        LiveFailure::Output(error) => return output_failure(&error),
+        LiveFailure::Live(_) => "live",
+        _ => "spill",
+    };
+    Failure::failed_with(code, Message::parse(&error.to_string()))
 }
 
 impl Connection {
@@ -224,20 +229,18 @@ impl Connection {
         if let Some(path) = &self.config {
             // clap would take the variable for a conflict too.
             if self.url != std::env::var("MATERIALIZE_URL").ok() {
-                let conflict = "--config cannot be used with --url; remove one of them";
-                return Err(Failure::usage("arguments", conflict));
+                let conflict = "--config cannot be used with --url";
+                return Err(Failure::usage("arguments", conflict).advise("remove one of them"));
             }
-            let config = Config::load(path, |name| std::env::var(name).ok())
-                .map_err(|e| Failure::usage("config", e))?;
+            let config = Config::load(path, |name| std::env::var(name).ok())?;
             let cluster = self.cluster.clone().or(config.materialize.cluster.clone());
             let password_file = config.materialize.password_file.clone();
             let source = Materialize::new(connect_options(&config)?, password_file);
             return Ok((source, cluster));
         }
         let url = self.url.as_deref().ok_or_else(|| {
-            let missing =
-                "no Materialize URL was given; pass --url or --config, or set MATERIALIZE_URL";
-            Failure::usage("arguments", missing)
+            Failure::usage("arguments", "no Materialize URL was given")
+                .advise("pass --url or --config, or set MATERIALIZE_URL")
         })?;
         let password = self.password_env.as_ref().map(|name| {
             std::env::var(name).map_err(|_| {
@@ -251,8 +254,10 @@ impl Connection {
             url: "the URL".into(),
             password: "--password-env".into(),
         };
-        let options = ConnectOptions::parse(names, url, password.transpose()?)
-            .map_err(|error| Failure::usage("arguments", error))?;
+        let options =
+            ConnectOptions::parse(names, url, password.transpose()?).map_err(|error| {
+                Failure::usage_with("arguments", Message::parse(&error.to_string()))
+            })?;
         Ok((Materialize::new(options, None), self.cluster.clone()))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mz_sink_config::{CheckpointStore, Config, LedgerStore};
 use mz_sink_core::batch::SinkError;
+use mz_sink_core::message::Message;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::steer::Operator;
 use mz_sink_core::types::{Guarantee, View};
@@ -72,19 +73,23 @@ pub async fn claim(deployment: &Deployment, views: &[View]) -> Result<(), Failur
     let checked = check_unused(&mut sink, views, deployment.inspection.guarantee).await;
     sink.close().await;
     checked.map_err(|reason| {
+        // A sink reports an unknown view only in its own words.
+        let said = reason.to_string();
         let setting = per_view_settings(&deployment.config, views)
-            .find(|name| reason.contains(&format!("sink.{name}")));
-        let text = match setting {
-            Some(name) => format!(
-                "{reason}. `dev` renames the views to avoid touching deployed data, so \
-                 sink.{name} does not apply to them. Add `{name} = {{}}` to [test.sink]"
-            ),
-            None => format!(
-                "{reason}. `dev` wrote no rows to it. Give it its own location, with {{{{run}}}} \
-                 in a setting of [test.sink], or use an emulator with --target"
+            .find(|name| said.contains(&format!("sink.{name}")));
+        let message = match setting {
+            Some(name) => reason
+                .append(format!(
+                    ". `dev` renames the views to avoid touching deployed data, so sink.{name} \
+                     does not apply to them"
+                ))
+                .advise(format!("Add `{name} = {{}}` to [test.sink]")),
+            None => reason.append(". `dev` wrote no rows to it").advise(
+                "Give it its own location, with {{run}} in a setting of [test.sink], or use an \
+                 emulator with --target",
             ),
         };
-        Failure::usage("target", text)
+        Failure::usage_with("target", message)
     })
 }
 
@@ -120,20 +125,23 @@ async fn check_unused(
     sink: &mut ReadableSink,
     views: &[View],
     guarantee: Guarantee,
-) -> Result<(), String> {
+) -> Result<(), Message> {
     let failed = |call, error| match error {
         // The sink advises freeing the name, which the deployed sink's readers use.
-        SinkError::Permanent(failure) if failure.code.ends_with("-taken") => {
-            format!("the target is in use by another sink ({})", failure.code)
-        }
-        error => SessionError::of_sink(call, error).to_string(),
+        SinkError::Permanent(failure) if failure.code.ends_with("-taken") => Message::new(format!(
+            "the target is in use by another sink ({})",
+            failure.code
+        )),
+        error => SessionError::of_sink(call, error).message(),
     };
     let stored = sink
         .open(views)
         .await
         .map_err(|error| failed("open", error))?;
     if stored.is_some() {
-        return Err("the target is in use: it already has a checkpoint".into());
+        return Err(Message::new(
+            "the target is in use: it already has a checkpoint",
+        ));
     }
     if guarantee == Guarantee::AtLeastOnce {
         return Ok(());
@@ -143,12 +151,15 @@ async fn check_unused(
             .rows(index, None, 1)
             .await
             .map_err(|error| failed("read-back", error))?;
-        let page = page.ok_or("the target may be in use, and the sink cannot read it: add `list` or export `read-back`, or set `test.read`")?;
+        let page = page.ok_or_else(|| {
+            Message::new("the target may be in use, and the sink cannot read it")
+                .advise("add `list` or export `read-back`, or set `test.read`")
+        })?;
         if mz_sink_core::verify::count(&page.rows) != Ok(0) {
-            return Err(format!(
+            return Err(Message::new(format!(
                 "the target is in use: it has rows of {}",
                 view.name
-            ));
+            )));
         }
     }
     Ok(())

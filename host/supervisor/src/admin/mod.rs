@@ -10,6 +10,7 @@ use mz_sink_admin::{
     Access, Admin, Fleet, Listening, RecentLog, Scope, Setting, SinkInfo, Tls, Token, serve_socket,
     serve_tcp, serve_tls, socket_folder,
 };
+use mz_sink_core::message::Message;
 use mz_sink_runtime::{Deployment, Worker};
 
 pub(crate) use operations::deployed;
@@ -59,7 +60,10 @@ pub fn tokens(settings: &config::Admin) -> Result<Vec<Token>, Failure> {
         let token = value.and_then(|value| {
             Token::new(who, Scope::Operator, &value).map_err(|error| error.to_string())
         });
-        token.map_err(|text| Failure::usage("config", format!("admin.tokens.{who}: {text}")))
+        token.map_err(|text| {
+            let message = Message::parse(&format!("admin.tokens.{who}: {text}"));
+            Failure::usage_with("config", message)
+        })
     });
     tokens.collect()
 }
@@ -83,7 +87,10 @@ pub async fn listen(
     let socket = match &settings.socket {
         Some(path) => serve_socket(admin.clone(), path)
             .await
-            .map_err(|error| Failure::usage("config", format!("admin.socket: {error}")))
+            .map_err(|error| {
+                let message = Message::parse(&format!("admin.socket: {error}"));
+                Failure::usage_with("config", message)
+            })
             .map(Some)?,
         None => {
             let own = match socket_folder() {
@@ -110,11 +117,11 @@ pub async fn listen(
             None => serve_tcp(admin, address).await,
         };
         let server = server.map_err(|error| {
-            let text = format!(
-                "admin.listen: cannot listen on {address}: {error}; choose another port, or stop \
-                 the process that uses it; with `serve`, --listen also sets the address"
-            );
-            Failure::usage("config", text)
+            let text = format!("admin.listen: cannot listen on {address}: {error}");
+            Failure::usage("config", text).advise(
+                "choose another port, or stop the process that uses it; with `serve`, --listen \
+                 also sets the address",
+            )
         })?;
         let has_tokens = !settings.tokens.is_empty();
         tracing::info!(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mz_sink_admin::recovery::{Command, CommandError, MAX_DIFFERENCES, VERIFY_MEMORY};
 use mz_sink_admin::{Name, Problem, Record};
+use mz_sink_core::message::setting;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Failure, dead_letters};
 use serde_json::{Value, json};
@@ -102,8 +103,8 @@ fn prepare(sink: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
 
 fn require_dead_letters(SinkSpec { config, .. }: &SinkSpec) -> Result<(), Failure> {
     if config.dead_letter_store.is_none() && dead_letters::configured_path(config).is_err() {
-        let text = "dead letters are not stored; set dead_letter.path";
-        return Err(Failure::usage("not-kept", text));
+        return Err(Failure::usage("not-kept", "dead letters are not stored")
+            .advise_with("set {}", [setting("dead_letter.path")]));
     }
     Ok(())
 }
@@ -123,8 +124,10 @@ async fn blocking<T: Send + 'static>(
                 _ = abandoned => {}
                 done = Box::pin(work()) => return done,
             }
-            let text = "the process is shutting down; try again once it is running";
-            Err(Failure::failed("not-finished", text))
+            Err(
+                Failure::failed("not-finished", "the process is shutting down")
+                    .advise("try again once it is running"),
+            )
         })
     });
     let panicked = |_| Problem::failed("panicked", "the action failed; see the log");

@@ -19,6 +19,7 @@ use mz_sink_admin::recovery::{
     Command, MAX_DIFFERENCES, RepairOptions, RepairReport, VerifyOptions, ViewReport,
 };
 use mz_sink_config::{ComponentPlace, Config};
+use mz_sink_core::message::Message;
 use mz_sink_driver::{Verified, VerifyProgress};
 use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
 use mz_sink_runtime::verify::{self, Repaired, VerifyRequest};
@@ -51,7 +52,7 @@ enum Subject {
 
 struct Sink {
     /// Or the error of a configuration without one, which is enough for most dead-letter commands.
-    component: Result<ComponentPlace, String>,
+    component: Result<ComponentPlace, Message>,
     config: Config,
     loaded: Option<LoadedComponent>,
     accounting: Option<Accounting>,
@@ -61,7 +62,7 @@ struct Sink {
 impl Sink {
     fn component(&self) -> Result<ComponentPlace, Failure> {
         let component = self.component.clone();
-        component.map_err(|text| Failure::usage("config", text))
+        component.map_err(|message| Failure::usage_with("config", message))
     }
 
     async fn deployment(&mut self) -> Result<Deployment, Failure> {
@@ -80,7 +81,7 @@ impl Executor {
     /// For a sink that was found in files or derived from flags.
     pub fn new(sink: LocatedSink) -> Self {
         Self::of_sink(Sink {
-            component: sink.component().map_err(|error| error.text().to_owned()),
+            component: sink.component().map_err(|error| error.message().clone()),
             config: sink.config,
             loaded: None,
             accounting: None,
@@ -163,10 +164,10 @@ impl Executor {
     async fn deployment(&mut self) -> Result<Deployment, Failure> {
         match &mut self.subject {
             Subject::Sink(sink) => sink.deployment().await,
-            Subject::DeadLetterFile(_) => Err(Failure::usage(
-                "arguments",
-                "this command needs a sink; pass its name or --config instead of --file",
-            )),
+            Subject::DeadLetterFile(_) => {
+                Err(Failure::usage("arguments", "this command needs a sink")
+                    .advise("pass its name or --config instead of --file"))
+            }
         }
     }
 

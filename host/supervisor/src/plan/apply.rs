@@ -25,11 +25,8 @@ pub struct Applied {
 /// changed then.
 pub fn apply(plan: &Plan) -> Result<Applied, Failure> {
     let cannot = |what: &str, path: &Path, error: io::Error| {
-        let text = format!(
-            "{} cannot be {what}: {error}; the other changes are not lost: create a new plan",
-            path.display()
-        );
-        Failure::failed("apply", text)
+        let text = format!("{} cannot be {what}: {error}", path.display());
+        Failure::failed("apply", text).advise("the other changes are not lost: create a new plan")
     };
     // Only one `apply` at a time. The lock ends with the process.
     let directory = File::open(&plan.config_dir);
@@ -86,11 +83,11 @@ fn unchanged(directory: &Path, planned: &Files) -> Result<(), Failure> {
         Some(path) => Err(Failure::usage(
             "plan-outdated",
             format!(
-                "{} has changed since the plan was created, so nothing was applied; create a new \
-                 plan",
+                "{} has changed since the plan was created, so nothing was applied",
                 directory.join(path).display()
             ),
-        )),
+        )
+        .advise("create a new plan")),
     }
 }
 
@@ -102,11 +99,10 @@ fn no_links(directory: &Path, folder: &Path) -> Result<(), Failure> {
         path.push(part);
         if path.is_symlink() {
             let text = format!(
-                "{} is a symbolic link, which `apply` does not follow; remove it, and create a \
-                 new plan",
+                "{} is a symbolic link, which `apply` does not follow",
                 path.display()
             );
-            return Err(Failure::usage("apply", text));
+            return Err(Failure::usage("apply", text).advise("remove it, and create a new plan"));
         }
     }
     Ok(())

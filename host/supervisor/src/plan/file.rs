@@ -76,18 +76,16 @@ impl Plan {
         }
         let shown = path.display();
         let wrong = |error: &dyn std::fmt::Display| {
-            let text = format!("{shown} is not a plan ({error}); create one with `plan --out`");
-            Failure::usage("plan", text)
+            Failure::usage("plan", format!("{shown} is not a plan ({error})"))
+                .advise("create one with `plan --out`")
         };
         let text = input::read_text(path, input::MAX_GENERATED_FILE)
             .map_err(|error| Failure::usage("plan", format!("{shown} cannot be read: {error}")))?;
         let Versioned { format } = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
         if format > FORMAT {
-            let text = format!(
-                "{shown} has format {format}, but this version reads only up to {FORMAT}; use the \
-                 version that wrote it"
-            );
-            return Err(Failure::usage("plan", text));
+            let text =
+                format!("{shown} has format {format}, but this version reads only up to {FORMAT}");
+            return Err(Failure::usage("plan", text).advise("use the version that wrote it"));
         }
         serde_json::from_str(&text).map_err(|error| wrong(&error))
     }

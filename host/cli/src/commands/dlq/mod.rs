@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use mz_sink_admin::recovery::{self, DeadLetterSummary};
 use mz_sink_core::dead_letter::Selection;
+use mz_sink_core::message::Message;
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate;
 
@@ -188,10 +189,9 @@ impl Chosen {
             return Ok(Some(first));
         }
         if self.all {
-            let text = format!(
-                "the id {first} cannot be used with --all; if it is a sink, pass it with --sink"
-            );
-            return Err(Failure::usage("arguments", text));
+            let text = format!("the id {first} cannot be used with --all");
+            let failure = Failure::usage("arguments", text);
+            return Err(failure.advise("if it is a sink, pass it with --sink"));
         }
         self.ids.insert(0, first.to_string());
         Ok(None)
@@ -221,10 +221,8 @@ impl Chosen {
         let filters = &self.filters;
         let given = [&filters.view, &filters.category, &filters.sink_id];
         if !self.all && self.ids.is_empty() && given.iter().all(|filter| filter.is_none()) {
-            return Err(Failure::usage(
-                "arguments",
-                "no dead letters were selected; pass ids, --view, --category, --sink-id, or --all",
-            ));
+            return Err(Failure::usage("arguments", "no dead letters were selected")
+                .advise("pass ids, --view, --category, --sink-id, or --all"));
         }
         Ok(filters.selection(&self.ids))
     }
@@ -239,7 +237,8 @@ async fn select(
         target.execute(recovery::Command::ListDeadLetters).await?;
     let entries: Vec<_> = letters.iter().map(DeadLetterSummary::to_entry).collect();
     let chosen = selection.of(&entries);
-    let chosen = chosen.map_err(|error| Failure::usage("arguments", error))?;
+    let chosen = chosen
+        .map_err(|error| Failure::usage_with("arguments", Message::parse(&error.to_string())))?;
     let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
     letters.retain(|letter| ids.contains(&letter.id));
     Ok(letters)

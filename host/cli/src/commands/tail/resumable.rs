@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind, IsTerminal, Write};
 
 use futures::TryStreamExt;
+use mz_sink_core::message::Message;
 use mz_sink_runtime::{Failure, live};
 use mz_sink_subscribe::{Subscribe, Subscription, lines};
 use serde_json::json;
@@ -72,13 +73,14 @@ fn write_binary(line: &[u8], payload: &[u8]) -> io::Result<()> {
 
 fn subscribe(arguments: &Arguments, key: Vec<String>) -> Result<Subscription, Failure> {
     if arguments.format == Format::PartsV1 && io::stdout().is_terminal() {
-        let message = "--format parts-v1 is binary; redirect standard output";
-        return Err(Failure::usage("arguments", message));
+        let message = "--format parts-v1 is binary";
+        return Err(Failure::usage("arguments", message).advise("redirect standard output"));
     }
     if arguments.as_of.is_some() || arguments.no_snapshot {
-        let message = "--as-of and --no-snapshot work only for one object or query that is not resumable; \
-                       remove them, and use --resume to continue from a token";
-        return Err(Failure::usage("arguments", message));
+        let message =
+            "--as-of and --no-snapshot work only for one object or query that is not resumable";
+        return Err(Failure::usage("arguments", message)
+            .advise("remove them, and use --resume to continue from a token"));
     }
     let is_query = |text: &String| {
         live::is_query(text)
@@ -89,9 +91,8 @@ fn subscribe(arguments: &Arguments, key: Vec<String>) -> Result<Subscription, Fa
     let request = match arguments.of.as_slice() {
         [sql] if is_query(sql) => Subscribe::query(sql),
         names if names.iter().any(is_query) => {
-            let message =
-                "a query cannot be combined with other objects or queries; create a view of it";
-            return Err(Failure::usage("arguments", message));
+            let message = "a query cannot be combined with other objects or queries";
+            return Err(Failure::usage("arguments", message).advise("create a view of it"));
         }
         names => Subscribe::views(names),
     };
@@ -121,9 +122,9 @@ fn subscribe(arguments: &Arguments, key: Vec<String>) -> Result<Subscription, Fa
     }
     request
         .start_with(source)
-        .map_err(|error| Failure::usage(error.code(), error))
+        .map_err(|error| Failure::usage_with(error.code(), Message::parse(&error.to_string())))
 }
 
 fn failure(error: mz_sink_subscribe::Error) -> Failure {
-    Failure::failed(error.code(), error)
+    Failure::failed_with(error.code(), Message::parse(&error.to_string()))
 }

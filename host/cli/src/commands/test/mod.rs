@@ -5,11 +5,13 @@ mod report;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mz_sink_core::message::Message;
 use mz_sink_devtools::{Emulation, SinkUnderTest, scenarios, watch};
 use mz_sink_kit::{Options, Progress, Scenario, Selection, Test, Unusable};
 use mz_sink_project::quoted;
 use mz_sink_runtime::{Failure, load, random_seed};
 
+use crate::commands::build::project_failure;
 use crate::commands::emulated;
 use crate::commands::runtime::block_on;
 use crate::config::{ComponentPlace, Emulator};
@@ -133,13 +135,15 @@ fn once(arguments: &Arguments) -> Result<(), Failure> {
         let tell = |test: &Test| shown.test(test);
         let tests = mz_sink_kit::attack(bench, &token, options, progress, tell).await;
         tests.map_err(|error| match error {
-            Unusable::Selection(_) => Failure::usage("arguments", error),
-            Unusable::Target(_) => Failure::usage("target", error),
+            Unusable::Selection(text) => Failure::usage_with("arguments", Message::parse(&text)),
+            Unusable::Target(text) => Failure::usage_with("target", Message::parse(&text)),
         })
     })?;
     if tests.is_empty() {
-        let text = "no tests match these arguments; `mz-wasm-sink test --list` shows the scenarios";
-        return Err(Failure::usage("arguments", text));
+        return Err(
+            Failure::usage("arguments", "no tests match these arguments")
+                .advise("`mz-wasm-sink test --list` shows the scenarios"),
+        );
     }
     if let Some(path) = &arguments.junit {
         let written = std::fs::write(path, mz_sink_kit::junit(&name, &tests));
@@ -166,7 +170,7 @@ pub(super) fn locate(
             {
                 return Ok((named, file));
             }
-            return Err(Failure::usage("build", error));
+            return Err(project_failure("build", &error));
         }
     };
     let component = ComponentPlace::File(component);
