@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mz_sink_core::message::{Audience, Form};
+use mz_sink_core::message::{Audience, Form, Message};
 use mz_sink_driver::Progress;
 use mz_sink_health::Activity;
 use mz_sink_sandbox::Usage;
@@ -226,8 +226,15 @@ impl Record {
 
     /// Notes that this configuration could not be prepared, or its worker failed.
     pub fn rollout_failed(&self, content: u64, code: &str, message: &str) {
+        self.rollout_failed_with(content, code, message, Message::new(message));
+    }
+
+    /// [`Self::rollout_failed`] with the message that `text` was rendered from. Internal.
+    #[doc(hidden)]
+    pub fn rollout_failed_with(&self, content: u64, code: &str, text: &str, message: Message) {
         let mut state = self.state();
-        state.rollout.failed = Some((content, Problem::conflict(code, message)));
+        state.rollout.failed = Some((content, Problem::conflict(code, text)));
+        state.rollout.failure = message;
         if state.configured == Some(Ok(content)) {
             state.refused = state.rollout.failed.clone();
         }
@@ -270,7 +277,7 @@ impl Record {
         let running = state.rollout.started.filter(|_| state.activity.is_none());
         state.rollout = Rollout {
             started: running.map(|started| Started { retries, ..started }),
-            failed: None,
+            ..Rollout::default()
         };
     }
 

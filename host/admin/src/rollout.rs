@@ -1,5 +1,7 @@
 //! Which configuration of a sink started or failed last, for whoever waits for a change.
 
+use mz_sink_core::message::Message;
+
 use crate::problem::Problem;
 
 /// A configuration is identified by a hash of its content.
@@ -10,6 +12,9 @@ pub struct Rollout {
     pub started: Option<Started>,
     /// The configuration that failed last, and why.
     pub failed: Option<(u64, Problem)>,
+    /// That failure as data, or an empty message. Internal.
+    #[doc(hidden)]
+    pub failure: Message,
 }
 
 /// A worker, with the sink's counters from before it ran.

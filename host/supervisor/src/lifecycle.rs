@@ -482,8 +482,9 @@ impl SinkSupervisor {
 
     fn note_failed(&self, sink: &TenantSink, failure: &Failure) {
         let record = &self.launcher.record;
-        let text = one_line(&failure.message().text(&record.audience()));
-        record.rollout_failed(sink.content, failure.code(), &text);
+        let message = failure.message().clone();
+        let text = one_line(&message.text(&record.audience()));
+        record.rollout_failed_with(sink.content, failure.code(), &text, message);
     }
 
     fn report(&self, failure: &Failure, what: &str) {

@@ -176,8 +176,8 @@ pub(super) async fn inspect(
 ) -> Result<Inspection, Failure> {
     let (file, _temporary) = fetch::scoped(component, Some(config)).await?;
     let inspection = load::component(&file, config, None)?.inspect().await;
-    let inspection = inspection
-        .map_err(|error| Failure::usage_with("component", Message::parse(&error.to_string())))?;
+    let inspection =
+        inspection.map_err(|error| Failure::usage_with("component", error.message()))?;
     mz_sink_config::check_schema(&inspection.config_schema)?;
     Ok(inspection)
 }

@@ -20,7 +20,7 @@ use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_core::check::Level;
-use mz_sink_core::message::{Audience, Form, Message, Part};
+use mz_sink_core::message::{Audience, Form};
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Builtin, UpstreamSlot, grants, last_failure};
 
@@ -210,17 +210,7 @@ impl Deployer {
             outcome::replaced(&self.fleet, name, &sink).await;
         }
         // The sink has been rolled back, so a snapshot would be one of the previous version.
-        let message = Message::parse(&cause.detail);
-        let is_snapshot = |it: &Part| {
-            matches!(
-                it,
-                Part::Command {
-                    name: "resnapshot",
-                    ..
-                }
-            )
-        };
-        let advice = if message.parts().any(is_snapshot) {
+        let advice = if cause.advises_snapshot {
             ". To keep such a change, run `mz-wasm-sink pause`, deploy again, and run `mz-wasm-sink \
              resnapshot` (which needs the operator or a recovery token) and `mz-wasm-sink resume`"
         } else {
@@ -228,7 +218,7 @@ impl Deployer {
         };
         let text = format!(
             "the sink failed to start, so {undone}: {} ({}){advice}",
-            cause.detail, cause.code
+            cause.problem.detail, cause.problem.code
         );
         Err(Problem::conflict("rolled-back", text))
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mz_sink_admin::{Fleet, Name, Problem, Record, Status};
 use mz_sink_config::tenants::TenantSink;
+use mz_sink_core::message::{Message, Part};
 use mz_sink_health::Activity;
 use tokio::time::{Instant, sleep};
 
@@ -12,9 +13,31 @@ use crate::lifecycle::{PROBATION, PROBATION_RETRIES};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Why a version has not started.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct StartError {
+    pub(super) problem: Problem,
+    pub(super) advises_snapshot: bool,
+}
+
+impl StartError {
+    fn new(problem: Problem, message: &Message) -> Self {
+        let is_snapshot =
+            |it: &Part| matches!(it, Part::Command { name, .. } if *name == "resnapshot");
+        Self {
+            problem,
+            advises_snapshot: message.parts().any(is_snapshot),
+        }
+    }
+}
+
 /// Succeeds at the first commit of `sink`, or if it has claimed its checkpoint and had no error by the
 /// deadline, as in a large snapshot.
-pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Result<(), Problem> {
+pub(super) async fn started(
+    fleet: &Fleet,
+    name: &Name,
+    sink: &TenantSink,
+) -> Result<(), StartError> {
     if !sink.enabled {
         return Ok(());
     }
@@ -32,20 +55,23 @@ pub(super) async fn started(fleet: &Fleet, name: &Name, sink: &TenantSink) -> Re
                 "it did not start within {patience:?}: a server is not responding, or other sinks \
                  have exhausted the `sinks` or `sessions` limit"
             );
-            return Err(Problem::conflict("no-commit", text));
+            return Err(StartError {
+                problem: Problem::conflict("no-commit", text),
+                advises_snapshot: false,
+            });
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Problem>> {
+fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), StartError>> {
     let (rollout, progress) = (record.rollout(), record.progress.snapshot());
     let started = rollout.started.filter(|started| started.content == content);
     if started.is_some_and(|started| progress.batches > started.commits) {
         return Some(Ok(()));
     }
     if let Some((_, problem)) = rollout.failed.filter(|(failed, _)| *failed == content) {
-        return Some(Err(problem));
+        return Some(Err(StartError::new(problem, &rollout.failure)));
     }
     if record.wish().is_paused {
         // Otherwise a `resume` right after this deployment could start the previous version.
@@ -56,7 +82,8 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Prob
     if retries >= PROBATION_RETRIES || is_late && retries > 0 {
         let (error, message) = record.progress.last_message()?;
         let text = message.text(&record.audience());
-        return Some(Err(Problem::conflict(&error.code, text)));
+        let problem = Problem::conflict(&error.code, text);
+        return Some(Err(StartError::new(problem, &message)));
     }
     let has_claimed = progress.epoch != started.epoch;
     (is_late && has_claimed || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))
@@ -101,6 +128,8 @@ pub(super) async fn stopped(fleet: &Fleet, name: &Name, reload: &tokio::sync::No
 
 #[cfg(test)]
 mod tests {
+    use mz_sink_core::message::command;
+
     use super::*;
 
     #[test]
@@ -113,7 +142,19 @@ mod tests {
         record.rollout_failed(1, "own", "of this one");
         assert_eq!(
             judge(&record, 1, false),
-            Some(Err(Problem::conflict("own", "of this one")))
+            Some(Err(StartError {
+                problem: Problem::conflict("own", "of this one"),
+                advises_snapshot: false
+            }))
         );
+    }
+
+    #[test]
+    fn advice_to_take_a_snapshot_is_found_in_the_message() {
+        let record = Record::new("acme/a".parse().expect("a name"), "acme.a".into(), false);
+        let message = Message::new("it changed").advise_with("run {}", [command("resnapshot")]);
+        record.rollout_failed_with(1, "own", "any text", message);
+        let outcome = judge(&record, 1, false);
+        assert!(matches!(outcome, Some(Err(it)) if it.advises_snapshot));
     }
 }
