@@ -249,11 +249,12 @@ impl SinkSupervisor {
         let most = sink.sessions.min(self.launcher.resources.connections);
         if connections > most {
             let text = format!(
-                "it needs {connections} connections to Materialize, but is limited to {most}; \
-                 read fewer objects, or raise `sessions` in the tenant's file or in serve.toml"
+                "it needs {connections} connections to Materialize, but is limited to {most}"
             );
             return WorkerOutcome::Failed {
-                failure: Failure::usage("sessions", text),
+                failure: Failure::usage("sessions", text).advise(
+                    "read fewer objects, or raise `sessions` in the tenant's file or in serve.toml",
+                ),
                 has_committed: false,
             };
         }
@@ -481,8 +482,9 @@ impl SinkSupervisor {
 
     fn note_failed(&self, sink: &TenantSink, failure: &Failure) {
         let record = &self.launcher.record;
-        let text = one_line(&failure.message().text(&record.audience()));
-        record.rollout_failed(sink.content, failure.code(), &text);
+        let message = failure.message().clone();
+        let text = one_line(&message.text(&record.audience()));
+        record.rollout_failed_with(sink.content, failure.code(), &text, message);
     }
 
     fn report(&self, failure: &Failure, what: &str) {

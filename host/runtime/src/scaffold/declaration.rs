@@ -34,10 +34,9 @@ impl Declaration {
         let setting = setting(inspection, protocol)?;
         let expected = expected_protocol(inspection);
         if protocol != expected && (setting.is_none() || !imports(inspection, protocol)) {
-            return Err(bad_flag(format!(
-                "--to is a kind of URL that this component does not take; for example, --to {}",
-                expected.example()
-            )));
+            let problem = "--to is a kind of URL that this component does not take";
+            let example = expected.example();
+            return Err(bad_flag(problem).advise(format!("for example, --to {example}")));
         }
         Ok(Self {
             name: inspection.name.clone(),
@@ -92,10 +91,9 @@ fn setting(inspection: &Inspection, protocol: Protocol) -> Result<Option<String>
         [] if protocol == Protocol::Http => named("url").or(granted),
         [] => granted.or(named("connection")).or(named("url")),
         _ => {
-            let text = format!(
-                "the component marks several settings for --to; keep one {KEYWORD} in its schema"
-            );
-            return Err(Failure::usage("component", text));
+            let problem = "the component marks several settings for --to";
+            let remedy = format!("keep one {KEYWORD} in its schema");
+            return Err(Failure::usage("component", problem).advise(remedy));
         }
     };
     let fitting = found.filter(|name| grant(name).is_none_or(|it| it == protocol));
