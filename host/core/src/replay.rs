@@ -83,14 +83,30 @@ impl ReplayError {
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
-Self::NothingCommitted => Message::new("nothing is committed in the target yet, so the first snapshot will deliver these rows").advise("run the sink instead"),
-Self::TooEarly { frontier, time } => Message::new(format!("the target is only committed up to {frontier}, but a dead letter is from {time}")).advise("run the sink until it has committed that time, then try again"),
-Self::OtherView { view } => Message::new(format!("a dead letter belongs to the view {view:?}, which this configuration does not have")).advise("select others with --view, or discard it"),
-Self::OtherSink { found, expected } => Message::new(format!("a dead letter belongs to the sink id {found:?}, but the configuration has {expected:?}")).advise("select others with --sink-id"),
-Self::Stream(error) => Message::new(error),
-Self::Page(error) => Message::new(format!("a page of the target cannot be read: {error}")),
-Self::Checkpoint(error) => error.message(),
-}
+            Self::NothingCommitted => Message::new(
+                "nothing is committed in the target yet, so the first snapshot will deliver these \
+                 rows",
+            )
+            .advise("run the sink instead"),
+            Self::TooEarly { frontier, time } => Message::new(format!(
+                "the target is only committed up to {frontier}, but a dead letter is from {time}"
+            ))
+            .advise("run the sink until it has committed that time, then try again"),
+            Self::OtherView { view } => Message::new(format!(
+                "a dead letter belongs to the view {view:?}, which this configuration does not have"
+            ))
+            .advise("select others with --view, or discard it"),
+            Self::OtherSink { found, expected } => Message::new(format!(
+                "a dead letter belongs to the sink id {found:?}, but the configuration has \
+                 {expected:?}"
+            ))
+            .advise("select others with --sink-id"),
+            Self::Stream(error) => Message::new(error),
+            Self::Page(error) => {
+                Message::new(format!("a page of the target cannot be read: {error}"))
+            }
+            Self::Checkpoint(error) => error.message(),
+        }
     }
 }
 

@@ -32,14 +32,19 @@ impl CommandFailure {
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
-Self::Session(error) => error.message(),
-Self::Overtaken => Message::new("nothing was written, because a worker committed concurrently or another command is running").advise("try again"),
-Self::Unknown(error) => error.message().after("the outcome of the write is unknown: ").advise("Try again: repeating the write is safe"),
-}
+            Self::Session(error) => error.message(),
+            Self::Overtaken => Message::new(
+                "nothing was written, because a worker committed concurrently or another command \
+                 is running",
+            )
+            .advise("try again"),
+            Self::Unknown(error) => error
+                .message()
+                .after("the outcome of the write is unknown: ")
+                .advise("Try again: repeating the write is safe"),
+        }
     }
-}
 
-impl CommandFailure {
     /// Whether a command that has written no rows yet must read the checkpoint again and try again:
     /// it has changed since it was read.
     pub(crate) fn is_outdated(&self) -> bool {

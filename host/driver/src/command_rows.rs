@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use mz_sink_core::admission::Admission;
 use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
 use mz_sink_core::chunk::Chunk;
+use mz_sink_core::message::Message;
 use mz_sink_core::replay::Refusal;
 use mz_sink_core::replay::events::EventKind;
 use mz_sink_core::session::SessionConfig;
@@ -114,7 +115,8 @@ impl BatchRows for Rows {
                 let at = (row - first) as usize;
                 let view = &self.views[chunk.view as usize];
                 let refusal = Refusal::new(&self.sink_id, view, self.envelope, chunk, at);
-                tracing::warn!(view = %view.name, category, "a row was rejected again: {message}");
+                let message = Message::parse(message).after("a row was rejected again: ");
+                tracing::warn!(message = message.logged(), view = %view.name, category);
                 let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
                 refused.insert(row, refusal);
                 // It is in the file already.

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_core::keys;
+use mz_sink_core::message::Message;
 
 use appender::Appender;
 pub use file::{LetterFile, LetterFileError};
@@ -72,14 +73,16 @@ impl DeadLetters for LogDeadLetters {
         let key = self
             .log_key
             .then(|| keys::key_text(refused.view, refused.chunk, refused.row));
+        // The sink's words can advise a command.
+        let message =
+            Message::parse(refused.message).after("a row was not delivered to the target: ");
         tracing::warn!(
+            message = message.logged(),
             sink_id = %self.sink_id,
             view = %refused.view.name,
             mz_timestamp = refused.chunk.timestamps[refused.row],
             category = %refused.category,
-            key,
-            "a row was not delivered to the target: {}",
-            refused.message
+            key
         );
         let key = key.map_or(0, |key| key.len());
         Ok((FRAME + key + refused.category.len() + refused.message.len()) as u64)

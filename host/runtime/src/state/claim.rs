@@ -110,9 +110,11 @@ impl State {
         let mut warnings: Vec<_> = ids.into_iter().map(rival).collect();
         if decision.has_new_receiver {
             warnings.push(Message::with(
-"the receiver has changed since the last run: the new one gets only the changes from \
-                 the checkpoint on, and the former one gets none. To send all rows to the new one, \
-                 run {}", [command("resnapshot")]));
+                "the receiver has changed since the last run: the new one gets only the changes \
+                 from the checkpoint on, and the former one gets none. To send all rows to the \
+                 new one, run {}",
+                [command("resnapshot")],
+            ));
         }
         if decision.verdict == Verdict::New && decision.dead_letters.own.is_own() {
             let place = match &selected.dead_letters {
@@ -123,9 +125,9 @@ impl State {
                 ),
             };
             warnings.push(Message::new(format!(
-                "another sink with this id uses the same store of dead letters, so this one keeps its \
-                 own {place}"
-)));
+                "another sink with this id uses the same store of dead letters, so this one keeps \
+                 its own {place}"
+            )));
         }
         warnings
     }
