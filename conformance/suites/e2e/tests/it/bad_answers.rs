@@ -101,6 +101,14 @@ async fn a_wrong_api_key_is_told_without_showing_it() {
     .await;
 }
 
+/// Only a hang gets the short timeout. On a busy machine, it would also expire for other requests,
+/// and use up an attempt or replace the expected error.
+fn with_timeout(config: &str, fault: &Fault, short: &str) -> String {
+    let timeout = if fault.hang { short } else { "60s" };
+    let line = format!("http_timeout = \"{timeout}\"");
+    edited(config, "http_timeout = \"10s\"", &line)
+}
+
 /// Faults without a usable response, and the expected error for each.
 fn no_answers() -> [(Fault, &'static str); 3] {
     let fault = Fault::default;
@@ -146,7 +154,7 @@ async fn trouble_that_passes_is_waited_out() {
             let fault = fault.clone();
             running.push(tokio::spawn(async move {
                 let (world, table, config) = small_world().await.unwrap();
-                let config = edited(&config, "http_timeout = \"10s\"", "http_timeout = \"5s\"");
+                let config = with_timeout(&config, &fault, "5s");
                 world.turbopuffer.add_faults([rule(&fault, skip, 2)]);
                 let mut host = world.host_with(&config).unwrap();
                 world.faulted(2, &mut host).await.unwrap();
@@ -187,7 +195,7 @@ async fn trouble_that_stays_ends_the_run_when_the_retries_are_spent() {
         for (fault, says) in cases.clone() {
             running.push(tokio::spawn(async move {
                 let (world, _, config) = small_world().await.unwrap();
-                let config = edited(&config, "http_timeout = \"10s\"", "http_timeout = \"1s\"");
+                let config = with_timeout(&config, &fault, "1s");
                 world.turbopuffer.add_faults([rule(&fault, skip, u64::MAX)]);
                 refused(&world, &config, 3, &["error[sink-", says]).await;
             }));

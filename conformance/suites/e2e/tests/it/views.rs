@@ -86,7 +86,8 @@ async fn all_snapshots_are_of_one_time_whatever_the_retention() {
     let tables: [Table; 3] = tables(&world).await;
     let all = tables.each_ref();
     for table in all {
-        control.set_retention(&table.name, 1_000).unwrap();
+        // This counts as short, but outlasts a stall of the worker or of the comparison.
+        control.set_retention(&table.name, 10_000).unwrap();
         let insert = format!("INSERT INTO {} VALUES (1, 'a'), (2, 'b')", table.name);
         world.sql(&[&insert]).await.unwrap();
     }

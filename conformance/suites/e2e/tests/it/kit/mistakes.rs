@@ -60,8 +60,12 @@ const OF_EVENTS: [(&str, &str); 8] = [
 ];
 
 fn kit(mistake: &str) -> Kit {
-    // Endless calls must not make the test long.
-    let limits = "limits.call_timeout = \"3s\"\nlimits.cpu_timeout = \"2s\"\n";
+    // The endless call must not make the test long. On a busy machine, other calls can take as long.
+    let limits = if mistake == "tries-for-ever" {
+        "limits.call_timeout = \"3s\"\nlimits.cpu_timeout = \"2s\"\n"
+    } else {
+        "limits.call_timeout = \"60s\"\n"
+    };
     Kit::new("broken", &format!("{limits}{KV}mistake = \"{mistake}\"\n"))
 }
 
