@@ -5,7 +5,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use mz_sink_config::tenants::{Serve, SinkName, TenantSink};
-use mz_sink_core::message::Message;
 use mz_sink_http::RateLimiter;
 use mz_sink_runtime::{Failure, UpstreamPool, load};
 use mz_sink_sandbox::{Compiler, Counts, Engine, EngineOptions, LoadError};
@@ -88,9 +87,8 @@ impl SharedResources {
     /// Returns an error if the cache of compiled components cannot be used.
     pub fn new(serve: &Serve, threads: Handle) -> Result<Self, Failure> {
         let sinks = serve.sinks.get();
-        let engine = engine(serve).map_err(|error| {
-            Failure::usage_with(error.code(), Message::parse(&error.to_string()))
-        })?;
+        let engine =
+            engine(serve).map_err(|error| Failure::usage_with(error.code(), error.message()))?;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self {
             versions: Versions::default(),

@@ -34,7 +34,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         folder.display()
     ));
     let built = mz_sink_project::build(&arguments.folder, arguments.out.as_deref())
-        .map_err(|error| project_failure("build", &error))?;
+        .map_err(|error| Failure::usage_with("build", project_message(&error)))?;
     let config = built.project.join("mz-wasm-sink.toml");
     // What only a run needs, such as Materialize's URL or a secret, does not matter here.
     let env = |name: &str| {
@@ -56,6 +56,6 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// The project crate does not depend on the core, so its errors have their advice in their text.
-pub(super) fn project_failure(code: &str, error: &mz_sink_project::Error) -> Failure {
-    Failure::usage_with(code, Message::parse(&error.to_string()))
+pub(super) fn project_message(error: &mz_sink_project::Error) -> Message {
+    Message::parse(&error.to_string())
 }

@@ -1,7 +1,6 @@
 //! `mz-wasm-sink inspect`.
 
 use clap::Args;
-use mz_sink_core::message::Message;
 use mz_sink_http::HttpClient;
 use mz_sink_runtime::capabilities::CAPABILITIES;
 use mz_sink_runtime::checkpoints::is_leased;
@@ -78,7 +77,7 @@ pub(super) fn ask(component: &SinkComponent) -> Result<Inspection, Failure> {
     let runtime = Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
     runtime
         .block_on(component.inspect())
-        .map_err(|e| Failure::usage_with("component", Message::parse(&e.to_string())))
+        .map_err(|e| Failure::usage_with("component", e.message()))
 }
 
 /// One import as a permission.

@@ -7,7 +7,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use mz_sink_project::{Form, Language};
 use mz_sink_runtime::Failure;
 
-use crate::commands::build::project_failure;
+use crate::commands::build::project_message;
 use crate::output::{self, one_line};
 
 /// Arguments of `new`.
@@ -44,7 +44,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         Form::default_for(arguments.lang)
     };
     let created = mz_sink_project::create_with(&arguments.name, arguments.lang, form)
-        .map_err(|error| project_failure("project", &error))?;
+        .map_err(|error| Failure::usage_with("project", project_message(&error)))?;
     let next: Vec<_> = created.next.iter().map(|line| one_line(line)).collect();
     output::print(&format!(
         "Created {}, a sink in {}. Next steps:\n\n  {}\n\nIts README.md shows how to run and \

@@ -5,7 +5,7 @@ use std::path::Path;
 use mz_sink_project::{Error, StaleBuild, quoted};
 use mz_sink_runtime::Failure;
 
-use crate::commands::build::project_failure;
+use crate::commands::build::project_message;
 use crate::output;
 
 /// The warning for a stale component.
@@ -39,6 +39,6 @@ pub(super) fn rebuild(component: &Path) -> Result<(), Failure> {
             tell(format!("warning: using the stale {file}, because {error}"));
             Ok(())
         }
-        Err(error) => Err(project_failure("build", &error)),
+        Err(error) => Err(Failure::usage_with("build", project_message(&error))),
     }
 }

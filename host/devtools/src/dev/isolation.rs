@@ -153,7 +153,7 @@ async fn check_unused(
             .map_err(|error| failed("read-back", error))?;
         let page = page.ok_or_else(|| {
             Message::new("the target may be in use, and the sink cannot read it")
-                .advise("add `list` or export `read-back`, or set `test.read`")
+                .advise_after(": ", "add `list` or export `read-back`, or set `test.read`")
         })?;
         if mz_sink_core::verify::count(&page.rows) != Ok(0) {
             return Err(Message::new(format!(

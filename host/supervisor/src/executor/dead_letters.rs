@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use mz_sink_admin::recovery::{DeadLetterSummary, ReplayReport};
 use mz_sink_core::dead_letter::{Entry, Selection};
-use mz_sink_core::message::Message;
 use mz_sink_driver::LetterFile;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::{self, LetterStore, counted, file_failure};
@@ -150,9 +149,7 @@ fn with_ids(mut entries: Vec<Entry>, ids: Vec<String>) -> Result<Vec<Entry>, Fai
             ..Selection::default()
         };
         let found = selection.of(&entries);
-        let found = found.map_err(|error| {
-            Failure::usage_with("arguments", Message::parse(&error.to_string()))
-        })?;
+        let found = found.map_err(|error| Failure::usage_with("arguments", error.message()))?;
         selected.extend(found.into_iter().map(|entry| entry.id.clone()));
     }
     entries.retain(|entry| selected.contains(&entry.id));

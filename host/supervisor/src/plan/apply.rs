@@ -25,8 +25,11 @@ pub struct Applied {
 /// changed then.
 pub fn apply(plan: &Plan) -> Result<Applied, Failure> {
     let cannot = |what: &str, path: &Path, error: io::Error| {
-        let text = format!("{} cannot be {what}: {error}", path.display());
-        Failure::failed("apply", text).advise("the other changes are not lost: create a new plan")
+        let text = format!(
+            "{} cannot be {what}: {error}; the other changes are not lost",
+            path.display()
+        );
+        Failure::failed("apply", text).map_message(|it| it.advise_after(": ", "create a new plan"))
     };
     // Only one `apply` at a time. The lock ends with the process.
     let directory = File::open(&plan.config_dir);

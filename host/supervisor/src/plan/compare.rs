@@ -5,7 +5,6 @@ use std::path::Path;
 
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
 use mz_sink_config::{ComponentPlace, TokenSource};
-use mz_sink_core::message::Message;
 use mz_sink_runtime::{Builtin, Failure, deployment};
 use mz_sink_sandbox::{Compiler, Engine, EngineOptions, Inspection};
 
@@ -85,8 +84,7 @@ async fn check(
         compiler: Compiler::default(),
         ..EngineOptions::default()
     });
-    let engine = engine
-        .map_err(|error| Failure::usage_with(error.code(), Message::parse(&error.to_string())))?;
+    let engine = engine.map_err(|error| Failure::usage_with(error.code(), error.message()))?;
     let mut found = BTreeMap::new();
     for (name, change) in changes {
         let Some(Ok(sink)) = new.sinks.get(name) else {

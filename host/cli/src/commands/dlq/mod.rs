@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use mz_sink_admin::recovery::{self, DeadLetterSummary};
 use mz_sink_core::dead_letter::Selection;
-use mz_sink_core::message::Message;
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate;
 
@@ -237,8 +236,7 @@ async fn select(
         target.execute(recovery::Command::ListDeadLetters).await?;
     let entries: Vec<_> = letters.iter().map(DeadLetterSummary::to_entry).collect();
     let chosen = selection.of(&entries);
-    let chosen = chosen
-        .map_err(|error| Failure::usage_with("arguments", Message::parse(&error.to_string())))?;
+    let chosen = chosen.map_err(|error| Failure::usage_with("arguments", error.message()))?;
     let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
     letters.retain(|letter| ids.contains(&letter.id));
     Ok(letters)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mz_sink_admin::recovery::{Command, DeadLetterSummary, ReplayReport};
-use mz_sink_core::message::Part;
+use mz_sink_core::message::short_command;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
 
@@ -65,13 +65,8 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
         if is_complete {
             return Ok(());
         }
-        let list = Part::Command {
-            name: "dlq list",
-            arguments: String::new(),
-            is_short: true,
-        };
         let failure = Failure::failed("dead-letter", "some dead letters could not be replayed");
-        Err(target.advise(failure.advise_with("{} shows them", [list])))
+        Err(target.advise(failure.advise_with("{} shows them", [short_command("dlq list")])))
     })
 }
 

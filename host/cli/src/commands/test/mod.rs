@@ -11,7 +11,7 @@ use mz_sink_kit::{Options, Progress, Scenario, Selection, Test, Unusable};
 use mz_sink_project::quoted;
 use mz_sink_runtime::{Failure, load, random_seed};
 
-use crate::commands::build::project_failure;
+use crate::commands::build::project_message;
 use crate::commands::emulated;
 use crate::commands::runtime::block_on;
 use crate::config::{ComponentPlace, Emulator};
@@ -170,7 +170,7 @@ pub(super) fn locate(
             {
                 return Ok((named, file));
             }
-            return Err(project_failure("build", &error));
+            return Err(Failure::usage_with("build", project_message(&error)));
         }
     };
     let component = ComponentPlace::File(component);
