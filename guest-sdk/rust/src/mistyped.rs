@@ -56,6 +56,13 @@ fn check(ty: &Type, json: &str, depth: usize) -> bool {
             })
         }
         Type::Map(value) => members().values().any(|it| check(value, it.get(), depth)),
+        Type::Record(fields) => {
+            let members = members();
+            fields.iter().any(|(name, ty)| {
+                let member = members.get(name);
+                member.is_some_and(|it| check(ty, it.get(), depth))
+            })
+        }
         _ => false,
     }
 }

@@ -30,6 +30,7 @@ mod counted;
 mod event_form;
 #[doc(hidden)]
 pub mod events;
+mod first_rows;
 mod kept;
 mod outcome;
 #[cfg(test)]
@@ -37,6 +38,8 @@ mod tests;
 
 use aliases::Aliases;
 pub use counted::CountedReplay;
+#[doc(hidden)]
+pub use first_rows::FirstRows;
 pub use kept::wrong_row;
 pub use outcome::{Refusal, Replayed};
 

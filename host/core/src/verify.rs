@@ -176,6 +176,14 @@ impl Comparison {
         }
     }
 
+    /// Expects any one of the rows of a key, instead of all. Call it after the last change.
+    #[doc(hidden)]
+    pub fn merge_duplicates(&mut self) {
+        for known in self.keys.values_mut() {
+            (known.least, known.most) = (known.least.min(1), known.most.min(1));
+        }
+    }
+
     /// Allows the target to lack a key, because its row may have expired.
     #[doc(hidden)]
     pub fn expire(&mut self, key: Vec<u8>) {

@@ -52,6 +52,8 @@ pub struct ReplayOptions {
     pub is_rehearsal: bool,
     /// For a worker's own repair: its epoch. Nothing is written if another writer has come since.
     pub owner_epoch: Option<u64>,
+    /// Whether a duplicated key gets its first row by text, instead of staying as it is.
+    pub writes_first_rows: bool,
 }
 
 /// Reads what is to be written for `entries` and, unless `is_rehearsal`, writes it. `seed` must

@@ -9,8 +9,9 @@ use std::pin::Pin;
 
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::message::command;
 use mz_sink_core::replay::{Replayed, wrong_row};
-use mz_sink_core::session::SessionError;
+use mz_sink_core::session::{KeyCheck, OnKeyViolation, SessionError};
 use mz_sink_core::types::Guarantee;
 use mz_sink_core::verify::Fault;
 use mz_sink_driver::{
@@ -64,9 +65,10 @@ fn boxed<'a>(
 async fn compare_views(
     deployment: &Deployment,
     request: VerifyRequest,
-    limits: VerifyLimits,
+    mut limits: VerifyLimits,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, Failure> {
+    limits.keeps_duplicated_keys = keeps_duplicated_keys(deployment);
     let config = &deployment.config;
     // The callback below cannot report an unreadable file.
     dead_letters::list(config)?;
@@ -104,6 +106,15 @@ async fn compare_views(
     .map_err(failure)
 }
 
+/// Whether the worker keeps one row of a duplicated key in the target.
+fn keeps_duplicated_keys(deployment: &Deployment) -> bool {
+    let settings = deployment.config.source_settings();
+    settings.keeps_duplicated_keys
+        && settings.key_check == KeyCheck::Watch
+        && deployment.session().on_key_violation != OnKeyViolation::Stall
+        && deployment.inspection.guarantee != Guarantee::AtLeastOnce
+}
+
 /// Sorts the differences, so that the output is deterministic.
 fn in_order(mut verified: Vec<Verified>) -> Vec<Verified> {
     for view in &mut verified {
@@ -119,11 +130,9 @@ fn in_order(mut verified: Vec<Verified>) -> Vec<Verified> {
 /// When a view has no key.
 pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>, Failure> {
     if verified.iter().any(|view| !view.form.has_key()) {
-        return Err(Failure::failed(
-            "different",
-            "rows without a key cannot be repaired individually; use `resnapshot` to rewrite all \
-             rows",
-        ));
+        let problem = "rows without a key cannot be repaired individually";
+        return Err(Failure::failed("different", problem)
+            .advise_with("use {} to rewrite all rows", [command("resnapshot")]));
     }
     let of_view = |view: &Verified| {
         let wrong = view.differences.iter().filter_map(|difference| {
@@ -174,8 +183,9 @@ pub async fn repair(
 async fn write_rows(
     deployment: &Deployment,
     wrong: Vec<Entry>,
-    options: ReplayOptions,
+    mut options: ReplayOptions,
 ) -> Result<Vec<Replayed>, Failure> {
+    options.writes_first_rows = keeps_duplicated_keys(deployment);
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let (session, seed) = (deployment.session(), random_seed());
     let replayed =
@@ -193,26 +203,24 @@ pub fn failure(error: VerifyFailure) -> Failure {
         },
     ) = &error
     {
-        let message = format!(
-            "the object produced an error: {error}. Fix its cause, and run `verify` again once the sink \
-             has recovered; a sink that has stopped on the error needs `mz-wasm-sink resnapshot`"
+        let problem = format!("the object produced an error: {error}");
+        return Failure::needs_operator(cause.code(), problem).advise_with(
+            "Fix its cause, and run {} again once the sink has recovered; a sink that has stopped on \
+             the error needs {}",
+            [command("verify"), command("resnapshot")],
         );
-        return Failure::needs_operator(cause.code(), message);
     }
+    let message = error.message();
     // Exit code 1 says that the target differs, so that this needs another one.
     let code = match &error {
-        VerifyFailure::Session(cause @ SessionError::Server { .. }) => cause.code(),
-        VerifyFailure::Session(cause) if cause.needs_operator() => {
-            return Failure::needs_operator(cause.code(), cause);
-        }
         VerifyFailure::Session(cause) => cause.code(),
-        VerifyFailure::NoView(..) => return Failure::usage("arguments", error),
-        VerifyFailure::NotReadable => return Failure::usage("component", error),
+        VerifyFailure::NoView(..) => return Failure::usage_with("arguments", message),
+        VerifyFailure::NotReadable => return Failure::usage_with("component", message),
         VerifyFailure::HistoryLost(_) => "history-lost",
         VerifyFailure::NothingCommitted => "nothing-committed",
         VerifyFailure::TooLarge => TOO_LARGE,
         VerifyFailure::Disk(_) => "spill",
         _ => "verify",
     };
-    Failure::needs_operator(code, error)
+    Failure::needs_operator_with(code, message)
 }

@@ -76,6 +76,15 @@ struct Hit<'a> {
     sort: Vec<Value>,
 }
 
+#[derive(Default, Serialize)]
+struct Row<'t> {
+    /// Makes the row differ without changing its key. The host requires it to be the first member.
+    #[serde(rename = "mz:extra", skip_serializing_if = "Vec::is_empty")]
+    mistyped_keys: Vec<String>,
+    #[serde(flatten)]
+    members: BTreeMap<&'t str, Box<RawValue>>,
+}
+
 impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page, Error> {
         if view >= self.tables.len() {
@@ -125,10 +134,12 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
             .collect::<Result<_, _>>()?;
         let normalizations = normalizations(&self.tables[view]);
         if let Some(first) = rows.first_mut().filter(|_| !normalizations.is_empty()) {
-            first.insert("mz:normalize", to_raw_value(&normalizations)?);
+            first
+                .members
+                .insert("mz:normalize", to_raw_value(&normalizations)?);
         }
         if let Some(first) = rows.first_mut() {
-            first.insert("mz:rejected", to_raw_value("absent")?);
+            first.members.insert("mz:rejected", to_raw_value("absent")?);
         }
         Ok(Page {
             rows: serde_json::to_string(&rows)?,
@@ -265,24 +276,30 @@ fn row<'t>(
     table: &'t Table,
     source: &BTreeMap<String, &RawValue>,
     filter: &SourceFilter,
-) -> serde_json::Result<BTreeMap<&'t str, Box<RawValue>>> {
-    let mut row = BTreeMap::new();
+) -> serde_json::Result<Row<'t>> {
+    let mut row = Row::default();
     for field in table
         .fields
         .iter()
         .filter(|f| f.is_exact && filter.keeps(&f.name))
     {
         let column = &table.columns[field.column];
-        let value = match source.get(&field.name).copied() {
-            // A repair must be able to find the key.
-            Some(stored) if !table.key.contains(&field.column) && is_mistyped(field, stored) => {
+        let stored = source.get(&field.name).copied();
+        let has_wrong_type = stored.is_some_and(|stored| is_mistyped(field, stored));
+        // A repair must be able to find the key.
+        let is_key = table.key.contains(&field.column);
+        if has_wrong_type && is_key {
+            row.mistyped_keys.push(mistyped::marked(&column.name));
+        }
+        let value = match stored {
+            Some(stored) if has_wrong_type && !is_key => {
                 to_raw_value(&mistyped::marked(stored.get()))?
             }
             // Parsing would round the numbers in `jsonb` elements.
             Some(stored) if field.encoding == Encoding::Typed => stored.to_owned(),
             stored => to_raw_value(&stored.map(|stored| of_column(table, field, stored)))?,
         };
-        row.insert(column.name.as_str(), value);
+        row.members.insert(column.name.as_str(), value);
     }
     Ok(row)
 }

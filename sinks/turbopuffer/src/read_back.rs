@@ -92,8 +92,12 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
                 None => return Err(missing(self, view, namespace)),
             }
         };
-        if let Some(first) = rows.first_mut().filter(|_| table.has_typed_values) {
-            first.insert("mz:normalize", Cell::Value(normalizations(table)));
+        if let Some(first) = rows.first_mut() {
+            // A rejected row leaves a tombstone, so a live document under its key is foreign.
+            first.insert("mz:rejected", Cell::Value(json!("absent")));
+            if table.has_typed_values {
+                first.insert("mz:normalize", Cell::Value(normalizations(table)));
+            }
         }
         Ok(Page {
             rows: serde_json::to_string(&rows)?,

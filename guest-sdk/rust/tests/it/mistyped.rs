@@ -16,6 +16,11 @@ fn what_the_sdk_writes_is_well_typed_and_its_lookalike_is_not() {
         (array(Type::Int32), "{{1,NULL},{2,3}}", r#"[[1],["2"]]"#),
         (array(Type::Text), "{{a},{1}}", "[1]"),
         (Type::Map(Box::new(Type::Int32)), "{a=>1}", r#"{"a":"1"}"#),
+        (
+            Type::Record(vec![("a".into(), Type::Int32)]),
+            "(1)",
+            r#"{"a":"1"}"#,
+        ),
     ] {
         let mut json = Vec::new();
         ty.write_json(text, &mut json);

@@ -8,24 +8,34 @@ use crate::commands::confirm::confirm;
 use crate::commands::remote;
 use crate::commands::target::Target;
 
+/// Whether catching up could help with `failure`.
+pub fn applies(target: &Target, failure: &Failure) -> bool {
+    // A server's sink has a worker, or an operator has stopped it on purpose.
+    failure.code() == "history-lost"
+        && matches!(target, Target::Local(executor) if executor.unpaused_sink_id().is_some())
+}
+
 /// Offers to catch up if `failure` is a loss of history, and nothing runs the sink. Returns `Ok` if the
 /// command should be repeated.
 ///
 /// # Errors
 /// Returns `failure` if the sink must not be started or the user declines, or else the worker's error.
 pub async fn offer(target: &mut Target, failure: Failure, yes: bool) -> Result<(), Failure> {
-    // A server's sink has a worker, or an operator has stopped it on purpose.
-    let Target::Local(executor) = target else {
+    let (true, Target::Local(executor)) = (applies(target, &failure), target) else {
         return Err(failure);
     };
-    let sink_id = executor.unpaused_sink_id().map(str::to_owned);
-    let can_confirm = yes || stdin().is_terminal();
-    let Some(sink_id) = sink_id.filter(|_| failure.code() == "history-lost" && can_confirm) else {
-        return Err(failure);
-    };
+    if !yes && !stdin().is_terminal() {
+        return Err(failure.advise("or add --yes, which lets a stopped sink catch up first"));
+    }
     executor.exclude_once().await;
+    let sink_id = executor.unpaused_sink_id().unwrap_or_default().to_owned();
     // This includes a paused worker, which commits nothing.
-    if remote::running(&sink_id).await.is_some() || !executor.is_stopped().await? {
+    if remote::running(&sink_id).await.is_some() {
+        return Err(failure.advise(
+            "this command cannot catch up while a process on this machine has a sink with that id",
+        ));
+    }
+    if !executor.is_stopped().await? {
         return Err(failure);
     }
     let question = "the history since the last commit is lost, and no worker is committing. Catch up \

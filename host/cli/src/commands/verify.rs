@@ -11,6 +11,7 @@ use bytesize::ByteSize;
 use clap::Args;
 use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressStyle};
 use mz_sink_admin::recovery::{Command, VerifyOptions, ViewReport};
+use mz_sink_core::message::{command, command_with};
 use mz_sink_driver::VerifyProgress;
 use mz_sink_runtime::Failure;
 
@@ -89,6 +90,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
                 catch_up::offer(&mut target, failure, arguments.yes).await?;
                 verify_and_repair(&mut target, arguments).await
             }
+            Err(failure) if catch_up::applies(&target, &failure) => Err(failure.advise_with(
+                "or run {}, which lets a stopped sink catch up first",
+                [command_with("verify", ["--repair"])],
+            )),
             result => result,
         }
     })
@@ -101,11 +106,9 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         return Ok(());
     }
     if !arguments.repair && !arguments.dry_run {
-        return Err(Failure::failed(
-            "different",
-            "the target differs from its view; check for other writers and duplicate keys, and use \
-             --repair to correct it",
-        ));
+        let failure = Failure::failed("different", "the target differs from its view");
+        return Err(failure
+            .advise("check for other writers and duplicate keys, and use --repair to correct it"));
     }
     repair::repair(target, &views, arguments).await?;
     // The target can have rows that no write replaces, for example without a key.
@@ -118,8 +121,9 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         });
     }
     print(&views, arguments)?;
-    let text = "the target still differs from its view; use `resnapshot` to rewrite all rows";
-    Err(target.advise(Failure::failed("different", text)))
+    let failure = Failure::failed("different", "the target still differs from its view")
+        .advise_with("use {} to rewrite all rows", [command("resnapshot")]);
+    Err(target.advise(failure))
 }
 
 fn is_right(views: &[ViewReport]) -> bool {

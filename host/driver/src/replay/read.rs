@@ -9,7 +9,7 @@ use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
 use mz_sink_core::decode::{Decoder, Fields};
 use mz_sink_core::release::{Start, resume_as_of};
-use mz_sink_core::replay::{CountedReplay, ReplayError, Replayed, ViewReplay, events};
+use mz_sink_core::replay::{CountedReplay, FirstRows, ReplayError, Replayed, ViewReplay, events};
 use mz_sink_core::scan::Scan;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::slice::Relation;
@@ -89,7 +89,7 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             Some(_) => estimate(source, &found.object).await.unwrap_or_default(),
             None => Default::default(),
         };
-        let scan = |as_of| {
+        let scan_with = |config: &SessionConfig, as_of: Timestamp| {
             let relation = Relation::new(&found.object, view, config);
             let end = Some(frontier).filter(|end| *end != CLOSED);
             let mut scan = Scan::new(relation, Start::SnapshotAt(as_of), end);
@@ -99,6 +99,7 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             }
             scan
         };
+        let scan = |as_of| scan_with(config, as_of);
         if config.envelope == Envelope::Diff && !sends_events {
             let page = R::page(sink, index as u32, None).await.map_err(unread)?;
             let first = page.as_ref().map(|page| page.rows.as_str());
@@ -138,6 +139,15 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             replay.read_no_later_than(latest);
             if let Some(as_of) = replay.reads_at() {
                 read_view(source, scan(as_of), view, config.envelope, &mut replay).await?;
+                if options.writes_first_rows
+                    && let Some(mut first) = replay.duplicates()
+                {
+                    let mut diff = config.clone();
+                    diff.envelope = Envelope::Diff;
+                    let scan = scan_with(&diff, as_of);
+                    read_view(source, scan, view, Envelope::Diff, &mut first).await?;
+                    replay.add_first_rows(first);
+                }
             }
             replayed.push(replay.finish()?);
         }
@@ -241,6 +251,12 @@ trait AcceptsRows: Send {
 }
 
 impl AcceptsRows for ViewReplay {
+    fn accept(&mut self, decoder: &Decoder, row: &impl Fields) -> Result<(), ReplayError> {
+        Self::accept(self, decoder, row)
+    }
+}
+
+impl AcceptsRows for FirstRows {
     fn accept(&mut self, decoder: &Decoder, row: &impl Fields) -> Result<(), ReplayError> {
         Self::accept(self, decoder, row)
     }

@@ -6,24 +6,24 @@
 //!   sink ──read-back──> pages ───────────> Parts ──┘
 //! ```
 
+mod failure;
 mod parts;
 mod record;
 mod retry;
 mod target;
 mod view;
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::release::{StreamError, resume_as_of};
+use mz_sink_core::release::resume_as_of;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::typed::ValueForm;
-use mz_sink_core::types::{Frontier, View};
-use mz_sink_core::verify::{Counts, Difference, Form, PageError, Rejections};
+use mz_sink_core::types::{Envelope, Frontier, View};
+use mz_sink_core::verify::{Counts, Difference, Form, Rejections};
 use tokio::sync::watch;
 
 use crate::budget::BudgetShare;
@@ -31,6 +31,7 @@ use crate::open::{Opened, open, see};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
 use crate::writer::Writer;
+pub use failure::VerifyFailure;
 use parts::{Expired, Listing, Parts, Sample};
 pub(crate) use view::estimate;
 #[doc(hidden)]
@@ -85,6 +86,8 @@ pub struct VerifyLimits {
     pub omits_values: bool,
     /// Whether the worker is known to commit no more, so that waiting for it is useless.
     pub is_worker_stopped: bool,
+    /// Whether the worker keeps one row of a duplicated key in the target.
+    pub keeps_duplicated_keys: bool,
 }
 
 /// How far the pass is. Rows that are not in the sample count, too.
@@ -109,50 +112,6 @@ pub struct Verified {
     pub differences: Vec<Difference>,
     /// Reads them, and has the columns that were left out.
     pub form: Form,
-}
-
-/// Why a target could not be compared. Contains no values.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum VerifyFailure {
-    /// Materialize, the object or the sink.
-    #[error(transparent)]
-    Session(#[from] SessionError),
-    /// The stream of the view broke a rule.
-    #[error(transparent)]
-    Stream(#[from] StreamError),
-    /// There is nothing to compare.
-    #[error("nothing is committed in the target yet: run the sink first")]
-    NothingCommitted,
-    /// Not one of the configuration.
-    #[error("there is no view {0:?}; the views are: {1}; pass one of them")]
-    NoView(String, String),
-    /// The component does not export `read-back`.
-    #[error(
-        "this sink cannot read its target back, so there is nothing to compare; add `list` to the sink, or export `read-back` if it has the full interface"
-    )]
-    NotReadable,
-    /// The target is not read back as the contract says.
-    #[error("the sink read back an invalid page: {0}")]
-    Page(#[from] PageError),
-    /// The pages would never end.
-    #[error(
-        "the sink keeps reading back the same page, or returns far more rows than the view has"
-    )]
-    Endless,
-    /// There is no time that both sides have.
-    #[error(
-        "the view can no longer be read as of the committed frontier {0}, and the target differs \
-         from its current rows; start the sink, and try again while it runs"
-    )]
-    HistoryLost(Frontier),
-    /// See [`VerifyLimits::max_view_bytes`]. Internal.
-    #[doc(hidden)]
-    #[error("the views are too large")]
-    TooLarge,
-    /// The disk.
-    #[error("rows could not be spilled to disk: {0}; check buffer.dir")]
-    Disk(#[from] io::Error),
 }
 
 /// Compares the target with its views. `source` and `side` are two connections to the same
@@ -247,8 +206,11 @@ async fn attempt<S: Source>(
         if options.view.as_ref().is_some_and(|name| *name != view.name) {
             continue;
         }
+        // Such an object's key is not watched.
+        let has_own_timeline = opened.objects[index].object.has_own_timeline;
+        let mut envelope = config.envelope;
         for is_last_attempt in [false, true] {
-            let mut compare = async |is_worker_still| {
+            let mut compare = async |is_worker_still: bool, envelope: Envelope| {
                 one(
                     source,
                     side,
@@ -260,13 +222,22 @@ async fn attempt<S: Source>(
                     &opened,
                     index,
                     is_worker_still,
+                    envelope,
                 )
                 .await
             };
-            let result = match compare(limits.is_worker_stopped).await {
-                // The worker has not committed for a while. If it is paused, its hold stays where it is.
-                Err(VerifyFailure::HistoryLost(_)) => compare(!limits.is_worker_stopped).await?,
-                result => result?,
+            let result = loop {
+                let is_stopped = limits.is_worker_stopped;
+                let (result, has_duplicates) = match compare(is_stopped, envelope).await {
+                    // The worker has not committed for a while. If it is paused, its hold stays where it is.
+                    Err(VerifyFailure::HistoryLost(_)) => compare(!is_stopped, envelope).await?,
+                    result => result?,
+                };
+                if !has_duplicates || !limits.keeps_duplicated_keys || has_own_timeline {
+                    break result;
+                }
+                // Only this envelope shows the rows of a duplicated key.
+                envelope = Envelope::Diff;
             };
             // A target that was empty at first could not show which columns it leaves out.
             if !is_last_attempt && result.counts.different > 0 {
@@ -297,7 +268,8 @@ async fn total_bytes(source: &mut impl Source, opened: &Opened) -> Result<u64, S
     Ok(bytes)
 }
 
-/// Compares one view.
+/// Compares one view, which is read with `envelope`. Also returns whether that has hidden the rows of a
+/// duplicated key.
 #[allow(
     clippy::too_many_arguments,
     reason = "they are those of `attempt`, and the view"
@@ -313,7 +285,8 @@ async fn one<S: Source>(
     opened: &Opened,
     index: usize,
     is_worker_still: bool,
-) -> Result<Verified, VerifyFailure> {
+    envelope: Envelope,
+) -> Result<(Verified, bool), VerifyFailure> {
     let (view, found) = (&opened.views[index], &opened.objects[index]);
     let began = tokio::time::Instant::now();
     let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
@@ -327,14 +300,16 @@ async fn one<S: Source>(
     let sample = Sample::new(options.sample);
     let parts = || Parts::new(options.memory / 4, &options.folder, &sample);
     let (mut of_view, of_target) = (parts(), parts());
-    let rows = ViewRows::new(view, config.envelope, &form, &mut of_view);
+    let rows = ViewRows::new(view, envelope, &form, &mut of_view);
+    let mut stream_config = config.clone();
+    stream_config.envelope = envelope;
     let budget = limits.budget.as_ref();
     let reading = Reading::begin(
         source,
         side,
         found,
         rows,
-        config,
+        &stream_config,
         frontier,
         is_worker_still,
         budget,
@@ -393,7 +368,7 @@ async fn one<S: Source>(
         Ok::<_, VerifyFailure>((of_target, end))
     };
     let views = reading.read(found, &until, caught_up, progress);
-    let ((), (of_target, end)) = tokio::try_join!(views, targets)?;
+    let (has_duplicates, (of_target, end)) = tokio::try_join!(views, targets)?;
     if is_held && options.is_transactional {
         crate::look_up::run(side, "ROLLBACK").await?;
     }
@@ -411,6 +386,7 @@ async fn one<S: Source>(
     let listing = Listing {
         most: options.differences,
         omits_values: limits.omits_values,
+        merges_duplicates: envelope != config.envelope,
     };
     let (counts, differences) = crate::disk::blocking(|| {
         parts::compare(of_view, of_target, end, &rejected, &expired, listing)
@@ -426,13 +402,14 @@ async fn one<S: Source>(
             "ignoring missing rows that may have expired in the target"
         );
     }
-    Ok(Verified {
+    let verified = Verified {
         view: view.clone(),
         frontier,
         counts,
         differences,
         form,
-    })
+    };
+    Ok((verified, has_duplicates))
 }
 
 /// The frontier that is committed now.

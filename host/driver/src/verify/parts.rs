@@ -95,6 +95,8 @@ pub(super) struct Listing {
     pub(super) most: usize,
     /// Whether they have only their keys, so that wide rows take no memory.
     pub(super) omits_values: bool,
+    /// Whether the target has any one of a key's rows, instead of all.
+    pub(super) merges_duplicates: bool,
 }
 
 impl Parts {
@@ -312,6 +314,9 @@ fn compare_serially(
             };
             read(view, &mut take)?;
             read(target, &mut take)?;
+            if listing.merges_duplicates {
+                comparison.merge_duplicates();
+            }
             if expired.by_ms > 0 {
                 expired.rows.fetch_add(comparison.expired(), Relaxed);
             }
@@ -390,6 +395,7 @@ mod tests {
             let all = Listing {
                 most: usize::MAX,
                 omits_values: false,
+                merges_duplicates: false,
             };
             let mut actual = compare(of_view, of_target, 1, &rejected, &expired, all)?;
             let mut expected = model.finish_with(&rejected, usize::MAX);

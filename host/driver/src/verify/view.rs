@@ -57,6 +57,7 @@ pub(super) struct ViewRows<'a> {
     /// The changes of the current block.
     chunk: Chunk,
     scratch: Row,
+    has_duplicates: bool,
 }
 
 impl<'a, S: Source> Reading<'a, S> {
@@ -161,14 +162,14 @@ impl<'a, S: Source> Reading<'a, S> {
     }
 
     /// Reads until everything below `end` has come, once that is known. Sets `caught_up` when it
-    /// needs no more history.
+    /// needs no more history. Returns whether the stream has reported a duplicated key.
     pub(super) async fn read(
         mut self,
         found: &ResolvedObject,
         until: &watch::Sender<End>,
         caught_up: watch::Sender<bool>,
         progress: &VerifyProgress,
-    ) -> Result<(), VerifyFailure> {
+    ) -> Result<bool, VerifyFailure> {
         let mut end = until.subscribe();
         loop {
             // The target's pages are requested by the same task.
@@ -196,7 +197,7 @@ impl<'a, S: Source> Reading<'a, S> {
                 has_more = self.cursor.step(&mut self.rows) => has_more?,
             };
             if !has_more {
-                return Ok(());
+                return Ok(self.rows.has_duplicates);
             }
             if is_last_piece && self.rows.closed > closed {
                 caught_up.send_replace(true);
@@ -222,6 +223,7 @@ impl<'a> ViewRows<'a> {
             closed: 0,
             chunk: Chunk::new(0, view.columns.iter().map(|c| &c.ty)),
             scratch: Row::default(),
+            has_duplicates: false,
         }
     }
 }
@@ -265,6 +267,7 @@ impl Consumer for ViewRows<'_> {
             },
             Decoded::Change(_) => Change::Delete(chunk.count(at)),
         };
+        self.has_duplicates |= change == Change::Violation;
         self.form.write_chunk_row(chunk, at, &mut self.scratch);
         if let Change::Before(_) | Change::Put(_) | Change::Replace = change
             && let Some(time_ms) = self.form.expiry().and_then(|it| it.of_row(chunk, at))

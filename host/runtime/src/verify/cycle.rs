@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use super::{TOO_LARGE, VerifyRequest, boxed, rows_to_repair, write_rows};
 use crate::deployment::{Accounting, Deployment, LoadedComponent};
-use crate::escape::one_line;
 use crate::state::{State, address};
 use crate::{Failure, dead_letters};
 
@@ -242,17 +241,21 @@ impl Cycle {
 
     pub(super) fn fail(&self, result: Verification, error: &Failure) {
         let (sink_id, code) = (&self.config.sink_id, error.code());
-        let text = one_line(&error.to_string());
-        tracing::warn!(%sink_id, %code, "the target could not be verified: {text}");
+        let message = error.message().clone();
+        let message = message.after("the target could not be verified: ");
+        tracing::warn!(%sink_id, %code, message = message.logged());
         self.publish(result.failed(code));
     }
 
     fn report(&self, result: Verification) {
-        let (sink_id, message) = (&self.config.sink_id, result.message());
+        let (sink_id, message) = (
+            &self.config.sink_id,
+            result.message().after("verification: "),
+        );
         if matches!(result.verdict, Verdict::Matches | Verdict::Skipped) {
-            tracing::info!(%sink_id, "verification: {message}");
+            tracing::info!(%sink_id, message = message.logged());
         } else {
-            tracing::warn!(%sink_id, "verification: {message}");
+            tracing::warn!(%sink_id, message = message.logged());
         }
         self.publish(Verification {
             error: None,

@@ -220,11 +220,11 @@ impl Verifier {
             Some(permit) => match timeout(CONNECTIONS_TIMEOUT, permit).await {
                 Ok(permit) => Some(permit),
                 Err(_) => {
-                    let text = format!(
-                        "a comparison needs {CONNECTIONS} more connections to Materialize; raise \
-                         `sessions` in the tenant's file or in serve.toml"
-                    );
-                    return self.fail(Failure::failed("sessions", text)).await;
+                    let text =
+                        format!("a comparison needs {CONNECTIONS} more connections to Materialize");
+                    let error = Failure::failed("sessions", text)
+                        .advise("raise `sessions` in the tenant's file or in serve.toml");
+                    return self.fail(error).await;
                 }
             },
         };

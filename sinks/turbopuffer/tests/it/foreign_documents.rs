@@ -39,7 +39,10 @@ fn a_string_that_the_sink_would_not_write_is_not_converted() {
 fn a_document_is_never_read_back_under_a_key_that_is_not_that_of_its_id() {
     for key in [json!(7), json!(null)] {
         let row = read_back(ColumnType::Text, json!({"id": "9", "k": key, "v": "x"}));
-        assert_eq!(row.unwrap(), json!({"k": 9, "v": null}));
+        assert_eq!(
+            row.unwrap(),
+            json!({"k": 9, "v": null, "mz:rejected": "absent"})
+        );
     }
     for document in [json!({"id": "stray", "k": 7, "v": "x"}), json!({"id": "9"})] {
         let result = read_back(ColumnType::Text, document);

@@ -202,5 +202,8 @@ fn a_rounded_key_with_a_hashed_id_is_read_back_exactly() {
     batch.info.snapshot_of = vec![0];
     sink.write(&mut batch, None, "A").unwrap();
     let rows: Value = serde_json::from_str(&sink.rows(0, None, 10).unwrap().rows).unwrap();
-    assert_eq!(rows, json!([{"t": long, "n": exact}]));
+    assert_eq!(
+        rows,
+        json!([{"t": long, "n": exact, "mz:rejected": "absent"}])
+    );
 }

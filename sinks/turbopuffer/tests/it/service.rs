@@ -135,7 +135,8 @@ impl Worker<'_> {
         let (mut rows, mut after) = (Vec::new(), None::<Vec<u8>>);
         loop {
             let page = self.sink.rows(0, after.as_deref(), 2).unwrap();
-            rows.extend(serde_json::from_str::<Vec<Value>>(&page.rows).unwrap());
+            let page_rows = page.rows.replace(r#","mz:rejected":"absent""#, "");
+            rows.extend(serde_json::from_str::<Vec<Value>>(&page_rows).unwrap());
             after = page.next;
             if after.is_none() {
                 return rows;

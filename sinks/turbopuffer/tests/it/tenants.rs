@@ -104,7 +104,8 @@ fn read_back(world: &World, page_size: u32) -> Result<Vec<Value>, Error> {
     let (mut rows, mut after) = (Vec::new(), None::<Vec<u8>>);
     loop {
         let page = sink.rows(0, after.as_deref(), page_size)?;
-        let found: Vec<Value> = serde_json::from_str(&page.rows).unwrap();
+        let page_rows = page.rows.replace(r#","mz:rejected":"absent""#, "");
+        let found: Vec<Value> = serde_json::from_str(&page_rows).unwrap();
         assert!(found.len() <= page_size as usize);
         rows.extend(found);
         after = page.next;

@@ -141,7 +141,7 @@ fn a_half_precision_vector_is_read_back_rounded() {
         let rows: Value = serde_json::from_str(&sink.rows(0, None, 9).unwrap().rows).unwrap();
         assert_eq!(
             rows,
-            json!([{"k": "key", "c": expected, "mz:normalize": {"c": ["float16"]}}])
+            json!([{"k": "key", "c": expected, "mz:normalize": {"c": ["float16"]}, "mz:rejected": "absent"}])
         );
     }
 }
