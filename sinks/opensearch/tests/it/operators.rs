@@ -61,6 +61,12 @@ fn a_value_with_another_json_type_is_read_back_as_different() {
     assert_eq!(status, 201, "{answer}");
     let rows = read_back(&mut worker);
     assert_eq!(rows[2], r#""c"="1 (wrong JSON type)""#);
+
+    let (status, answer) = search.ask("PUT", "/docs/_doc/2", json!({ "k": 7, "v": "x" }));
+    assert_eq!(status, 201, "{answer}");
+    let rows = worker.sink.rows(0, None, 100).expect("a page").rows;
+    let marked = r#"{"mz:extra":["k (wrong JSON type)"],"k":7,"#;
+    assert!(rows.contains(marked), "{rows}");
 }
 
 /// Without its filter, an alias shows deleted rows.

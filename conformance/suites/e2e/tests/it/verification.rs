@@ -8,6 +8,7 @@ use e2e::{Directory, Ended, Host, PATIENCE, Postgres, Table, World, edited, gues
 use serde_json::{Value, json};
 use turbopuffer_sim::{Fault, FaultRule, Match};
 
+use crate::admin;
 use crate::turbopuffer_targets::asked;
 
 const MATCHES: &str = "verification: the target matches its view";
@@ -57,6 +58,11 @@ impl Fixture {
             table,
             namespace,
         }
+    }
+
+    fn edit_config(&self, edit: impl FnOnce(String) -> String) {
+        let config = std::fs::read_to_string(self.world.file("mz-wasm-sink.toml")).unwrap();
+        self.world.config_file(&edit(config)).unwrap();
     }
 
     async fn write(&self, body: Value) {
@@ -200,6 +206,58 @@ async fn too_many_deletes_and_rows_that_differ_again_are_left_to_a_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_target_that_another_sink_has_written_is_not_repaired_and_the_metrics_say_so() {
+    let fixture = Fixture::with_history().await;
+    let world = &fixture.world;
+    let other = "run --once --set sink_id=other --set dead_letter.path=other.jsonl";
+    ended(world, other).await.assert_clean();
+    fixture.tamper().await;
+    std::fs::write(world.file("token"), admin::TOKEN).unwrap();
+    fixture.edit_config(|it| it + "\n[admin]\nlisten = '127.0.0.1:0'\ntokens.ops.file = 'token'");
+
+    let mut host = start(world, &format!("run {REPAIRS}"));
+    logged(&mut host, "and another sink has written to it").await;
+    let url = format!("{}/metrics", admin::address(&host).await);
+    until(&mut host, async |_| {
+        let request = admin::client().get(&url).bearer_auth(admin::TOKEN);
+        let metrics = request.send().await.unwrap().text().await.unwrap();
+        let value = |name: &str| {
+            let prefix = format!("mz_sink_verification_{name}{{");
+            let line = metrics.lines().find(|line| line.starts_with(&prefix))?;
+            line.rsplit(' ').next()?.parse::<f64>().ok()
+        };
+        (value("differences"), value("failed")) == (Some(1.0), Some(0.0))
+            && value("timestamp_seconds") > Some(1e9)
+    })
+    .await;
+    assert_eq!(fixture.values().await, ["tampered", "two", "three"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_duplicated_key_must_have_one_of_its_rows_and_a_repair_writes_the_first() {
+    let fixture = Fixture::with_history().await;
+    let world = &fixture.world;
+    fixture.edit_config(|it| format!("version = 2\n{it}"));
+    // A repair skips keys that have changed at the last committed time.
+    for row in ["(1, 'a twin'), (2, 'twin')", "(4, 'four')"] {
+        let insert = format!("INSERT INTO t VALUES {row}");
+        world.sql(&[&insert]).await.unwrap();
+    }
+    ended(world, "run --once").await.assert_clean();
+    ended(world, "verify")
+        .await
+        .assert(0, &["4 rows are equal"]);
+
+    fixture.tamper().await;
+    fixture.write(json!({ "deletes": ["2"] })).await;
+    let stale = ended(world, "verify").await;
+    stale.assert(1, &["1 is missing", "1 has different values"]);
+    let repaired = ended(world, "verify --repair --yes").await;
+    repaired.assert(0, &["the target now matches"]);
+    assert_eq!(fixture.values().await, ["a twin", "twin", "three", "four"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_comparison_that_cannot_run_is_reported_and_stops_nothing() {
     let fixture = Fixture::with_history().await;
     let world = &fixture.world;
@@ -291,8 +349,14 @@ async fn a_stopped_sink_catches_up_for_a_repair_unless_it_is_paused() {
         .await
         .assert(3, &["error[history-lost]"]);
     paused.kill_9().unwrap();
-    let dry_run = ended(world, &format!("{repair} --dry-run")).await;
-    dry_run.assert(3, &["error[history-lost]"]);
+    for (command, advice) in [
+        ("verify", " --repair`, which lets"),
+        ("verify --repair --yes --dry-run", " --repair`, which lets"),
+        ("verify --repair", "add --yes"),
+    ] {
+        let refused = ended(world, command).await;
+        refused.assert(3, &["error[history-lost]", advice]);
+    }
     assert_eq!(fixture.epoch().await, epoch);
 
     ended(world, repair)
@@ -355,6 +419,29 @@ async fn a_leased_sink_notices_an_emptied_store_at_its_next_start() {
         let large = ended(&world, "run --once").await;
         large.assert(0, &["are not compared at startup"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_leased_sink_that_cannot_list_says_at_a_resync_what_restores_lost_rows() {
+    let store = kv_sim::Server::start(Default::default()).await.unwrap();
+    let fixture = Fixture::without_history().await;
+    let world = &fixture.world;
+    let (component, url) = (guest("minimal-rust").unwrap(), store.url());
+    let config = format!(
+        "sink_id = 'lease'\nmaterialize.url = '{}'\nsource = {{ object = 't', key = ['k'] }}\n\
+         checkpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']\nsink.url = '{url}/stores/s'\n\
+         component = {{ file = {component:?}, cache_dir = {:?} }}\n",
+        world.url(),
+        e2e::cache(&component).unwrap(),
+    );
+    world.config_file(&config).unwrap();
+    let warning = "has no `list` to check its target";
+    let log = ended(world, "run --once").await.assert_clean();
+    assert!(!log.contains(warning), "{log}");
+    world.lose_history("t").await.unwrap();
+    let resynced = ended(world, "run --once").await;
+    resynced.assert(0, &[warning, "mz-wasm-sink resnapshot"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,6 +6,8 @@
 //! | address, other setting | The sink continues, and finds its dead letters. |
 //! | objects, grant | The tenant can no longer read or write rows. |
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Result, ensure};
 use e2e::Random;
 use serde_json::Value;
@@ -51,7 +53,7 @@ impl<T: Target> Scenario<T> {
         // A new address changes the grants, and `serve` never rolls those back.
         let keeps_running = self.sink.is_served() && self.worker.is_some() && edit != Edit::Address;
         let code = match edit {
-            Edit::Objects | Edit::Grant => return self.revoke(edit, command).await,
+            Edit::Objects | Edit::Grant => return self.revoke(edit, command, random).await,
             Edit::Address if !traits.is_leased => return self.continue_with(edit, command).await,
             Edit::Setting if traits.sends_events => return self.continue_with(edit, command).await,
             Edit::Component => "component-changed",
@@ -108,9 +110,20 @@ impl<T: Target> Scenario<T> {
         }
     }
 
-    async fn revoke(&mut self, edit: Edit, command: &str) -> Result<()> {
+    async fn revoke(&mut self, edit: Edit, command: &str, random: &mut Random) -> Result<()> {
         let edited = self.sink.toggled(edit);
         edited.write_directory(&self.target)?;
+        // A worker runs until a request is denied, and an event sink may send none without a change.
+        let needs_changes = edit == Edit::Grant && self.target.traits().sends_events;
+        let started = Instant::now();
+        while needs_changes && started.elapsed() < self.options.timeout {
+            let Some(worker) = &self.worker else { break };
+            if Report::of_stopped(&self.sink.status(worker).await).is_some() {
+                break;
+            }
+            self.write(random).await?;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
         let has_stopped = |status: &Value| status["state"] == "failed";
         self.await_status("a revoked grant", has_stopped).await?;
         self.expect_refusal(&edited, command, None).await?;
