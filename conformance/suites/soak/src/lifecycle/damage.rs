@@ -146,8 +146,6 @@ impl<T: Target> Scenario<T> {
         if !self.can_verify() {
             return self.write(random).await;
         }
-        // Otherwise a swap would stop the worker.
-        self.sink.follows = true;
         self.set_verifies(true).await?;
         let (mut earlier, mut last) = (0, (0, Instant::now()));
         loop {
