@@ -9,7 +9,7 @@ use std::pin::Pin;
 
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::message::command;
+use mz_sink_core::message::{command, short_command};
 use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::session::{KeyCheck, OnKeyViolation, SessionError};
 use mz_sink_core::types::Guarantee;
@@ -132,7 +132,7 @@ pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>
     if verified.iter().any(|view| !view.form.has_key()) {
         let problem = "rows without a key cannot be repaired individually";
         return Err(Failure::failed("different", problem)
-            .advise_with("use {} to rewrite all rows", [command("resnapshot")]));
+            .advise_with("use {} to rewrite all rows", [short_command("resnapshot")]));
     }
     let of_view = |view: &Verified| {
         let wrong = view.differences.iter().filter_map(|difference| {
@@ -207,7 +207,7 @@ pub fn failure(error: VerifyFailure) -> Failure {
         return Failure::needs_operator(cause.code(), problem).advise_with(
             "Fix its cause, and run {} again once the sink has recovered; a sink that has stopped on \
              the error needs {}",
-            [command("verify"), command("resnapshot")],
+            [short_command("verify"), command("resnapshot")],
         );
     }
     let message = error.message();

@@ -11,7 +11,7 @@ use bytesize::ByteSize;
 use clap::Args;
 use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressStyle};
 use mz_sink_admin::recovery::{Command, VerifyOptions, ViewReport};
-use mz_sink_core::message::{command, command_with};
+use mz_sink_core::message::{command_with, short_command};
 use mz_sink_driver::VerifyProgress;
 use mz_sink_runtime::Failure;
 
@@ -122,7 +122,7 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
     }
     print(&views, arguments)?;
     let failure = Failure::failed("different", "the target still differs from its view")
-        .advise_with("use {} to rewrite all rows", [command("resnapshot")]);
+        .advise_with("use {} to rewrite all rows", [short_command("resnapshot")]);
     Err(target.advise(failure))
 }
 

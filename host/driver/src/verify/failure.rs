@@ -42,9 +42,8 @@ impl VerifyFailure {
         match self {
             Self::Session(error) => error.message(),
             Self::Stream(error) => Message::new(error),
-            Self::NothingCommitted => {
-                Message::new("nothing is committed in the target yet").advise("run the sink first")
-            }
+            Self::NothingCommitted => Message::new("nothing is committed in the target yet")
+                .advise_after(": ", "run the sink first"),
             Self::NoView(name, views) => {
                 Message::new(format!("there is no view {name:?}; the views are: {views}"))
                     .advise("pass one of them")
