@@ -157,6 +157,7 @@ fn code_argument(call: &str) -> Option<&str> {
         arguments = arguments.split_once(',')?.1;
     }
     let code = before(arguments.strip_prefix('"')?, "\"");
+    let name = name.trim_end_matches("_with");
     [
         "failed",
         "usage",
