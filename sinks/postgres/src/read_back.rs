@@ -16,6 +16,15 @@ use crate::table::{Column, Source, Table};
 /// Most rows of a page.
 const MOST_ROWS: u32 = 10_000;
 
+/// The maximum size of a page's JSON. With default limits, the host accepts 128 MiB.
+const MAX_PAGE_BYTES: usize = 96 << 20;
+
+/// The most bytes that JSON needs for one byte of a string, as in `\u0001`.
+const MAX_ESCAPE: usize = 6;
+
+/// The first member of a row that is returned without its values, so that `verify` names its key.
+const TOO_LARGE: &[u8] = br#""mz:extra":["(too large to compare)"],"#;
+
 /// The text forms that the conversions expect.
 pub(crate) const FORMATS: &str = "SELECT set_config(name, value, true) FROM (VALUES ('datestyle', 'ISO'), \
      ('intervalstyle', 'postgres'), ('timezone', 'UTC'), ('bytea_output', 'hex'), \
@@ -46,31 +55,39 @@ impl<H: Postgres + Log> ReadBack for TableSink<H> {
             return Err(missing.clone());
         }
         let after: Option<Position> = after.map(serde_json::from_slice).transpose()?;
-        let mut limit = max.clamp(1, MOST_ROWS);
+        let (mut limit, mut omits_values) = (max.clamp(1, MOST_ROWS), false);
         let found = loop {
-            match self.select(table, after.as_ref(), limit) {
-                // The rows are too large for one answer.
-                Err(PostgresError::Limit(_)) if limit > 1 => limit /= 2,
-                found => break found?,
+            let found = self.select(table, after.as_ref(), limit, omits_values);
+            let is_too_large = match &found {
+                Ok(found) => exceeds_page(found),
+                Err(error) => matches!(error, PostgresError::Limit(_)),
+            };
+            if !is_too_large || omits_values {
+                break found?;
             }
+            omits_values = limit == 1;
+            limit = (limit / 2).max(1);
         };
-        self.page(view, &found, after.as_ref(), limit)
+        self.page(view, &found, after.as_ref(), limit, omits_values)
     }
 }
 
 impl<H: Postgres + Log> TableSink<H> {
+    /// With `omits_values`, the view's columns outside the key are NULL.
     fn select(
         &self,
         table: &Table,
         after: Option<&Position>,
         limit: u32,
+        omits_values: bool,
     ) -> Result<Outcome, PostgresError> {
         // Without `t.`, the rows would be in the order of the texts.
         let key = table.key.iter().map(|at| table.columns[*at].operand());
-        let values = table
-            .columns
-            .iter()
-            .map(|column| expression(column).unwrap_or_else(|| "NULL::text".into()));
+        let values = table.columns.iter().enumerate().map(|(at, column)| {
+            let is_needed = table.key.contains(&at) || column.source == Source::Count;
+            let sql = expression(column).filter(|_| is_needed || !omits_values);
+            sql.unwrap_or_else(|| "NULL::text".into())
+        });
         let position = table.key.iter().map(|at| {
             let column = &table.columns[*at];
             // An integer is taken from its own field, which saves the server a tenth of its time.
@@ -117,6 +134,7 @@ impl<H: Postgres + Log> TableSink<H> {
         found: &Outcome,
         after: Option<&Position>,
         limit: u32,
+        omits_values: bool,
     ) -> Result<Page, Error> {
         let table = &self.tables[view];
         let members = self.members(view)?;
@@ -152,6 +170,9 @@ impl<H: Postgres + Log> TableSink<H> {
             for _ in 0..taken {
                 let is_first = json.len() == 1;
                 json.push(b'{');
+                if omits_values {
+                    json.extend_from_slice(TOO_LARGE);
+                }
                 if is_first && table.keeps_stale_rows {
                     json.extend_from_slice(br#""mz:referenced":true,"#);
                 } else if is_first {
@@ -225,6 +246,22 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         Ok(members)
     }
+}
+
+/// Whether the JSON of these rows is likely to exceed [`MAX_PAGE_BYTES`].
+fn exceeds_page(found: &Outcome) -> bool {
+    let records = found.rows.iter().flatten().filter_map(|value| match value {
+        Value::Bytes(record) => Some(record),
+        _ => None,
+    });
+    let escaped = |byte: &u8| match *byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
+        0..=0x1f => MAX_ESCAPE as u64,
+        _ => 1,
+    };
+    // Nearly all pages are too small to be worth a scan.
+    records.clone().map(|it| it.len()).sum::<usize>() > MAX_PAGE_BYTES / MAX_ESCAPE
+        && records.flat_map(|it| it.iter()).map(escaped).sum::<u64>() > MAX_PAGE_BYTES as u64
 }
 
 /// Replaces `values` by the fields of a row that is one binary record.

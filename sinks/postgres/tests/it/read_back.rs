@@ -76,3 +76,19 @@ fn binary_integers_and_timestamps_keep_their_extremes() {
         );
     }
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_row_that_is_too_large_for_a_page_is_named_and_the_others_follow() {
+    let views = vec![view("t", "k integer, v text", &["k"])];
+    let mut world = World::open(views, defaults(), "");
+    world.snapshot(&["0 + 1|a", "0 + 2|b", "0 + 3|c"]).unwrap();
+    // JSON needs six bytes for each of these characters.
+    world.run("UPDATE t SET v = repeat(chr(1), 17 << 20) WHERE k = 2");
+    let expected = json!([
+        { "k": 1, "v": "a" },
+        { "mz:extra": ["(too large to compare)"], "k": 2, "v": null },
+        { "k": 3, "v": "c" },
+    ]);
+    assert!(json!(world.read_back(0, 2)) == expected);
+}
