@@ -9,6 +9,7 @@ use mz_sink_core::retry::{Retries, RetryPolicy};
 use mz_sink_health::{Activity, StuckReason};
 use mz_sink_runtime::deployment::LoadedComponent;
 use mz_sink_runtime::escape::one_line;
+use mz_sink_runtime::state::State;
 use mz_sink_runtime::{Failure, Worker, random_seed};
 use mz_sink_scheduler::Permit;
 use tokio::sync::watch;
@@ -127,6 +128,7 @@ impl SinkSupervisor {
             if self.request.rests() {
                 self.sessions = None;
                 self.slot = None;
+                self.load_verification(version.sink.clone()).await;
                 self.launcher.record.paused_with(version.sink.content);
                 next = self.change().await;
                 // A change during a pause is deliberate, so its failure must not be hidden.
@@ -224,6 +226,19 @@ impl SinkSupervisor {
             };
         }
         self.launcher.resources.versions.forget(&self.launcher.name);
+    }
+
+    /// Shows the result of the last comparison, which a paused sink has no worker to load.
+    async fn load_verification(&self, sink: Arc<TenantSink>) {
+        let progress = &self.launcher.record.progress;
+        // A Kubernetes resource has it in its status, which can be newer than this pod's file.
+        if sink.paused.is_some() || progress.verification().is_some() {
+            return;
+        }
+        let read = move || State::presumed_verification(&sink.config);
+        if let Ok(Some(last)) = tokio::task::spawn_blocking(read).await {
+            progress.inherit_verification(last);
+        }
     }
 
     /// Prepares a worker, unless the desired state changes first.

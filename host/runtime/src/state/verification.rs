@@ -1,17 +1,23 @@
 //! Stores the result of a worker's last comparison beside its record, so that each copy of a sink has its
 //! own.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use mz_sink_config::Config;
 use mz_sink_core::verification::Verification;
 
 use super::State;
 use super::decision::decide;
 use super::home::Home;
 use super::record::{self, Record};
+use super::selection::{Selection, as_configured};
 
 pub(super) const EXTENSION: &str = "verified";
+
+fn read(file: &Path) -> Option<Verification> {
+    serde_json::from_slice(&fs::read(file).ok()?).ok()
+}
 
 impl State {
     fn verification_file(&self) -> PathBuf {
@@ -20,9 +26,22 @@ impl State {
         record.with_extension(EXTENSION)
     }
 
+    /// The stored result of a sink whose component is not loaded, unless its comparisons are off. Blocks.
+    pub fn presumed_verification(config: &Config) -> Option<Verification> {
+        // Only the component knows whether it is leased, but a leased one needs this store.
+        let may_be_leased = config.checkpoint.store.is_some();
+        if config.verify.interval.is_none() && !config.verify.on_start.unwrap_or(may_be_leased) {
+            return None;
+        }
+        let config = as_configured(config);
+        let owner = Selection::presumed(&config).decision.owner;
+        let record = Home::read(&config).record_file(owner);
+        read(&record.with_extension(EXTENSION))
+    }
+
     /// The stored result. A damaged one counts as missing, which only causes a comparison. Blocks.
     pub fn verification(&self) -> Option<Verification> {
-        serde_json::from_slice(&fs::read(self.verification_file()).ok()?).ok()
+        read(&self.verification_file())
     }
 
     /// Blocks.

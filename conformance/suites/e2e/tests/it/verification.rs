@@ -134,6 +134,14 @@ async fn logged(host: &mut Host, text: &str) {
     until(host, async |host| host.output().contains(text)).await;
 }
 
+async fn until_one_sink_matches(host: &mut Host, world: &World) {
+    until(host, async |_| {
+        let sinks = ended(world, "sinks --json").await;
+        sinks.output.matches("\"result\":\"matches\"").count() == 1
+    })
+    .await;
+}
+
 /// Waits until the log has `text` once more than now.
 async fn logged_again(host: &mut Host, text: &str) {
     let count = |host: &Host| host.output().matches(text).count();
@@ -474,11 +482,14 @@ async fn a_tenant_can_ask_for_comparisons_and_their_result_outlasts_the_server()
     directory.describe(0, "verify.interval = '24h'").unwrap();
     host.kill_9().unwrap();
 
+    let world = &directory.kv.world;
     let mut host = directory.serve(&[]).unwrap();
-    until(&mut host, async |_| {
-        let sinks = ended(&directory.kv.world, "sinks --json").await;
-        sinks.output.matches("\"result\":\"matches\"").count() == 1
-    })
-    .await;
+    until_one_sink_matches(&mut host, world).await;
     assert!(!host.output().contains(MATCHES), "{}", host.output());
+
+    ended(world, "pause acme/s0").await.assert_clean();
+    host.kill_9().unwrap();
+    let mut host = directory.serve(&[]).unwrap();
+    until_one_sink_matches(&mut host, world).await;
+    ended(world, "sinks").await.assert(0, &["paused"]);
 }
