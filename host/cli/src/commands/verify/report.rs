@@ -55,6 +55,9 @@ fn summary(view: &ViewReport) -> String {
         one_line(&view.frontier),
         parts.join(", ")
     );
+    if view.rejected > 0 {
+        text += "  not compared: older rows that the target keeps for dead letters; `dlq list` shows their keys\n";
+    }
     if !view.not_compared.is_empty() {
         text += &format!(
             "  not compared, because the target does not return them exactly: {}\n",
