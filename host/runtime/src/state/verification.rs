@@ -28,9 +28,8 @@ impl State {
 
     /// The stored result of a sink whose component is not loaded, unless its comparisons are off. Blocks.
     pub fn presumed_verification(config: &Config) -> Option<Verification> {
-        // Only the component knows whether it is leased, but a leased one needs this store.
-        let may_be_leased = config.checkpoint.store.is_some();
-        if config.verify.interval.is_none() && !config.verify.on_start.unwrap_or(may_be_leased) {
+        // Only the component knows whether it is compared at startup by default.
+        if config.verify.interval.is_none() && config.verify.on_start == Some(false) {
             return None;
         }
         let config = as_configured(config);
