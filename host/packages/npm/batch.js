@@ -8,6 +8,9 @@
 
 import { NumberLiteral, parseWithLiterals, withToJSON } from './json.js';
 
+/** The columns of the views that have changes in a batch. @type {WeakMap<Batch, Map<string, Column[]>>} */
+export const columnsByView = new WeakMap();
+
 /**
  * @param {Omit<Batch, 'changes' | 'frontier'> & { changes: Group[], frontier: string | null }} message
  * @param {Buffer} payload
@@ -15,13 +18,15 @@ import { NumberLiteral, parseWithLiterals, withToJSON } from './json.js';
  */
 export function decodeBatch({ first, replace, changes, frontier, token }, payload) {
   // Defining `toJSON` for each change too would take longer than decoding it.
-  return withToJSON({
+  const batch = withToJSON({
     first,
     replace,
     changes: withToJSON(changes.flatMap((group) => decodeGroup(group, payload))),
     frontier: frontier === null ? null : BigInt(frontier),
     token,
   });
+  columnsByView.set(batch, new Map(changes.map(({ view, columns }) => [view, columns])));
+  return batch;
 }
 
 /** @param {Values} column @param {Buffer} payload @returns {unknown[]} */
@@ -92,7 +97,7 @@ function decodeValue(type, value) {
 }
 
 /** @param {Type} type @param {string} key @returns {Type} */
-function memberType(type, key) {
+export function memberType(type, key) {
   if (typeof type === 'string') return 'json';
   return type.map ?? type.record?.find(({ name }) => name === key)?.type ?? 'json';
 }

@@ -24,7 +24,7 @@ export interface Change<R = Row> {
 /**
  * The changes of complete timestamps, or one part of them.
  *
- * `JSON.stringify` accepts a batch and its `changes`, and prints each `bigint` as a decimal string.
+ * `JSON.stringify` accepts a batch and its `changes`, and prints each `bigint`, NaN and infinity as a string.
  */
 export interface Batch<R = Row> {
   /** Whether this is a first part, which cancels any parts since the last token. */
@@ -91,7 +91,7 @@ export interface LiveViewOptions extends Pick<SubscribeOptions, 'views' | 'query
   idleInterval?: number;
 }
 
-/** The net change of one key. `JSON.stringify` accepts it and its rows. */
+/** The net change of one key. `JSON.stringify` accepts it and its rows, and prints `bytea` in base64. */
 export interface RowChange<R = Row> {
   /** The name that was passed to `LiveView`, or "query". */
   readonly view: string;
@@ -115,17 +115,21 @@ export class LiveView<R = Row> {
   constructor(views: string | readonly string[], options: Omit<LiveViewOptions, 'views' | 'query'>);
   /** The rows include all changes before this time. It is `null` before the first snapshot. */
   readonly frontier: bigint | null;
-  /** The milliseconds from `frontier` to now, or `Infinity` before the first snapshot. */
+  /** The milliseconds from `frontier` to now, or `Infinity` whenever a read would throw. */
   readonly staleness: number;
   /** Waits for the first snapshot. An abort throws the signal's reason, and leaves the live view running. */
   wait(options?: { signal?: AbortSignal }): Promise<void>;
-  /** Returns the row with this key, which is an array if it has several columns. `7`, `7n` and `'7'` are the same key. */
+  /**
+   * Returns the row with this key, which is an array if it has several columns. For an integer column,
+   * `7`, `7n` and `'7'` are the same key. Throws a `TypeError` for a wrong number of values, or a value
+   * of another type than its column's.
+   */
   get(view: string, key: Value): Readonly<R> | undefined;
   /** Returns all rows of a view, in no particular order. */
   rows(view: string): Readonly<R>[];
   /**
    * Yields all current rows as inserts, and then the changes from one complete timestamp to a later one.
-   * For a slow consumer, the changes of each key are merged. An abort throws the signal's reason.
+   * For a slow consumer, the changes of each key are merged. Deletes come first. An abort throws the signal's reason.
    */
   watch(options?: { signal?: AbortSignal }): AsyncGenerator<RowChange<R>[], void, undefined>;
   /** Ends the program and every watch. The last rows stay readable. */

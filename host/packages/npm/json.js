@@ -47,29 +47,48 @@ export function parseWithLiterals(text) {
 }
 
 /**
- * Lets `JSON.stringify` print the `bigint`s in an object, as decimal strings. The method is not
- * enumerable, so the object still equals a plain one.
+ * Lets `JSON.stringify` print the `bigint`s, NaNs and infinities in an object, as strings. The method
+ * is not enumerable, so the object still equals a plain one.
  *
  * @template {object} T
  * @param {T} object
  * @returns {T}
  */
-export function withToJSON(object) {
+export function withToJSON(object, value = toJSON) {
   // A column can have this name.
   if (Object.hasOwn(object, 'toJSON')) return object;
-  return Object.defineProperty(object, 'toJSON', { value: toJSON, writable: true, configurable: true });
+  return Object.defineProperty(object, 'toJSON', { value, writable: true, configurable: true });
+}
+
+/**
+ * Like {@link withToJSON}, and prints bytes in base64. Batches keep the form of `Buffer`, which
+ * existing programs parse.
+ *
+ * @template {object} T
+ * @param {T} object
+ * @returns {T}
+ */
+export function withBase64ToJSON(object) {
+  return withToJSON(object, toBase64JSON);
 }
 
 /** @this {object} */
 function toJSON() {
-  return quoteBigInts(this);
+  return printable(this, false);
 }
 
-/** @param {unknown} value @returns {unknown} */
-function quoteBigInts(value) {
+/** @this {object} */
+function toBase64JSON() {
+  return printable(this, true);
+}
+
+/** @param {unknown} value @param {boolean} base64 @returns {unknown} */
+function printable(value, base64) {
   // An application may have chosen its own form, with `BigInt.prototype.toJSON`.
   if (typeof value === 'bigint') return 'toJSON' in BigInt.prototype ? value : String(value);
-  if (Array.isArray(value)) return value.map(quoteBigInts);
+  if (typeof value === 'number') return Number.isFinite(value) ? value : String(value);
+  if (base64 && Buffer.isBuffer(value)) return value.toString('base64');
+  if (Array.isArray(value)) return value.map((item) => printable(item, base64));
   if (typeof value !== 'object' || value === null || Object.getPrototypeOf(value) !== Object.prototype) return value;
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, quoteBigInts(item)]));
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, printable(item, base64)]));
 }

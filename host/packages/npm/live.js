@@ -5,8 +5,10 @@
 
 import { EventEmitter, once } from 'node:events';
 
+import { columnsByView } from './batch.js';
 import { SubscribeError } from './error.js';
-import { PendingChanges, Transaction, encodeKey, rowChange } from './rows.js';
+import { withBase64ToJSON } from './json.js';
+import { PendingChanges, Transaction, findRow, rowChange } from './rows.js';
 import { mergeArguments, subscribe } from './subscription.js';
 
 export class LiveView {
@@ -44,7 +46,7 @@ export class LiveView {
   }
 
   get staleness() {
-    return this.#frontier === null ? Infinity : Math.max(0, Date.now() - Number(this.#frontier));
+    return this.#frontier === null || this.#error ? Infinity : Math.max(0, Date.now() - Number(this.#frontier));
   }
 
   /** @param {{ signal?: AbortSignal }} [options] */
@@ -55,17 +57,33 @@ export class LiveView {
 
   /** @param {string} view @param {Value} key */
   get(view, key) {
-    return this.#rows(view).get(encodeKey(key));
+    return findRow(this.#table(view), key);
   }
 
   /** @param {string} view */
   rows(view) {
-    return [...this.#rows(view).values()];
+    return withBase64ToJSON([...this.#table(view).rows.values()]);
   }
 
   /** @param {{ signal?: AbortSignal }} [options] */
-  async *watch({ signal } = {}) {
-    await this.#until(() => this.#frontier !== null, signal);
+  watch({ signal } = {}) {
+    let isLeft = false;
+    const watch = this.#watch(() => isLeft, signal);
+    // A generator queues these calls behind a pending `next`, which could wait forever.
+    for (const method of /** @type {const} */ (['return', 'throw'])) {
+      const original = watch[method].bind(watch);
+      watch[method] = (/** @type {undefined} */ value) => {
+        isLeft = true;
+        this.#events.emit('update');
+        return original(value);
+      };
+    }
+    return watch;
+  }
+
+  /** @param {() => boolean} isLeft @param {AbortSignal} [signal] */
+  async *#watch(isLeft, signal) {
+    await this.#until(() => this.#frontier !== null || isLeft(), signal);
     if (this.#error) throw this.#error;
     if (this.#frontier === null) return;
     const pending = new PendingChanges();
@@ -75,8 +93,9 @@ export class LiveView {
         Array.from(table.rows.values(), (row) => rowChange(view, table, null, row)),
       );
       while (pending.size > 0 || !this.#hasEnded) {
-        await this.#until(() => pending.size > 0, signal);
+        await this.#until(() => pending.size > 0 || isLeft(), signal);
         if (pending.size > 0) yield pending.take();
+        else if (isLeft()) return;
       }
       if (this.#error) throw this.#error;
     } finally {
@@ -99,7 +118,8 @@ export class LiveView {
         for (const [view, table] of batch.first ? this.#tables : []) {
           transactions.set(view, new Transaction(view, table, batch.replace.includes(view)));
         }
-        for (const change of batch.changes) transactions.get(change.view)?.add(change);
+        const columns = columnsByView.get(batch);
+        for (const change of batch.changes) transactions.get(change.view)?.add(change, columns?.get(change.view) ?? []);
         if (!batch.token) continue;
         for (const transaction of transactions.values()) transaction.commit(this.#watches);
         transactions.clear();
@@ -128,10 +148,10 @@ export class LiveView {
   }
 
   /** @param {string} view */
-  #rows(view) {
+  #table(view) {
     this.#checkReadable();
     const table = this.#tables.get(view);
     if (!table) throw new RangeError(`the LiveView has no view "${view}"`);
-    return table.rows;
+    return table;
   }
 }

@@ -1,29 +1,28 @@
 // Rows by key, and the net changes between two versions of them.
 
+/** @import { Column } from './batch.js' */
 /** @import { Change, Row, RowChange, Value } from './index.js' */
-/** @typedef {{ columns: readonly string[], rows: Map<string, Row> }} Table */
+/**
+ * `typed` has the key columns with their types, once the view has had a row.
+ *
+ * @typedef {{ columns: readonly string[], typed?: Column[], rows: Map<string, Row> }} Table
+ */
+/** @typedef {{ view: string, table: Table, before: Row | null, after: Row | null }} Edit */
 
 import { isDeepStrictEqual } from 'node:util';
 
 import { SubscribeError } from './error.js';
-import { withToJSON } from './json.js';
+import { withBase64ToJSON } from './json.js';
+import { encodeKey, holdsArrays } from './keys.js';
 
-/**
- * Returns the `Map` key for a value, or for an array of values. Scalars are compared as strings, so a
- * caller need not know whether a column is a `number` or a `bigint`.
- *
- * @param {Value} key
- */
-export function encodeKey(key) {
-  return JSON.stringify(normalize(key));
-}
-
-/** @param {Value} value @returns {unknown} */
-function normalize(value) {
-  if (value === null) return null;
-  if (typeof value !== 'object') return String(value);
-  if (Array.isArray(value) || value instanceof Uint8Array) return [...value].map(normalize);
-  return Object.fromEntries(Object.keys(value).sort().map((name) => [name, normalize(value[name])]));
+/** Returns the row with a caller's key. Throws a `TypeError` if no row can have it. @param {Table} table @param {Value} key */
+export function findRow({ columns, typed, rows }, key) {
+  const isOneValue = !Array.isArray(key) || (columns.length === 1 && holdsArrays(typed?.[0].type ?? 'json'));
+  const values = isOneValue ? [key] : key;
+  if (values.length !== columns.length) {
+    throw new TypeError(`the key takes one value for each of its columns: ${columns.join(', ')}`);
+  }
+  return typed && rows.get(encodeKey(typed, values));
 }
 
 /** @param {Table} table @param {Row} row */
@@ -33,31 +32,41 @@ function keyOf({ columns }, row) {
 
 /** The changes that a consumer has not taken yet. Each key keeps only its net change. */
 export class PendingChanges {
-  /** @type {Map<string, RowChange>} */
+  /** @type {Map<string, Edit>} */
   #changes = new Map();
 
   get size() {
     return this.#changes.size;
   }
 
-  /** @param {string} id Identifies the view and the key. @param {RowChange} change */
+  /** @param {string} id Identifies the view and the key. @param {Edit} change */
   add(id, change) {
     const earlier = this.#changes.get(id);
     if (!earlier) this.#changes.set(id, change);
     else if (isDeepStrictEqual(earlier.before, change.after)) this.#changes.delete(id);
-    else this.#changes.set(id, withToJSON({ ...change, before: earlier.before }));
+    else this.#changes.set(id, { ...change, before: earlier.before });
   }
 
+  /**
+   * Splits each update whose key has changed its type, as from 1 to 1n, and puts deletes first. A
+   * consumer may tell such keys apart, or may take different ones, such as 1n and '1', for the same.
+   */
   take() {
-    const changes = [...this.#changes.values()];
+    const deletes = [];
+    const others = [];
+    for (const { view, table, before, after } of this.#changes.values()) {
+      const isUpdate = before && after && isDeepStrictEqual(keyOf(table, before), keyOf(table, after));
+      if (before && !isUpdate) deletes.push(rowChange(view, table, before, null));
+      if (after) others.push(rowChange(view, table, isUpdate ? before : null, after));
+    }
     this.#changes.clear();
-    return changes;
+    return deletes.concat(others);
   }
 }
 
 /** @param {string} view @param {Table} table @param {Row | null} before @param {Row | null} after @returns {RowChange} */
 export function rowChange(view, table, before, after) {
-  return withToJSON({ view, key: keyOf(table, after ?? before ?? {}), before, after });
+  return withBase64ToJSON({ view, key: keyOf(table, after ?? before ?? {}), before, after });
 }
 
 /** The parts of one view since the last token. Readers see none of them until `commit`. */
@@ -67,33 +76,38 @@ export class Transaction {
   #view;
   #table;
   #replaces;
+  #typed;
 
   /** @param {string} view @param {Table} table @param {boolean} replaces */
   constructor(view, table, replaces) {
     this.#view = view;
     this.#table = table;
     this.#replaces = replaces;
+    this.#typed = replaces ? undefined : table.typed;
   }
 
-  /** @param {Change} change */
-  add({ diff, row }) {
-    const missing = this.#table.columns.find((name) => !Object.hasOwn(row, name));
-    if (missing !== undefined) {
-      const message = `${this.#view} has no key column "${missing}"; choose from ${Object.keys(row).join(', ')}`;
-      throw new SubscribeError('no-key', message);
-    }
-    const key = encodeKey(keyOf(this.#table, row));
+  /** @param {Change} change @param {readonly Column[]} columns All columns of its row. */
+  add({ diff, row }, columns) {
+    this.#typed ??= this.#table.columns.map((name) => {
+      const column = columns.find((it) => it.name === name);
+      if (column) return column;
+      throw new SubscribeError('no-key', `${this.#view} has no key column "${name}"; choose from ${Object.keys(row).join(', ')}`);
+    });
+    const key = encodeKey(this.#typed, this.#typed.map(({ name }) => row[name]));
     const old = this.#replaces || this.#edits.has(key) ? this.#edits.get(key) : this.#table.rows.get(key);
     // Retractions come first, so a row that is still there is a duplicate.
     if (diff + (old ? 1 : 0) > 1) {
-      throw new SubscribeError('key-violation', `${this.#view} has several rows with the same key; choose a unique key`);
+      const hasJson = this.#typed.some(({ type }) => type === 'json');
+      const cast = hasJson ? ', or cast its jsonb to text, because JSON null and SQL NULL are the same key' : '';
+      throw new SubscribeError('key-violation', `${this.#view} has several rows with the same key; choose a unique key${cast}`);
     }
-    this.#edits.set(key, diff > 0 ? withToJSON(row) : null);
+    this.#edits.set(key, diff > 0 ? withBase64ToJSON(row) : null);
   }
 
   /** @param {ReadonlySet<PendingChanges>} watches */
   commit(watches) {
     const { rows } = this.#table;
+    this.#table.typed = this.#typed;
     if (this.#replaces) {
       for (const key of rows.keys()) if (!this.#edits.has(key)) this.#edits.set(key, null);
     }
@@ -102,7 +116,7 @@ export class Transaction {
       if (after) rows.set(key, after);
       else rows.delete(key);
       if (watches.size === 0 || isDeepStrictEqual(before, after)) continue;
-      const change = rowChange(this.#view, this.#table, before, after);
+      const change = { view: this.#view, table: this.#table, before, after };
       for (const pending of watches) pending.add(`${this.#view}\0${key}`, change);
     }
   }

@@ -1,5 +1,6 @@
 """Forks while threads read, as `gunicorn --preload` does. `test_package.py` runs this."""
 
+import math
 import os
 import signal
 import sys
@@ -22,6 +23,7 @@ for child_reads in (False, True):
         signal.alarm(50)
         if child_reads:
             assert next(subscription).replace == ["orders"]
+            assert live.staleness == math.inf
             try:
                 live.rows("orders")
                 sys.exit("the child was given rows that are no longer updated")

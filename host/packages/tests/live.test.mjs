@@ -129,9 +129,9 @@ describe('a live view with a scripted program', { timeout: 180_000 }, () => {
     renameSync(`${RECORDS}/next`, `${RECORDS}/${++steps}`);
   }
 
-  function part({ changes, first = false, last = false, replace = [], type = 'int32' }) {
+  function part({ changes, first = false, last = false, replace = [], type = 'int32', name = 'v' }) {
     if (last) frontier += 1000n;
-    const columns = [{ name: 'k', type }, { name: 'v', type: 'text' }];
+    const columns = [{ name: 'k', type }, { name, type: 'text' }];
     const groups = changes.map(([view, diff, k, v]) => ({ view, timestamp: '0', columns, diffs: [diff], values: [[k], [v]] }));
     return { type: 'batch', first, replace, changes: groups, frontier: last ? String(frontier) : null, token: last ? 't' : null };
   }
@@ -211,6 +211,7 @@ describe('a live view with a scripted program', { timeout: 180_000 }, () => {
       for (const reader of [() => watch.next(), () => live.wait(), async () => live.rows('b')]) {
         await assert.rejects(reader, { code: 'key-violation' });
       }
+      assert.equal(live.staleness, Infinity);
     });
   }
 
@@ -218,6 +219,73 @@ describe('a live view with a scripted program', { timeout: 180_000 }, () => {
     const changes = [null, '"null"', '{"a":[1],"b":2}'].map((key, index) => ['a', 1, key, String(index)]);
     await play({ first: true, last: true, type: 'json', changes });
     assert.deepEqual([null, 'null', { b: 2, a: [1] }].map((key) => live.get('a', key).v), ['0', '1', '2']);
+  });
+
+  const replace = (type, ...keys) => ({ first: true, last: true, replace: ['a'], type, changes: keys.map((key) => ['a', 1, key, 'x']) });
+
+  test('a key of another type is deleted and then inserted', async () => {
+    const watch = live.watch();
+    await play(replace('int32', 1));
+    await watch.next();
+    for (const [parts, expected] of [
+      [[['int64', 1]], [[1, false], [1n, true]]],
+      [[['text', '1']], [[1n, false], ['1', true]]],
+      [[['int32', 1]], [['1', false], [1, true]]],
+      [[['int64', 1], ['int64']], [[1, false]]],
+    ]) {
+      await play(...parts.map((it) => replace(...it)));
+      assert.deepEqual((await next(watch)).map(({ key, after }) => [key, after !== null]), expected);
+    }
+  });
+
+  test('get refuses a key that no row can have', async () => {
+    const date = new Date('2020-01-01T00:00:10Z');
+    for (const [type, wire, found, refused] of [
+      ['int64', 7, [7, 7n, '07', [7]], ['x', 7.5, 2 ** 53, true, undefined, [], [7, 7]]],
+      ['numeric', '1.5', ['1.50', 1.5, '15e-1'], ['', true]],
+      ['numeric', '0.0000001', [1e-7], []],
+      ['text', '7', ['7'], [7]],
+      ['bytes', 'AQ==', [new Uint8Array([1])], ['AQ==']],
+      ['timestamptz', '2020-01-01T00:00:10Z', [date.toISOString()], [date]],
+      [{ array: 'int64' }, '[7]', [[7]], [7, ['x']]],
+      [{ map: 'int64' }, '{"a":7}', [{ a: 7 }], [7]],
+    ]) {
+      await play(replace(type, wire));
+      assert.equal(live.get('a', null), undefined);
+      for (const key of found) assert(live.get('a', key), String(key));
+      for (const key of refused) assert.throws(() => live.get('a', key), { name: 'TypeError', message: /takes/ });
+    }
+    for (const key of [7, [7]]) assert.throws(() => live.get('b', key), /k, v/);
+  });
+
+  test('distinct keys stay apart, or the error advises a cast', async () => {
+    await play(replace('numeric', '0', '1', '10', '0.1', '0.01', '-1', 'NaN'));
+    await play(replace('json', '1', '"1"', 'true', '"true"', '[1]', '{"1":1}'));
+    assert.deepEqual([1, '1'].map((key) => live.get('a', key).k), [1, '1']);
+    const watch = live.watch();
+    await watch.next();
+    send(part(replace('json', 'null', null)));
+    await assert.rejects(watch.next(), /cast its jsonb to text/);
+  });
+
+  test('rows and changes are printed as typed values', async () => {
+    for (const [type, k] of [['float', 'NaN'], ['float', '-Infinity'], ['bytes', 'AQI=']]) {
+      await play(replace(type, k));
+      const [change] = await next(live.watch());
+      assert.equal(JSON.stringify(change.after), JSON.stringify({ k, v: 'x' }));
+      assert.equal(JSON.parse(JSON.stringify(change)).key, k);
+    }
+    await play({ ...replace('int64', 1), name: 'toJSON' });
+    assert.equal(JSON.stringify(live.rows('a')), '[{"k":"1","toJSON":"x"}]');
+  });
+
+  test('return ends a watch that is waiting', async () => {
+    const done = { value: undefined, done: true };
+    const [early, late] = [live.watch(), live.watch()];
+    assert.deepEqual(await Promise.all([early.next(), early.return()]), [done, done]);
+    await play(replace('int32'));
+    await late.next();
+    assert.deepEqual(await Promise.all([late.next(), late.return()]), [done, done]);
   });
 
   test('every view needs a key', () => {

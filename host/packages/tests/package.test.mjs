@@ -108,10 +108,12 @@ describe('a scripted program', () => {
 
   test('a batch and its changes can be printed as JSON', async () => {
     const columns = [{ name: 'n', type: 'int64' }, { name: 'toJSON', type: { array: 'int64' } }];
-    const group = { view: 'v', timestamp: '7', columns, diffs: [1], values: [['9007199254740993'], ['[1]']] };
+    columns.push({ name: 'f', type: 'float' }, { name: 'b', type: 'bytes' });
+    const group = { view: 'v', timestamp: '7', columns, diffs: [1], values: [['9007199254740993'], ['[1]'], ['NaN'], ['AQ==']] };
     Object.assign(process.env, { SCRIPT: 'batch; end', GROUP: JSON.stringify(group) });
     const [batch] = (await outcome({ views })).batches;
-    const changes = [{ view: 'v', timestamp: '7', diff: 1, row: { n: '9007199254740993', toJSON: ['1'] } }];
+    const row = { n: '9007199254740993', toJSON: ['1'], f: 'NaN', b: { type: 'Buffer', data: [1] } };
+    const changes = [{ view: 'v', timestamp: '7', diff: 1, row }];
     assert.equal(JSON.stringify(batch.changes), JSON.stringify(changes));
     assert.deepEqual(JSON.parse(JSON.stringify(batch)), { first: true, replace: [], changes, frontier: '1', token: 't' });
     assert.equal(batch.changes[0].row.n, 2n ** 53n + 1n);

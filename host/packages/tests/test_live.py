@@ -10,9 +10,12 @@ import tempfile
 import time
 import unittest
 from contextlib import suppress
+from datetime import UTC, datetime
+from decimal import Decimal
 from pathlib import Path
 from unittest import mock
 from urllib.parse import urlsplit
+from uuid import UUID
 
 from mz_wasm_sink import LiveView, RowChange, SubscribeError
 
@@ -153,7 +156,7 @@ class ScriptedProgram(unittest.TestCase):
 
     def test_there_are_no_rows_before_the_first_snapshot(self):
         live = self.start()
-        self.assertRaises(TimeoutError, live.wait, 0)
+        self.assertRaisesRegex(TimeoutError, "no snapshot after 0 s", live.wait, 0)
         self.assertRaises(TimeoutError, asyncio.run, asyncio.wait_for(live.wait_async(), 0.01))
         self.assertRaisesRegex(RuntimeError, "wait for", live.get, "a", 1)
         self.assertEqual(live.staleness, math.inf)
@@ -179,6 +182,60 @@ class ScriptedProgram(unittest.TestCase):
                 self.send(self.part(changes, first=True, last=True, replace=replace))
                 for read, *arguments in [(next, watch), (live.wait,), (live.rows, "b")]:
                     self.assertRaisesRegex(SubscribeError, "key-violation", read, *arguments)
+                self.assertEqual(live.staleness, math.inf)
+
+    def replace(self, kind, *keys):
+        changes = [["a", 1, key, "x"] for key in keys]
+        return {"first": True, "last": True, "replace": ["a"], "types": (kind, "text"), "changes": changes}
+
+    def test_a_key_of_another_type_is_deleted_and_then_inserted(self):
+        watch = self.start().watch()
+        self.play(self.replace("json", "1"))
+        next(watch)
+        for parts, expected in [
+            ([("json", "true")], [("1", False), ("True", True)]),
+            ([("text", "1")], [("True", False), ("'1'", True)]),
+            ([("int32", 1)], [("'1'", False), ("1", True)]),
+            ([("numeric", "1"), ("numeric",)], [("1", False)]),
+        ]:
+            self.play(*(self.replace(*part) for part in parts))
+            self.assertEqual([(repr(it.key), bool(it.after)) for it in next(watch)], expected)
+
+    def test_get_refuses_a_key_that_no_row_can_have(self):
+        live, uuid, time = self.start(), UUID(int=1), datetime(2020, 1, 1, tzinfo=UTC)
+        for kind, wire, found, refused in [
+            ("int32", 7, [7, (7,), [7]], ["7", 7.5, True, (), (7, 7)]),
+            ("uuid", str(uuid), [uuid], [str(uuid)]),
+            ("numeric", "0.1", [Decimal("0.10")], [0.1, "0.1"]),
+            ("bytes", "AA==", [b"\0", bytearray(1)], ["AA=="]),
+            ("timestamptz", "2020-01-01T00:00:00Z", [time], [time.replace(tzinfo=None), str(time)]),
+            ("date", "+015000-01-01", ["+015000-01-01"], [time]),
+            ({"array": "int32"}, "[7]", [[7], (7,)], [7, ["7"]]),
+        ]:
+            self.play(self.replace(kind, wire))
+            self.assertIsNone(live.get("a", None))
+            for key in found:
+                self.assertIsNotNone(live.get("a", key), key)
+            for key in refused:
+                self.assertRaisesRegex(TypeError, "takes", live.get, "a", key)
+        for key in (7, (7,)):
+            self.assertRaisesRegex(TypeError, "k, v", live.get, "b", key)
+
+    def test_jsonb_keys_that_python_takes_for_equal_advise_a_cast(self):
+        live = self.start()
+        self.send(self.part(**self.replace("json", "1", "true")))
+        self.assertRaisesRegex(SubscribeError, "cast its jsonb to text", live.wait, 60)
+
+    def test_garbage_collection_ends_the_program(self):
+        self.steps = self.frontier = 0
+        self.live = LiveView("a", key="k")
+        self.play(self.replace("int32", 1))
+        pid, deadline = int((self.records / "pid").read_text()), time.monotonic() + 60
+        del self.live
+        with self.assertRaises(ProcessLookupError):
+            while time.monotonic() < deadline:
+                os.kill(pid, 0)
+                time.sleep(0.005)
 
     def test_keys_and_rows_are_compared_by_value(self):
         for kind, key in [("float", "NaN"), ("numeric", "NaN"), ("json", '{"a":[1]}')]:

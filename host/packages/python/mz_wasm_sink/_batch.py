@@ -75,6 +75,7 @@ class _Group:
         self.timestamp = int(group["timestamp"])
         self.diffs = decode_column("int64", group["diffs"], payload)
         self.names = [column["name"] for column in group["columns"]]
+        self.types = [column["type"] for column in group["columns"]]
         self.columns = [
             decode_column(column["type"], values, payload)
             for column, values in zip(group["columns"], group["values"], strict=True)
@@ -110,6 +111,12 @@ class _Changes(Sequence[Change]):
 
     def __repr__(self) -> str:
         return repr(self._list)
+
+
+def column_types(batch: Batch) -> dict[str, dict[str, Any]]:
+    """Returns the types by view and column, for the views that have changes in a batch."""
+    assert isinstance(batch.changes, _Changes)
+    return {group.view: dict(zip(group.names, group.types)) for group in batch.changes._groups}
 
 
 def decode_batch(message: dict[str, Any], payload: memoryview) -> Batch:

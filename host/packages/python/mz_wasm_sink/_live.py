@@ -6,13 +6,14 @@ import os
 import time
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from threading import Lock, Thread
 from typing import Any, Self
-from weakref import WeakSet
+from weakref import WeakSet, finalize, proxy
 
 from ._error import SubscribeError
-from ._rows import Row, RowChange, Table, Transaction, hashable, merge
+from ._keys import lookup_key
+from ._rows import Row, RowChange, Table, Transaction, for_consumer, merge
 from ._subscription import Key, as_list, subscribe
 
 
@@ -21,7 +22,7 @@ class LiveView:
 
     Readers see all views at one complete timestamp, and must not modify the rows. It retries
     without end during an outage, and serves the last rows meanwhile. After any other failure, its
-    methods raise that SubscribeError. All methods are thread-safe.
+    methods raise that SubscribeError. All methods are thread-safe. Garbage collection closes it.
 
     Args:
         views: Tables, sources or views, which are read at the same timestamps.
@@ -48,6 +49,7 @@ class LiveView:
         if self._keys.keys() != set(names) or not all(self._keys.values()):
             raise SubscribeError("arguments", "`key` must name columns for each view, and no other")
         self._tables: dict[str, Table] = {view: {} for view in names}
+        self._types: dict[str, dict[str, Any]] = {view: {} for view in names}
         self._frontier: int | None = None
         self._error: Exception | None = None
         self._has_ended = False
@@ -64,12 +66,19 @@ class LiveView:
             idle_interval=idle_interval,
             retry_forever=True,
         )
-        Thread(target=self._run, name="mz-wasm-sink", daemon=True).start()
+        finalize(self, self._subscription.close)
+        Thread(target=_follow, args=[proxy(self)], name="mz-wasm-sink", daemon=True).start()
 
     def wait(self, timeout: float | None = None) -> None:
         """Waits for the first snapshot. Raises TimeoutError after `timeout` seconds."""
         self._check_process()
-        self._ready.result(timeout)
+        try:
+            self._ready.result(timeout)
+        except TimeoutError:
+            raise TimeoutError(
+                f"the LiveView has no snapshot after {timeout} s; wait longer for a large view,"
+                " or see standard error for connection errors"
+            ) from None
         self._check_readable()
 
     async def wait_async(self) -> None:
@@ -79,10 +88,13 @@ class LiveView:
         self._check_readable()
 
     def get(self, view: str, key: Any) -> Row | None:
-        """Returns the row with this key, which is a tuple if it has several columns."""
+        """Returns the row with this key, which is a tuple if it has several columns.
+
+        Raises TypeError for a wrong number of values, or a value of another type than its column's.
+        """
         with self._locked():
             self._check_readable()
-            return self._tables[view].get(hashable(key))
+            return self._tables[view].get(lookup_key(self._keys[view], self._types[view], key))
 
     def rows(self, view: str) -> list[Row]:
         """Returns all rows of a view, in no particular order."""
@@ -103,8 +115,10 @@ class LiveView:
 
     @property
     def staleness(self) -> float:
-        """The seconds from `frontier` to now, or infinity before the first snapshot."""
-        return math.inf if self._frontier is None else max(0, time.time() - self._frontier / 1000)
+        """The seconds from `frontier` to now, or infinity whenever a read would raise an error."""
+        if self._frontier is None or self._error or os.getpid() != self._pid:
+            return math.inf
+        return max(0, time.time() - self._frontier / 1000)
 
     def watch(self) -> "Watch":
         """Returns an iterator over lists of changes, of which the first inserts all current rows."""
@@ -169,6 +183,7 @@ class LiveView:
                 changes = transaction.changes() if changes is None else changes
                 merge(watch._pending, changes)
             transaction.commit()
+            self._types |= transaction.types
             self._frontier = frontier
             self._notify()
 
@@ -183,7 +198,7 @@ class Watch:
     """The iterator that `LiveView.watch` returns, for `for` and `async for`.
 
     Each list of changes leads from one complete timestamp to a later one. For a slow consumer, the
-    changes of each key are merged. Only the first list can be empty.
+    changes of each key are merged. Deletes come first. Only the first list can be empty.
     """
 
     def __init__(self, live: LiveView) -> None:
@@ -216,8 +231,8 @@ class Watch:
         live = self._live
         with live._locked():
             if self._pending:
-                changes, self._pending = list(self._pending.values()), {}
-                return changes
+                changes, self._pending = self._pending.values(), {}
+                return for_consumer(changes, live._keys)
             if live._error:
                 live._check_readable()
             if self not in live._watches and live._frontier is not None:
@@ -234,6 +249,12 @@ class Watch:
             if self._changed.done():
                 self._changed = _signal()
             return self._changed
+
+
+def _follow(live: LiveView) -> None:
+    """Updates a live view through a weak proxy, so that the thread does not keep it alive."""
+    with suppress(ReferenceError):
+        LiveView._run(live)
 
 
 def _signal() -> Future[None]:
