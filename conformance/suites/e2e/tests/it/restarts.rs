@@ -166,7 +166,7 @@ async fn sigterm_commits_what_is_in_flight_and_ends_with_0() {
         .await
         .unwrap();
     let written = world.now(&table).await.unwrap();
-    world.faulted(1, &mut host).await.unwrap();
+    world.held(1, &mut host).await.unwrap();
     let during = world.target.committed().await.unwrap().unwrap();
     assert!(during.frontier <= written, "the write was not held up");
     host.terminate().unwrap();
