@@ -12,6 +12,7 @@ mod allocator;
 mod commands;
 mod format;
 mod help;
+mod misplaced_url;
 mod output;
 mod progress;
 mod reader;
@@ -157,7 +158,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let matches = help::grouped(Arguments::command()).try_get_matches();
+    let mut command = help::grouped(Arguments::command());
+    let matches = command.try_get_matches_from_mut(std::env::args_os());
+    let matches = matches.map_err(misplaced_url::hidden);
     let matches = matches.unwrap_or_else(|error| help::explained(error).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     signals::survive_long_files();
@@ -170,6 +173,12 @@ fn main() -> ExitCode {
         Command::Serve(serve) => serve.log_format,
         _ => LogFormat::Text,
     };
+    if let Err(error) = misplaced_url::check(&command, &matches) {
+        // No command has started the log, so this is text in every format.
+        output::error(&error);
+        return error.exit_code();
+    }
+    drop(command);
     let result = match arguments.command {
         Command::Run(arguments) => {
             allocator::share_arena();

@@ -48,6 +48,25 @@ fn output_that_cannot_be_written_is_an_error() {
 }
 
 #[test]
+fn a_url_in_place_of_a_name_is_never_printed() {
+    let (database, webhook) = ("postgres://u:hunter2@h/d", "https://h/hunter2");
+    for (arguments, advice) in [
+        (&["run", "postgres", database][..], "--to"),
+        (&["run", "webhook", webhook], "--to"),
+        (&["check", database], "--to"),
+        (&["check", webhook], "--to"),
+        (&["dlq", "list", database], "--server"),
+        (&["tail", database, "orders"], "--url"),
+        (&[database], "--to"),
+    ] {
+        let output = program(arguments).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        let text = String::from_utf8(output.stderr).unwrap();
+        assert!(text.contains(advice) && !text.contains("hunter2"), "{text}");
+    }
+}
+
+#[test]
 fn the_version_names_the_release_and_the_commit() {
     let mut expected = format!("mz-wasm-sink {}", env!("CARGO_PKG_VERSION"));
     let head = Command::new("git")
