@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use mz_sink_core::message::Message;
+use mz_sink_core::message::{Audience, Message};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::last_failure::LastFailure;
 use serde_json::json;
@@ -12,10 +12,10 @@ use crate::format::{DurationStyle, duration};
 use crate::output::{self, one_line};
 use crate::reader;
 
-pub(super) fn print(failure: Option<LastFailure>, as_json: bool) -> Result<(), Failure> {
+pub(super) fn print(failure: Option<LastFailure>, as_json: bool, audience: &Audience) -> Result<(), Failure> {
     output::print(&match failure {
         _ if as_json => output::json(&format!("{}\n", json!(failure))),
-        Some(failure) => text(&failure),
+        Some(failure) => text(&failure, audience),
         None => {
             "no failure is recorded for this sink with these settings. Only failed calls of the \
  component and errors of sources are kept; other errors are in the log\n"
@@ -31,14 +31,14 @@ fn when(time: u64) -> String {
     format!("{} ({ago} ago)", output::time(time))
 }
 
-fn text(failure: &LastFailure) -> String {
+fn text(failure: &LastFailure, audience: &Audience) -> String {
     let recovered = failure.recovered_at.map_or("not yet".into(), when);
     let error = Message::parse(&failure.message).append(format!(" ({})", failure.code));
     let mut rows = vec![
         ("failed", when(failure.time)),
         ("recovered", recovered),
         ("call", one_line(&failure.call)),
-        ("error", reader::line(&error, &reader::audience())),
+        ("error", reader::line(&error, audience)),
     ];
     if let Some(origin) = &failure.origin {
         rows.push(match &failure.method {

@@ -74,7 +74,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     if arguments.failure {
         let failure = mz_sink_runtime::last_failure::read(&config)?;
-        return last_failure::print(failure, arguments.json);
+        return last_failure::print(failure, arguments.json, &reader::audience());
     }
     block_on(async {
         let deployment = Deployment::load(&component, config, None).await?;
@@ -140,7 +140,8 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         return Err(Failure::usage("arguments", text).advise("on a server, use `verify` instead"));
     }
     if arguments.failure {
-        return last_failure::print(sink.last_failure()?, arguments.json);
+        let audience = sink.selector.audience();
+        return last_failure::print(sink.last_failure()?, arguments.json, &audience);
     }
     loop {
         let (worker, mut details) = (sink.status()?, sink.details());
@@ -170,7 +171,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
             rows.extend(stale::row(&stale));
             rows.extend(verification::row(verified.as_ref()));
             rows.extend(worker.epoch.map(|epoch| ("epoch", epoch.to_string())));
-            rows.extend(worker_rows(&worker, &Audience::default()));
+            rows.extend(worker_rows(&worker, &sink.selector.audience()));
             let letters = letters.map_or_else(|it| format!("unknown: {it}"), |it| it.to_string());
             rows.push(("dead letters", one_line(&letters)));
             table(&rows)

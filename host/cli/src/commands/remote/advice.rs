@@ -15,7 +15,7 @@ pub struct Selector {
 
 impl Selector {
     /// The server has already worded the settings for its tenants.
-    fn audience(&self) -> Audience {
+    pub fn audience(&self) -> Audience {
         Audience {
             server: self.options.clone(),
             ..Audience::of_named(Form::File, &self.name)

@@ -64,7 +64,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             rest.extend_from_slice(&piece);
             while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<_> = rest.drain(..=end).collect();
-                show(&String::from_utf8_lossy(&line), arguments.json)?;
+                show(&String::from_utf8_lossy(&line), arguments)?;
             }
         }
     })
@@ -80,22 +80,52 @@ fn one(mut processes: Vec<Process>) -> Result<Process, Failure> {
 }
 
 /// Shows a line of the stream, if it has a line of the log.
-fn show(line: &str, is_json: bool) -> Result<(), Failure> {
+fn show(line: &str, arguments: &Arguments) -> Result<(), Failure> {
     let Some(data) = line.strip_prefix("data:") else {
         return Ok(());
     };
-    if is_json {
+    if arguments.json {
         return output::print(&output::json(&format!("{}\n", data.trim())));
     }
     let text = match serde_json::from_str::<Line>(data) {
-        Ok(line) => format!(
-            "{} {:5} {}{}",
-            output::time(line.time),
-            line.level.to_ascii_uppercase(),
-            line.sink.map(|sink| sink + ": ").unwrap_or_default(),
-            line.text
-        ),
+        Ok(line) => text(line, &arguments.place),
         Err(_) => format!("lines skipped: {}", data.trim()),
     };
     output::print(&format!("{}\n", one_line(&text)))
+}
+
+/// The commands in a sink's line get the arguments that select the sink and its process.
+fn text(line: Line, place: &ProcessArguments) -> String {
+    let text = match line.sink {
+        Some(sink) => format!("{sink}: {}", place.selector(&sink).qualify_text(&line.text)),
+        None => line.text,
+    };
+    let level = line.level.to_ascii_uppercase();
+    format!("{} {level:5} {text}", output::time(line.time))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_in_a_line_selects_its_sink_and_server() {
+        let place = ProcessArguments {
+            url: Some("https://h".into()),
+            token_env: super::super::TOKEN_VARIABLE.into(),
+            ca_file: None,
+            socket: None,
+        };
+        let line = Line {
+            time: 0,
+            level: "warn".into(),
+            sink: Some("a/s".into()),
+            text: "it failed; run `mz-wasm-sink pause` and `mz-wasm-sink resume a/s`".into(),
+        };
+        assert_eq!(
+            text(line, &place),
+            "1970-01-01T00:00:00.000Z WARN  a/s: it failed; run `mz-wasm-sink pause a/s --server \
+             https://h` and `mz-wasm-sink resume a/s --server https://h`"
+        );
+    }
 }
