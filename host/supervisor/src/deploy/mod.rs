@@ -211,10 +211,13 @@ impl Deployer {
         }
         // The sink has been rolled back, so a snapshot would be one of the previous version.
         let advice = if cause.advises_snapshot {
-            ". To keep such a change, run `mz-wasm-sink pause`, deploy again, and run `mz-wasm-sink \
-             resnapshot` (which needs the operator or a recovery token) and `mz-wasm-sink resume`"
+            format!(
+                ". To keep such a change, run `mz-wasm-sink pause {name}`, deploy again, and run \
+                 `mz-wasm-sink resnapshot {name}` (which needs the operator or a recovery token) and \
+                 `mz-wasm-sink resume {name}`"
+            )
         } else {
-            ""
+            String::new()
         };
         let text = format!(
             "the sink failed to start, so {undone}: {} ({}){advice}",

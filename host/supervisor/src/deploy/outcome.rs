@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use mz_sink_admin::{Fleet, Name, Problem, Record, Status};
 use mz_sink_config::tenants::TenantSink;
-use mz_sink_core::message::{Message, Part};
+use mz_sink_core::message::{Audience, Message, Part};
 use mz_sink_health::Activity;
+use mz_sink_runtime::escape::one_line;
 use tokio::time::{Instant, sleep};
 
 use crate::lifecycle::{PROBATION, PROBATION_RETRIES};
@@ -21,12 +22,19 @@ pub(super) struct StartError {
 }
 
 impl StartError {
-    fn new(problem: Problem, message: &Message) -> Self {
+    fn new(mut problem: Problem, message: &Message) -> Self {
         let is_snapshot =
             |it: &Part| matches!(it, Part::Command { name, .. } if *name == "resnapshot");
+        let advises_snapshot = message.parts().any(is_snapshot);
+        if advises_snapshot {
+            // After the rollback, that remedy would take a snapshot of the previous version.
+            let layout = message.layout(&Audience::default());
+            let clauses = [vec![layout.summary], layout.details].concat();
+            problem.detail = one_line(&clauses.join("; "));
+        }
         Self {
             problem,
-            advises_snapshot: message.parts().any(is_snapshot),
+            advises_snapshot,
         }
     }
 }
@@ -150,11 +158,14 @@ mod tests {
     }
 
     #[test]
-    fn advice_to_take_a_snapshot_is_found_in_the_message() {
+    fn advice_to_take_a_snapshot_is_found_and_removed() {
         let record = Record::new("acme/a".parse().expect("a name"), "acme.a".into(), false);
         let message = Message::new("it changed").advise_with("run {}", [command("resnapshot")]);
         record.rollout_failed_with(1, "own", "any text", message);
-        let outcome = judge(&record, 1, false);
-        assert!(matches!(outcome, Some(Err(it)) if it.advises_snapshot));
+        let expected = StartError {
+            problem: Problem::conflict("own", "it changed"),
+            advises_snapshot: true,
+        };
+        assert_eq!(judge(&record, 1, false), Some(Err(expected)));
     }
 }
