@@ -1,5 +1,6 @@
 //! Operator commands that rewrite a sink's checkpoint.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use mz_sink_core::admission;
@@ -19,19 +20,32 @@ use crate::random_seed;
 /// settings. Returns a summary.
 ///
 /// # Errors
-/// Returns an error if nothing is committed yet or the checkpoint cannot be written.
+/// Returns an error if there is no checkpoint or it cannot be written.
 pub async fn request_snapshot(
     deployment: &Deployment,
     views: &[String],
 ) -> Result<String, Failure> {
     let policy = schema_policy(&deployment.config, &deployment.inspection);
+    // Errors advise this command also if the first snapshot has failed, and then it has nothing to write.
+    let is_pending = AtomicBool::new(false);
     let asked = update(deployment, |stored, configured| {
         let found = parse(deployment, stored)?;
-        let requested = accept_changes(&found, &configured, views, operator())?;
+        let requested = accept_changes(&found, &configured, views, operator());
+        let is_known = |name: &String| configured.iter().any(|view| view.name == *name);
+        let is_uncommitted = matches!(requested, Err(SteerError::NothingCommitted));
+        is_pending.store(is_uncommitted && views.iter().all(is_known), Ordering::Relaxed);
+        let requested = requested?;
         admission::admit_snapshots(&requested, &policy)?;
         Ok(requested)
     });
-    Ok(snapshot_summary(deployment, &asked.await?))
+    match asked.await {
+        Err(_) if is_pending.load(Ordering::Relaxed) => Ok(
+            "nothing is committed in the target yet, so the sink takes its first snapshot again when \
+             it is started"
+                .into(),
+        ),
+        asked => Ok(snapshot_summary(deployment, &asked?)),
+    }
 }
 
 /// Moves the sink to the environment that the configuration leads to, and requests a snapshot of all
@@ -112,6 +126,9 @@ async fn update_with(
         SteerFailure::Steer(SteerError::Refused(cause)) => session_failure(&cause.clone().into()),
         SteerFailure::Steer(SteerError::NeedsAllViews(_)) => {
             Failure::failed_with("component-changed", error.message())
+        }
+        SteerFailure::Steer(SteerError::NothingCommitted) => {
+            Failure::failed_with("checkpoint", error.message()).advise("start the sink")
         }
         SteerFailure::Write(cause) => write_failure(cause),
         _ => Failure::failed_with("checkpoint", error.message()),

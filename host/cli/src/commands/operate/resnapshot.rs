@@ -33,7 +33,7 @@ pub struct Arguments {
 /// Asks for a new snapshot.
 ///
 /// # Errors
-/// When nothing is committed yet, or the checkpoint cannot be written.
+/// When there is no checkpoint, or it cannot be written.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
     let what = match &arguments.view[..] {
