@@ -12,6 +12,7 @@ use std::env;
 use std::path::PathBuf;
 
 use mz_sink_config::{CheckpointStore, Config};
+use mz_sink_core::message::shell_word;
 use mz_sink_core::owner::{Hex, Owner};
 use mz_sink_core::recovery::Runner;
 
@@ -269,6 +270,7 @@ impl<'a> Home<'a> {
             let reads_same = it.component == own.component && it.objects == own.objects;
             (it.sink_id == own.sink_id || reads_same) && it.ledger.iter().all(|it| it.exists())
         });
+        similar.retain(|it| it.path == found.path || !it.has_never_committed());
         // Besides this sink, only the latest one is named.
         similar.sort_by_cached_key(|it| {
             let modified = it.path.metadata().and_then(|it| it.modified()).ok();
@@ -286,16 +288,29 @@ impl<'a> Home<'a> {
                 Some(store) if it.path == found.path => {
                     format!(". This sink last ran with checkpoint.store = {store:?}")
                 }
-                Some(store) => format!(
-                    ". A similar sink has run on this machine; to continue it instead, use \
-                     a file or --set with sink_id = {id:?} and checkpoint.store = {store:?}"
-                ),
+                Some(store) => {
+                    let store = shell_word(&format!("checkpoint.store={store}"));
+                    let flags = format!("--sink-id {} --set {store}", shell_word(id));
+                    if it.target == own.target {
+                        format!(
+                            ". A similar sink has run on this machine; to continue it instead, pass \
+                             {flags}"
+                        )
+                    } else {
+                        format!(
+                            ". A similar sink has run on this machine with another URL or other \
+                             settings. Continuing it sends no existing rows, so pass {flags} only if \
+                             the receiver is the same, as after rotating a token"
+                        )
+                    }
+                }
                 None if *id == own.sink_id => {
                     ". A sink with this id has run on this machine with a different target".into()
                 }
                 None => format!(
                     ". A similar sink has run on this machine; to continue it instead, use its \
-                     target and sink_id = {id:?}"
+                     target and pass --sink-id {}",
+                    shell_word(id)
                 ),
             }
         };

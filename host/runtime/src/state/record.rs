@@ -7,6 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::provenance::Resolution;
+use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::owner::{Hex, Owner};
 use mz_sink_core::types::View;
 use serde::{Deserialize, Serialize};
@@ -93,6 +94,15 @@ impl Record {
 
     pub(super) fn checkpoint_file(&self) -> Option<&Path> {
         Some(Path::new(self.checkpoint.as_ref()?.strip_prefix("file:")?))
+    }
+
+    /// Whether its checkpoint file shows that there is nothing to continue.
+    pub(super) fn has_never_committed(&self) -> bool {
+        let text = self.checkpoint_file().and_then(|it| fs::read_to_string(it).ok());
+        // The first line is the file's header.
+        let stored = text.as_deref().and_then(|it| it.lines().nth(1));
+        let found = stored.and_then(|it| Checkpoint::parse(it, &self.sink_id).ok());
+        found.is_some_and(|it| it.frontier.is_none())
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {

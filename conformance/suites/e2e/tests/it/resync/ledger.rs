@@ -119,6 +119,7 @@ async fn a_sink_that_has_lost_its_checkpoint_refuses_to_start_afresh() {
     let mut host = site.start(&format!("{run}?token=2"));
     logged(&mut host, "A similar sink", 1).await;
     assert!(host.output().contains(&checkpoint));
+    assert!(host.output().contains("pass --sink-id "));
     host.terminate().unwrap();
     host.end(PATIENCE).await.unwrap();
 
