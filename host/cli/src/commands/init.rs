@@ -2,8 +2,9 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use mz_sink_core::message::shell_word;
 use mz_sink_runtime::check::CheckOptions;
 use mz_sink_runtime::scaffold::{self, Request, SourceObject, split_key};
 use mz_sink_runtime::{Builtin, Deployment, Failure, dead_letters, load, verify};
@@ -135,17 +136,23 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         ..CheckOptions::default()
     };
     let checked = check::print(&sink, derived.config, options, false);
-    let next = if checked.is_ok() {
-        "Start the sink with: mz-wasm-sink run"
-    } else {
-        "Fix the errors, then run: mz-wasm-sink check"
-    };
-    if path.as_os_str() == load::CONFIG_FILE {
-        output::print(&format!("{next}\n"))?;
-    } else {
-        output::print(&format!("{next} --config {}\n", path.display()))?;
-    }
+    let variable = preset.credential.as_ref().map(|(variable, _)| *variable);
+    output::print(&next_step(checked.is_ok(), variable, path))?;
     checked
+}
+
+/// The last line. `variable` must hold the password that is not in the file.
+fn next_step(has_passed: bool, variable: Option<&str>, path: &Path) -> String {
+    let mut line: String = match (has_passed, variable) {
+        (true, None) => "Start the sink with: mz-wasm-sink run".into(),
+        (true, Some(name)) => format!("Set {name}, then start the sink with: mz-wasm-sink run"),
+        (false, None) => "Fix the errors, then run: mz-wasm-sink check".into(),
+        (false, Some(name)) => format!("Fix the errors, set {name}, then run: mz-wasm-sink check"),
+    };
+    if path.as_os_str() != load::CONFIG_FILE {
+        line += &format!(" --config {}", shell_word(&path.to_string_lossy()));
+    }
+    line + "\n"
 }
 
 fn ask_key(source: &SourceObject) -> Result<Vec<String>, Failure> {
@@ -158,4 +165,17 @@ fn ask_key(source: &SourceObject) -> Result<Vec<String>, Failure> {
         return Ok(Vec::new());
     }
     Ok(split_key(response.trim_end_matches(','), &source.columns()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_step_can_be_pasted() {
+        assert_eq!(
+            next_step(true, Some("A"), Path::new("my conf/r.toml")),
+            "Set A, then start the sink with: mz-wasm-sink run --config 'my conf/r.toml'\n"
+        );
+    }
 }
