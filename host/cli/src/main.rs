@@ -248,9 +248,11 @@ fn main() -> ExitCode {
 
 /// Tells the user why the program ends, in a form that fits the log.
 fn report(error: &Failure, format: LogFormat) {
-    let (code, text) = (error.code(), error.text());
     match format {
         LogFormat::Text => output::error(error),
-        LogFormat::Json => tracing::error!(code = %code, "{}", output::one_line(text)),
+        LogFormat::Json => {
+            let line = reader::line(error.message(), &error.audience());
+            tracing::error!(code = %error.code(), "{line}");
+        }
     }
 }
