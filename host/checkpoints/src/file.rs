@@ -85,19 +85,25 @@ impl<D: Disk> FileCheckpoint<D> {
         let decoded = content.map(|content| format::decode(&content));
         decoded.transpose().map_err(|problem| {
             let shown = self.path.display();
+            let restore = if self.beside(".previous").exists() {
+                format!("replace it with {shown}.previous to resend the changes since then, or ")
+            } else {
+                String::new()
+            };
+            let remedy = format!(
+                "{restore}delete it to start again with a snapshot. If the next start then fails, \
+                 follow its advice"
+            );
             SinkError::Store(match problem {
-                Problem::Foreign => {
-                    format!("{shown} is not a checkpoint; name another file in checkpoint.store")
-                }
+                Problem::Foreign => format!(
+                    "{shown} is not a checkpoint, so no command overwrites it; name another file in \
+                     checkpoint.store. If it was this sink's checkpoint, {remedy}"
+                ),
                 Problem::Newer(format) => format!(
                     "{shown} has format {format}, which is newer than this version; run the \
                      version that wrote it, or a newer one"
                 ),
-                Problem::Damaged => format!(
-                    "{shown} was edited or is corrupt; replace it with {shown}.previous to resend \
-                     the changes since then, or delete it to start again with a snapshot. If the \
-                     next start then fails, follow its advice"
-                ),
+                Problem::Damaged => format!("{shown} was edited or is corrupt; {remedy}"),
             })
         })
     }

@@ -147,6 +147,7 @@ async fn a_file_that_cannot_be_used_is_refused_and_left_as_it_is() {
             "or delete it to start again with a snapshot",
         ),
         (String::new(), "was edited or is corrupt"),
+        ("garbage\n".into(), "previous to resend the changes"),
         (
             good.replace("checkpoint 1 ", "checkpoint 7 "),
             "has format 7",

@@ -34,7 +34,9 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Print the stored checkpoint verbatim, even if it is corrupt.
+    /// Print the stored checkpoint verbatim, even if the sink cannot resume from it.
+    ///
+    /// A corrupt checkpoint file is refused. Copy the file instead.
     Export {
         #[command(flatten)]
         sink: ChosenSink,
@@ -63,8 +65,11 @@ enum Command {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Discard the sink's progress, for example if the checkpoint is corrupt. The sink restarts
-    /// with a snapshot of every view, which replaces the rows in the target.
+    /// Discard the sink's progress, for example if it cannot resume from its checkpoint. The sink
+    /// restarts with a snapshot of every view, which replaces the rows in the target.
+    ///
+    /// A corrupt checkpoint file is never overwritten. Replace it with its `.previous` file, or
+    /// delete it first.
     Reset {
         #[command(flatten)]
         sink: ChosenSink,
