@@ -56,7 +56,7 @@ fn describe(error: &SessionError) -> String {
         SessionError::KeyViolation { object, .. } | SessionError::TooManyDuplicates(object) => {
             format!(
                 "{object} has several rows with the same key; remove the key, or make it unique and \
-             subscribe without the token"
+                 start a new subscription"
             )
         }
         // A token is checked before the session starts, so this is the one that it would write.

@@ -24,7 +24,7 @@ pub(crate) fn encode(checkpoint: &str) -> String {
 /// Returns the checkpoint for a subscription to `views`.
 pub(crate) fn decode(token: &str, views: &[&str]) -> Result<String, Error> {
     let refuse = |problem: &str| {
-        let message = format!("the token {problem}; subscribe without it for a new snapshot");
+        let message = format!("the token {problem}; start without it for a new snapshot");
         Error::new(Kind::Token, message)
     };
     let unknown = || refuse("has a format that this version does not know");

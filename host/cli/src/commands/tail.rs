@@ -172,6 +172,9 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
             "a duplicated key can appear as an update or a delete; add --resumable to detect it"
         );
     }
+    // Materialize refuses an unknown key column without naming the others.
+    let names = Vec::from_iter(columns.iter().flatten().map(|it| it.name.clone()));
+    let has_unknown_key = !names.is_empty() && key.iter().any(|it| !names.contains(it));
     let live = Live::new(LiveConfig {
         of,
         columns,
@@ -186,7 +189,12 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     let spill =
         SpillFiles::open(arguments.spill_dir()).map_err(|e| live_failure(LiveFailure::Spill(e)))?;
     let shown = mz_sink_driver::tail(source, live, Arc::new(spill), show, shutdown).await;
-    shown.map_err(live_failure)
+    shown.map_err(|error| match live_failure(error) {
+        failure if has_unknown_key => {
+            failure.advise(format!("choose the key from {}", names.join(", ")))
+        }
+        failure => failure,
+    })
 }
 
 fn live_failure(error: LiveFailure) -> Failure {

@@ -44,7 +44,8 @@ pub struct Arguments {
     /// Count the rows in the target. This reads every row.
     #[arg(long)]
     rows: bool,
-    /// Show the last failure, with the target's response and the sink's trace. These can quote rows.
+    /// Show the last failure, with the target's response and the sink's trace. These can quote rows,
+    /// and a response can echo the request's path, with any token in it.
     #[arg(long, conflicts_with_all = ["rows", "watch"])]
     failure: bool,
     /// Refresh every two seconds until interrupted.

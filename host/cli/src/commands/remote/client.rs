@@ -8,7 +8,7 @@ use mz_sink_admin::recovery::CommandError;
 use mz_sink_connect::tls::CaFile;
 use mz_sink_core::message::Message;
 use mz_sink_runtime::Failure;
-use reqwest::{Client, Method, RequestBuilder, Response};
+use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
 
 use crate::output::one_line;
@@ -120,6 +120,13 @@ impl Process {
         }
         let status = response.status();
         Err(match response.json::<CommandError>().await {
+            // The server's advice is to send a token.
+            Ok(error) if status == StatusCode::UNAUTHORIZED && self.token.is_some() => {
+                let text = format!("{} does not know this token", self.place);
+                let advice = "check the value of MZ_WASM_SINK_TOKEN, or of the variable that \
+                              --token-env names; the operator may have replaced the token";
+                refusal(error).map_message(|_| Message::new(text).advise(advice))
+            }
             Ok(error) => refusal(error),
             Err(_) => Failure::failed("http", format!("{} responded with {status}", self.place)),
         })

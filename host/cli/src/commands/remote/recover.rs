@@ -125,12 +125,9 @@ impl ServedSink {
             if failure.code() != "unknown-sink" {
                 return failure;
             }
-            let text = format!(
-                "this server does not run {}; `sinks` lists what it runs, and `kubectl get sinks` \
-                 what other pods do",
-                self.selector.name
-            );
-            Failure::usage("unknown-sink", text)
+            let Selector { name, options } = &self.selector;
+            Failure::usage("unknown-sink", format!("this server does not run {name}"))
+                .advise(format!("`mz-wasm-sink sinks{options}` lists what it runs"))
         })
     }
 

@@ -22,7 +22,7 @@ async fn a_copied_tenant_file_gives_no_access_and_fails_the_plan() {
         fixture
             .run(token, words)
             .await
-            .assert(1, &["the token is missing or unknown"]);
+            .assert(1, &["does not know this token"]);
     }
     assert!(fixture.directory.path("sinks/other/s0.toml").exists());
     let plan = format!("plan --config-dir {}", fixture.directory.path("").display());
