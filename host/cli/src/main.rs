@@ -174,8 +174,8 @@ fn main() -> ExitCode {
         _ => LogFormat::Text,
     };
     if let Err(error) = misplaced_url::check(&command, &matches) {
-        // No command has started the log, so this is text in every format.
-        output::error(&error);
+        telemetry::start(format);
+        report(&error, format);
         return error.exit_code();
     }
     drop(command);

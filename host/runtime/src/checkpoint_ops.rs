@@ -33,7 +33,10 @@ pub async fn request_snapshot(
         let requested = accept_changes(&found, &configured, views, operator());
         let is_known = |name: &String| configured.iter().any(|view| view.name == *name);
         let is_uncommitted = matches!(requested, Err(SteerError::NothingCommitted));
-        is_pending.store(is_uncommitted && views.iter().all(is_known), Ordering::Relaxed);
+        is_pending.store(
+            is_uncommitted && views.iter().all(is_known),
+            Ordering::Relaxed,
+        );
         let requested = requested?;
         admission::admit_snapshots(&requested, &policy)?;
         Ok(requested)

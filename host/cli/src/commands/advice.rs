@@ -116,7 +116,6 @@ impl<'a> Invocation<'a> {
             return Vec::new();
         }
         let (audience, mut notes) = (error.audience(), Vec::new());
-        let mut advises_snapshot = false;
         for part in error.message().remedy() {
             let note = match part {
                 Part::Setting { name, value, .. }
@@ -126,7 +125,6 @@ impl<'a> Invocation<'a> {
                     note_for(name, value.as_deref())
                 }
                 Part::Command { name, .. } => {
-                    advises_snapshot |= *name == "resnapshot";
                     if !audience.command_line(name, "").contains(HIDDEN) {
                         continue;
                     }
@@ -138,7 +136,12 @@ impl<'a> Invocation<'a> {
                 notes.push(note);
             }
         }
-        // A sink that finds a checkpoint but not its table advises a resnapshot.
+        // A sink that finds a checkpoint but not its table advises a resnapshot as the first step.
+        let advises_snapshot = matches!(
+            error.message().remedy(),
+            [Part::Text(verb), Part::Command { name: "resnapshot", .. }, ..]
+                if !verb.trim().contains(' ')
+        );
         let may_share_id =
             SHARED_ID.contains(&error.code()) || (error.is_permanent() && advises_snapshot);
         if (self.has("to") || self.has("set")) && may_share_id {
@@ -264,6 +267,20 @@ mod tests {
             let expected = format!("it failed; run `mz-wasm-sink resnapshot{selector}`");
             assert_eq!(text, expected);
             assert_eq!(notes.len(), usize::from(selector.contains(HIDDEN)));
+        }
+    }
+
+    #[test]
+    fn a_rejected_row_is_no_sign_of_a_second_sink() {
+        let words = "mz-wasm-sink run postgres --from t --to postgres://h".split(' ');
+        let matches = crate::Arguments::command().get_matches_from(words);
+        for (text, notes) in [
+            ("the table t does not exist: run", 1),
+            ("a row was rejected. Correct the row and run", 0),
+        ] {
+            let message = Message::parse(&format!("{text} `mz-wasm-sink resnapshot`"));
+            let error = Failure::needs_operator_with("sink-permanent", message);
+            assert_eq!(Invocation::new(&matches).notes(&error).len(), notes);
         }
     }
 

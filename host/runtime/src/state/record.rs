@@ -98,7 +98,9 @@ impl Record {
 
     /// Whether its checkpoint file shows that there is nothing to continue.
     pub(super) fn has_never_committed(&self) -> bool {
-        let text = self.checkpoint_file().and_then(|it| fs::read_to_string(it).ok());
+        let text = self
+            .checkpoint_file()
+            .and_then(|it| fs::read_to_string(it).ok());
         // The first line is the file's header.
         let stored = text.as_deref().and_then(|it| it.lines().nth(1));
         let found = stored.and_then(|it| Checkpoint::parse(it, &self.sink_id).ok());

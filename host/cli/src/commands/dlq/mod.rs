@@ -236,7 +236,8 @@ async fn select(
         target.execute(recovery::Command::ListDeadLetters).await?;
     let entries: Vec<_> = letters.iter().map(DeadLetterSummary::to_entry).collect();
     let chosen = selection.of(&entries);
-    let chosen = chosen.map_err(|error| target.advise(Failure::usage_with("arguments", error.message())))?;
+    let chosen =
+        chosen.map_err(|error| target.advise(Failure::usage_with("arguments", error.message())))?;
     let ids: BTreeSet<_> = chosen.iter().map(|entry| &entry.id).collect();
     letters.retain(|letter| ids.contains(&letter.id));
     Ok(letters)

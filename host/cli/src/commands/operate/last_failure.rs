@@ -12,7 +12,11 @@ use crate::format::{DurationStyle, duration};
 use crate::output::{self, one_line};
 use crate::reader;
 
-pub(super) fn print(failure: Option<LastFailure>, as_json: bool, audience: &Audience) -> Result<(), Failure> {
+pub(super) fn print(
+    failure: Option<LastFailure>,
+    as_json: bool,
+    audience: &Audience,
+) -> Result<(), Failure> {
     output::print(&match failure {
         _ if as_json => output::json(&format!("{}\n", json!(failure))),
         Some(failure) => text(&failure, audience),
@@ -69,11 +73,12 @@ mod tests {
 
     #[test]
     fn a_response_keeps_its_lines_and_cannot_control_the_terminal() {
-        let shown = text(&LastFailure {
+        let failure = LastFailure {
             origin: Some("http://h\u{7}".into()),
             response: Some("a\u{1b}[2J\r\n  b\u{202e}".into()),
             ..LastFailure::default()
-        });
+        };
+        let shown = text(&failure, &Audience::default());
         let end = "\nresponse:\n  a\\u{1b}[2J\n    b\\u{202e}\n";
         assert!(shown.ends_with(end), "{shown}");
         assert!(!shown.contains(|c: char| c.is_control() && c != '\n'));

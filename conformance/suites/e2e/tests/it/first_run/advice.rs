@@ -43,6 +43,12 @@ async fn advised_flags_grant_a_header_and_accept_a_status() {
     let refused = shell.sh(&line, 1).await;
     assert!(refused.says("responded with 422"), "{}", refused.output);
     let shown = shell.sh(advised_command(&refused, "status"), 0).await;
+    // Other errors of a first snapshot advise this.
+    let resnapshot = advised_command(&refused, "status").replacen(" status ", " resnapshot ", 1);
+    let again = shell
+        .sh(&resnapshot.replace(" --failure", " --yes"), 0)
+        .await;
+    assert!(again.says("first snapshot again"), "{}", again.output);
     assert!(shown.output.contains("422"), "{}", shown.output);
     line = format!("{line} {}", advised_flag(&refused));
     // This one is in a warning.

@@ -319,7 +319,10 @@ async fn the_advice_for_a_new_key_works() {
     fixture.delivers(1).await;
     fixture.change("key = ['k']", "key = ['k', 'v']");
     let deploy = "deploy -c changed.toml --name s0";
-    let advice = ["error[rolled-back]", "help: to keep such a change, run `mz-wasm-sink pause acme/s0"];
+    let advice = [
+        "error[rolled-back]",
+        "help: to keep such a change, run `mz-wasm-sink pause acme/s0",
+    ];
     fixture.run(DEPLOY, deploy).await.assert(1, &advice);
     fixture.run(DEPLOY, "pause s0").await.prints("acme/s0");
     fixture.run(DEPLOY, deploy).await.prints("but not started");
