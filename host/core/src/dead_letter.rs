@@ -73,9 +73,14 @@ impl Refused<'_> {
             };
             (c.name.as_str(), text)
         });
+        let id = if self.category == KEY_VIOLATION {
+            keys::violation_key(sink_id, view, chunk, row)
+        } else {
+            keys::idempotency_key(sink_id, view, chunk, row, self.is_snapshot)
+        };
         let mut line = serde_json::json!({
             "format": FORMAT,
-            "id": keys::idempotency_key(sink_id, view, chunk, row, self.is_snapshot),
+            "id": id,
             "sink_id": sink_id,
             "view": view.name,
             "key": keys::correlation_key(sink_id, view, chunk, row),

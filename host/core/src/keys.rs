@@ -25,8 +25,19 @@ pub fn idempotency_key(
     row: usize,
     is_snapshot: bool,
 ) -> String {
+    let kind = if is_snapshot { "snapshot" } else { "change" };
+    positional_key(kind, sink_id, view, chunk, row)
+}
+
+/// Names the report of a duplicated key. A change of that key can have the same time and position, and be
+/// rejected.
+pub(crate) fn violation_key(sink_id: &str, view: &View, chunk: &Chunk, row: usize) -> String {
+    positional_key("violation", sink_id, view, chunk, row)
+}
+
+fn positional_key(kind: &str, sink_id: &str, view: &View, chunk: &Chunk, row: usize) -> String {
     hash(&(
-        if is_snapshot { "snapshot" } else { "change" },
+        kind,
         sink_id,
         &view.name,
         chunk.timestamps[row].to_string(),

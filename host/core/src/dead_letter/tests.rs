@@ -112,6 +112,32 @@ fn a_tombstone_clears_only_the_key_violations_that_have_ended() {
     }
 }
 
+#[test]
+fn a_rejection_and_a_key_violation_at_the_same_position_are_both_kept() {
+    let view = view(TYPES);
+    let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
+    let decoder = decoder_for(TYPES, Envelope::Upsert);
+    decoder.decode(&change(10, 1, "a"), &mut chunk).unwrap();
+    let [violation, rejection] = [KEY_VIOLATION, "too-long"].map(|category| {
+        let refused = Refused {
+            view: &view,
+            chunk: &chunk,
+            row: 0,
+            is_snapshot: false,
+            category,
+            message: "",
+        };
+        String::from_utf8(refused.line("s")).unwrap()
+    });
+    // The batch is repeated after a crash.
+    let mut file = format!("{violation}{rejection}").repeat(2);
+    let entries = Letters::parse(&file).unwrap().entries;
+    let categories: Vec<_> = entries.iter().map(|it| it.category.as_str()).collect();
+    assert_eq!(categories, [KEY_VIOLATION, "too-long"]);
+    file += &index::tombstone(&entries[0]).unwrap();
+    assert_eq!(Letters::parse(&file).unwrap().text(|_| true), rejection);
+}
+
 proptest! {
     #[test]
     fn the_index_counts_what_is_listed(

@@ -149,7 +149,7 @@ pub(in crate::session) fn key_violations(
     mode: Option<WatchMode>,
 ) -> Command {
     let effect = match mode {
-        Some(WatchMode::Replace) => "only one of them is written",
+        Some(WatchMode::Replace) => "at most one of them is written",
         Some(WatchMode::FirstRow) => "only one of them is sent",
         _ => "none of them is written",
     };
