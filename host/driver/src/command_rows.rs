@@ -6,17 +6,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use mz_sink_core::admission::Admission;
 use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
 use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter;
 use mz_sink_core::message::Message;
 use mz_sink_core::replay::Refusal;
 use mz_sink_core::replay::events::EventKind;
 use mz_sink_core::session::SessionConfig;
-use mz_sink_core::types::{Envelope, View};
+use mz_sink_core::types::{Envelope, Op, View};
+
+use crate::dead_letter::DeadLetters;
+use crate::disk::blocking;
 
 /// Rejected rows by their position.
 pub(crate) type Refused = Arc<Mutex<BTreeMap<u64, Refusal>>>;
 
-/// The rows of a command. A row that the sink rejects is recorded here, and not in the dead-letter
-/// log.
+/// The rows of a command. A row that the sink rejects is recorded here.
 pub(crate) struct Rows {
     info: BatchInfo,
     chunks: Vec<Arc<Chunk>>,
@@ -28,6 +31,8 @@ pub(crate) struct Rows {
     /// rewind.
     refused: Refused,
     resync_of: Vec<u32>,
+    /// Stores the rejected rows of a repair. Those of a replay are dead letters already.
+    dead_letters: Option<Arc<dyn DeadLetters>>,
 }
 
 impl Rows {
@@ -42,6 +47,7 @@ impl Rows {
             views: Vec::new(),
             refused: Arc::default(),
             resync_of: Vec::new(),
+            dead_letters: None,
         }
     }
 
@@ -80,6 +86,11 @@ impl Rows {
         self
     }
 
+    pub(crate) fn with_dead_letters(mut self, dead_letters: Option<Arc<dyn DeadLetters>>) -> Self {
+        self.dead_letters = dead_letters;
+        self
+    }
+
     /// What will be rejected.
     pub(crate) fn refused(&self) -> Refused {
         self.refused.clone()
@@ -108,6 +119,16 @@ impl BatchRows for Rows {
     }
 
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
+        self.reject_with_server_message(row, category, message, None)
+    }
+
+    fn reject_with_server_message(
+        &mut self,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: Option<&str>,
+    ) -> Result<u64, PullError> {
         let mut first = 0;
         for chunk in &self.chunks {
             let rows = chunk.rows() as u64;
@@ -115,12 +136,30 @@ impl BatchRows for Rows {
                 let at = (row - first) as usize;
                 let view = &self.views[chunk.view as usize];
                 let refusal = Refusal::new(&self.sink_id, view, self.envelope, chunk, at);
-                let message = Message::parse(message).after("a row was rejected again: ");
-                tracing::warn!(message = message.logged(), view = %view.name, category);
+                // The dead letter of a delete would excuse a row that somebody else has written.
+                let bytes = if let Some(letters) = &self.dead_letters
+                    && chunk.op(at) == Op::Put
+                {
+                    let refused = dead_letter::Refused {
+                        view,
+                        chunk,
+                        row: at,
+                        is_snapshot: false,
+                        category,
+                        message,
+                    };
+                    let kept = blocking(|| letters.keep_with_server_message(&refused, server_message));
+                    kept.map_err(|e| {
+                        PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
+                    })?
+                } else {
+                    let message = Message::parse(message).after("a row was rejected again: ");
+                    tracing::warn!(message = message.logged(), view = %view.name, category);
+                    0
+                };
                 let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
                 refused.insert(row, refusal);
-                // It is in the file already.
-                return Ok(0);
+                return Ok(bytes);
             }
             first += rows;
         }

@@ -61,7 +61,7 @@ pub use names::NameWatch;
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 #[doc(hidden)]
 pub use progress::{SinkEvent, Staleness, StoppedSource};
-pub use replay::{ReplayFailure, ReplayOptions, replay, replay_with};
+pub use replay::{ReplayFailure, ReplayOptions, replay, replay_keeping, replay_with};
 pub use retire::{Belongings, belongings, retire};
 pub use run::Options;
 #[doc(hidden)]

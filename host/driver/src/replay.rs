@@ -2,7 +2,7 @@
 
 mod read;
 
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::dead_letter::Entry;
@@ -14,6 +14,7 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 
 use crate::command::{CommandFailure, TRIES, release, write};
 use crate::command_rows::Rows;
+use crate::dead_letter::DeadLetters;
 use crate::open::{Opened, open};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
@@ -99,7 +100,7 @@ pub async fn replay(
         is_rehearsal,
         ..ReplayOptions::default()
     };
-    let outcome = attempt::<_, NoPages>(source, sink, config, seed, entries, options).await;
+    let outcome = attempt::<_, NoPages>(source, sink, config, seed, entries, options, None).await;
     sink.close().await;
     source.disconnect().await;
     outcome
@@ -118,6 +119,23 @@ pub async fn replay_with(
     entries: Vec<Entry>,
     options: ReplayOptions,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
+    replay_keeping(source, sink, config, seed, entries, options, None).await
+}
+
+/// [`replay_with`] that stores rejected rows in `dead_letters` before it commits, as a repair must. Internal.
+///
+/// # Errors
+/// [`ReplayFailure`].
+#[doc(hidden)]
+pub async fn replay_keeping(
+    source: &mut impl Source,
+    sink: &mut impl ReadBack,
+    config: &SessionConfig,
+    seed: u64,
+    entries: Vec<Entry>,
+    options: ReplayOptions,
+    dead_letters: Option<Arc<dyn DeadLetters>>,
+) -> Result<Vec<Replayed>, ReplayFailure> {
     const PAGE_ROWS: u32 = 1000;
     struct Pages;
     impl<S: ReadBack> PageReader<S> for Pages {
@@ -129,7 +147,7 @@ pub async fn replay_with(
             sink.rows(view, after, PAGE_ROWS).await
         }
     }
-    let outcome = attempt::<_, Pages>(source, sink, config, seed, entries, options).await;
+    let outcome = attempt::<_, Pages>(source, sink, config, seed, entries, options, dead_letters).await;
     sink.close().await;
     source.disconnect().await;
     outcome
@@ -142,6 +160,7 @@ async fn attempt<S: Sink, R: PageReader<S>>(
     seed: u64,
     entries: Vec<Entry>,
     options: ReplayOptions,
+    dead_letters: Option<Arc<dyn DeadLetters>>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     let writer = &mut Writer::for_command(sink, config, seed);
     if options.is_rehearsal {
@@ -166,7 +185,7 @@ async fn attempt<S: Sink, R: PageReader<S>>(
                 &opened,
                 &writes,
                 run,
-                options,
+                (options, None),
                 (&held, &next),
             )
             .await?;
@@ -177,7 +196,7 @@ async fn attempt<S: Sink, R: PageReader<S>>(
         }
         let next = writes.next_for(current)?;
         let texts = (held.as_str(), next.as_str());
-        write_rows(writer, config, &opened, &writes, current, options, texts).await?;
+        write_rows(writer, config, &opened, &writes, current, (options, dead_letters), texts).await?;
         Ok(replayed)
     }
     .await;
@@ -194,7 +213,7 @@ async fn write_rows(
     opened: &Opened,
     writes: &Writes,
     replayed: &mut [Replayed],
-    options: ReplayOptions,
+    (options, dead_letters): (ReplayOptions, Option<Arc<dyn DeadLetters>>),
     (expected, next): (&str, &str),
 ) -> Result<(), CommandFailure> {
     let chunks: Vec<_> = replayed.iter().flat_map(|it| it.rows.clone()).collect();
@@ -225,7 +244,7 @@ async fn write_rows(
             rows.into_events(EventKind::Change)
         }
         Some(kind) => rows.into_events(kind),
-        None => rows,
+        None => rows.with_dead_letters(dead_letters),
     };
     let refused = rows.refused();
     write(writer, rows, Some(expected), next).await?;

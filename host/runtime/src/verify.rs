@@ -6,6 +6,7 @@ mod spawned;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::Entry;
@@ -15,9 +16,10 @@ use mz_sink_core::session::{KeyCheck, OnKeyViolation, SessionError};
 use mz_sink_core::types::Guarantee;
 use mz_sink_core::verify::Fault;
 use mz_sink_driver::{
-    ReplayOptions, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress,
+    DeadLetters, ReplayOptions, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress,
 };
 
+use crate::dead_letters::WorkerDeadLetters;
 use crate::{Deployment, Failure, dead_letters, random_seed};
 #[doc(hidden)]
 pub use schedule::commented_settings;
@@ -188,8 +190,14 @@ async fn write_rows(
     options.writes_first_rows = keeps_duplicated_keys(deployment);
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let (session, seed) = (deployment.session(), random_seed());
+    let letters: Option<Arc<dyn DeadLetters>> = if options.is_rehearsal {
+        None
+    } else {
+        let state = deployment.state()?.clone();
+        Some(Arc::new(WorkerDeadLetters::new(&deployment.config, state)?))
+    };
     let replayed =
-        mz_sink_driver::replay_with(&mut source, &mut sink, &session, seed, wrong, options);
+        mz_sink_driver::replay_keeping(&mut source, &mut sink, &session, seed, wrong, options, letters);
     replayed.await.map_err(dead_letters::replay_failure)
 }
 

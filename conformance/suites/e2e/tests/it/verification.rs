@@ -266,6 +266,23 @@ async fn a_duplicated_key_must_have_one_of_its_rows_and_a_repair_writes_the_firs
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_row_that_is_rejected_in_a_repair_becomes_a_dead_letter() {
+    let fixture = Fixture::with_history().await;
+    let world = &fixture.world;
+    let large = "INSERT INTO t SELECT g, repeat('x', 70000) FROM generate_series(4, 4) g";
+    // A repair skips keys that have changed at the last committed time.
+    for insert in [large, "INSERT INTO t VALUES (5, 'five')"] {
+        world.sql(&[insert]).await.unwrap();
+    }
+    let limit = "--set sink.max_request_bytes=65536";
+    let first = ended(world, &format!("run --once {limit}")).await;
+    first.assert(0, &["1 in this run"]);
+    ended(world, "dlq discard --all --yes").await.assert_clean();
+    let repaired = ended(world, &format!("verify --repair --yes {limit}")).await;
+    repaired.assert(0, &["1 is missing", "now matches except for dead letters"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_comparison_that_cannot_run_is_reported_and_stops_nothing() {
     let fixture = Fixture::with_history().await;
     let world = &fixture.world;

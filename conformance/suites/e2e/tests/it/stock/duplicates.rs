@@ -52,6 +52,21 @@ async fn the_target_has_a_row_that_the_view_still_has() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
+async fn the_rejected_row_of_a_duplicated_key_has_a_dead_letter() {
+    let s = Scenario::start().await;
+    s.configure(&[VERSION, TABLE, QUICK, "sink.on_violation = 'reject'"]);
+    let mut host = s.run("t", ROWS).await;
+    s.in_target("ALTER TABLE t ADD CHECK (v <> 'A')").await;
+    s.sql("INSERT INTO $a.t VALUES (1, 'A')").await;
+    s.sql("UPDATE $a.t SET v = 'x' WHERE v = 'a'").await;
+    s.delivered(&mut host, "t", "(2,b)").await;
+    let listed = s.command("dlq list --json", 0).await;
+    assert!(listed.contains("refused-by-database"), "{listed}");
+    assert_eq!(letters(&s).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn a_key_with_nanoseconds_is_identified_by_its_text() {
     let s = Scenario::start().await;
     let insert =
