@@ -29,6 +29,9 @@ pub struct ViewReport {
     pub different: u64,
     /// The number of rows that differ because of dead letters.
     pub rejected: u64,
+    /// Whether the target keeps older rows for some of these, which cannot be compared.
+    #[serde(default)]
+    pub has_older_rows: bool,
     /// The columns that the target does not return exactly.
     pub not_compared: Vec<String>,
     /// The first differing rows.
@@ -78,6 +81,7 @@ impl ViewReport {
             extra: counts.extra,
             different: counts.different,
             rejected: counts.rejected,
+            has_older_rows: form.has_older_rows(),
             not_compared: form.left_out().iter().map(ToString::to_string).collect(),
             differences: differences
                 .map(|difference| RowDifference::new(form, difference, with_values))

@@ -48,6 +48,7 @@ pub struct Form {
     key: usize,
     has_key: bool,
     left_out: Vec<String>,
+    has_older_rows: bool,
     /// By the name of the column.
     normalizations: BTreeMap<String, Vec<Normalization>>,
     expiry: Option<Expiry>,
@@ -118,7 +119,22 @@ impl Form {
             has_key,
             columns,
             left_out,
+            has_older_rows: false,
         })
+    }
+
+    /// Records [`Self::has_older_rows`] after a comparison.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_older_rows(mut self, has_older_rows: bool) -> Self {
+        self.has_older_rows = has_older_rows;
+        self
+    }
+
+    /// Whether rows were not compared, because the target keeps them in place of rejected changes.
+    #[doc(hidden)]
+    pub fn has_older_rows(&self) -> bool {
+        self.has_older_rows
     }
 
     /// Columns that are not compared.

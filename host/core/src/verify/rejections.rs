@@ -11,6 +11,7 @@
 //! Without a key, each explains as many copies of its row as it counts.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::{Form, Known};
 use crate::dead_letter::{Entry, KEY_VIOLATION};
@@ -20,6 +21,7 @@ use crate::dead_letter::{Entry, KEY_VIOLATION};
 pub struct Rejections {
     has_key: bool,
     keys: HashMap<Vec<u8>, Rejected>,
+    has_older_rows: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +62,12 @@ impl Rejections {
             }
         }
         let has_key = form.has_key();
-        Self { has_key, keys }
+        Self { has_key, keys, has_older_rows: AtomicBool::new(false) }
+    }
+
+    /// Whether a comparison has excused a row of the target whose values nothing records.
+    pub fn has_older_rows(&self) -> bool {
+        self.has_older_rows.load(Relaxed)
     }
 
     /// Whether the target differs for this key only as its dead letters say.
@@ -75,8 +82,12 @@ impl Rejections {
         }
         if self.has_key {
             let is_foreign = known.wrong.is_some() && !rejected.keeps_older_row;
-            return known.found <= 1
+            let is_explained = known.found <= 1
                 && (puts > 0 && !is_foreign || rejected.deletes > 0 && known.least == 0);
+            if is_explained && known.wrong.is_some() {
+                self.has_older_rows.store(true, Relaxed);
+            }
+            return is_explained;
         }
         known.least.saturating_sub(known.found) <= puts
             && known.found.saturating_sub(known.most) <= rejected.deletes

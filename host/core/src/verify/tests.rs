@@ -413,8 +413,10 @@ fn a_dead_letter_excuses_no_row_of_a_sink_that_deletes_what_it_rejects() {
         for row in form.of_page(target).unwrap() {
             comparison.found(row);
         }
-        let (counts, _) = comparison.finish_with(&Rejections::new(&form, [&letter.unwrap()]), 0);
+        let rejections = Rejections::new(&form, [&letter.unwrap()]);
+        let (counts, _) = comparison.finish_with(&rejections, 0);
         assert_eq!(counts.is_right(), is_explained, "{category}: {target}");
+        assert_eq!(rejections.has_older_rows(), is_explained && target == page);
     }
 }
 

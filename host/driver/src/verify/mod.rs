@@ -407,7 +407,7 @@ async fn one<S: Source>(
         frontier,
         counts,
         differences,
-        form,
+        form: form.with_older_rows(rejected.has_older_rows()),
     };
     Ok((verified, has_duplicates))
 }

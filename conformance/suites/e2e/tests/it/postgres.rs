@@ -293,7 +293,7 @@ async fn converted_values_verify_and_a_repair_does_not_cascade() {
         output.contains("2 rows are equal, 2 differ because of dead letters"),
         "{output}"
     );
-    assert!(output.contains("not compared: older rows"), "{output}");
+    assert!(!output.contains("not compared: older rows"), "{output}");
 
     let damage = format!(
         "INSERT INTO notes VALUES (2); INSERT INTO {name} VALUES (9);

@@ -55,7 +55,7 @@ fn summary(view: &ViewReport) -> String {
         one_line(&view.frontier),
         parts.join(", ")
     );
-    if view.rejected > 0 {
+    if view.has_older_rows {
         text += "  not compared: older rows that the target keeps for dead letters; `dlq list` shows their keys\n";
     }
     if !view.not_compared.is_empty() {
