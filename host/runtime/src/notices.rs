@@ -274,7 +274,7 @@ pub fn logger(
         Notice::TakenByCommand { epoch } => tracing::info!(
             %sink_id,
             epoch,
-            "a command has claimed this sink; resuming after it"
+            "a repair or a command has claimed this sink; resuming after it"
         ),
         Notice::QueueSkipped => tracing::warn!(
             %sink_id,
