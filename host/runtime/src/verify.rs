@@ -41,7 +41,7 @@ pub struct VerifyRequest {
     pub max_differences: usize,
 }
 
-/// Compares the target with its views.
+/// Compares the target with its views. A complete match clears a worker's stored alert.
 ///
 /// # Errors
 /// When either side or the dead letters cannot be read.
@@ -50,7 +50,15 @@ pub async fn compare(
     request: VerifyRequest,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, Failure> {
-    boxed(deployment, request, VerifyLimits::default(), progress).await
+    let is_complete = request.view.is_none() && request.sample >= 1.0;
+    let verified = boxed(deployment, request, VerifyLimits::default(), progress).await?;
+    if is_complete
+        && verified.iter().all(|view| view.counts.is_right())
+        && let Err(error) = deployment.state()?.clear_verification_alert()
+    {
+        tracing::warn!("the result of the last verification could not be removed: {error}");
+    }
+    Ok(verified)
 }
 
 /// Keeps the data path in this crate. An `async fn` is compiled in its callers, which are optimised for size.

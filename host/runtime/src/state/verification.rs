@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use mz_sink_config::Config;
-use mz_sink_core::verification::Verification;
+use mz_sink_core::verification::{Verdict, Verification};
 
 use super::State;
 use super::decision::decide;
@@ -46,6 +46,14 @@ impl State {
     /// Blocks.
     pub(crate) fn store_verification(&self, result: &Verification) -> io::Result<()> {
         record::replace(&self.verification_file(), &serde_json::to_vec(result)?[..])
+    }
+
+    /// Removes a stored alert that a later comparison has disproved. Blocks.
+    pub(crate) fn clear_verification_alert(&self) -> io::Result<()> {
+        match self.verification().map(|it| it.verdict) {
+            Some(Verdict::Differs | Verdict::Failed) => fs::remove_file(self.verification_file()),
+            _ => Ok(()),
+        }
     }
 
     /// Whether this machine or tenant has another sink that writes the same rows, or whose rows a
