@@ -112,9 +112,13 @@ pub fn admit_command(
     admit(&written, lookup.clone(), &unchanged, &strict).or_else(|error| {
         admit(stored, lookup, policy, config)?;
         let pending = stored.views.iter().find(|view| view.needs_snapshot);
-        Err(pending.map_or(error, |view| {
-            CatalogError::SnapshotPending(view.name.clone())
-        }))
+        Err(match (pending, error) {
+            (Some(view), _) => CatalogError::SnapshotPending(view.name.clone()),
+            (None, CatalogError::SchemaMismatch { object, difference }) => {
+                CatalogError::SchemaChangePending { object, difference }
+            }
+            (None, error) => error,
+        })
     })
 }
 

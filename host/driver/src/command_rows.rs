@@ -148,7 +148,8 @@ impl BatchRows for Rows {
                         category,
                         message,
                     };
-                    let kept = blocking(|| letters.keep_with_server_message(&refused, server_message));
+                    let kept =
+                        blocking(|| letters.keep_with_server_message(&refused, server_message));
                     kept.map_err(|e| {
                         PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
                     })?

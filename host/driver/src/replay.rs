@@ -147,7 +147,8 @@ pub async fn replay_keeping(
             sink.rows(view, after, PAGE_ROWS).await
         }
     }
-    let outcome = attempt::<_, Pages>(source, sink, config, seed, entries, options, dead_letters).await;
+    let outcome =
+        attempt::<_, Pages>(source, sink, config, seed, entries, options, dead_letters).await;
     sink.close().await;
     source.disconnect().await;
     outcome
@@ -196,7 +197,16 @@ async fn attempt<S: Sink, R: PageReader<S>>(
         }
         let next = writes.next_for(current)?;
         let texts = (held.as_str(), next.as_str());
-        write_rows(writer, config, &opened, &writes, current, (options, dead_letters), texts).await?;
+        write_rows(
+            writer,
+            config,
+            &opened,
+            &writes,
+            current,
+            (options, dead_letters),
+            texts,
+        )
+        .await?;
         Ok(replayed)
     }
     .await;

@@ -16,7 +16,8 @@ use mz_sink_core::session::{KeyCheck, OnKeyViolation, SessionError};
 use mz_sink_core::types::Guarantee;
 use mz_sink_core::verify::Fault;
 use mz_sink_driver::{
-    DeadLetters, ReplayOptions, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress,
+    DeadLetters, ReplayOptions, Verified, VerifyFailure, VerifyLimits, VerifyOptions,
+    VerifyProgress,
 };
 
 use crate::dead_letters::WorkerDeadLetters;
@@ -204,8 +205,15 @@ async fn write_rows(
         let state = deployment.state()?.clone();
         Some(Arc::new(WorkerDeadLetters::new(&deployment.config, state)?))
     };
-    let replayed =
-        mz_sink_driver::replay_keeping(&mut source, &mut sink, &session, seed, wrong, options, letters);
+    let replayed = mz_sink_driver::replay_keeping(
+        &mut source,
+        &mut sink,
+        &session,
+        seed,
+        wrong,
+        options,
+        letters,
+    );
     replayed.await.map_err(dead_letters::replay_failure)
 }
 

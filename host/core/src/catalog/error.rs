@@ -139,6 +139,13 @@ pub enum CatalogError {
     },
     /// A command needs the rows of a snapshot that was only requested.
     SnapshotPending(String),
+    /// A command has found other columns, which the sink follows once it runs.
+    SchemaChangePending {
+        /// The object.
+        object: String,
+        /// Which columns differ.
+        difference: String,
+    },
     /// Another object has the name now.
     Replaced {
         /// The object.

@@ -212,6 +212,10 @@ impl CatalogError {
                 let accept = command("checkpoint accept-component");
                 message.advise_with("If it was only renamed, run {}", [accept])
             }
+            Self::SchemaChangePending { object, difference } => Message::new(format!(
+                "the columns of {object} have changed since the checkpoint was written: {difference}"
+            ))
+            .advise("run the sink until it has followed that change, then try again"),
             Self::SnapshotPending(view) => {
                 Message::new(format!("the view {view:?} is waiting for a new snapshot"))
                     .advise("run the sink until it has committed that, then try again")

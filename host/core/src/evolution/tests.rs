@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::admission::{Lookup, admit};
+use crate::admission::{Lookup, admit, admit_command};
 use crate::catalog::column_type;
 use crate::checkpoint::Annotations;
 use crate::session::SessionError;
@@ -73,6 +73,24 @@ fn outcome(
         Ok(reconciled) if reconciled.needs_snapshot() => "snapshot",
         Ok(_) => "resume",
         Err(error) => SessionError::from(error).code(),
+    }
+}
+
+#[test]
+fn a_command_advises_running_a_sink_that_would_follow_the_change() {
+    for (policy, advice) in [
+        (SchemaPolicy::following(), "run the sink until"),
+        (SchemaPolicy::default(), "source.on_schema_change"),
+    ] {
+        let (object, view, _) = object("k integer, v text, w date");
+        let lookup = Lookup {
+            environment: None,
+            views: vec![(&object, view)],
+        };
+        let mut stored = stored(&policy);
+        stored.views[0].needs_snapshot = false;
+        let error = admit_command(&stored, lookup, &policy, &config()).unwrap_err();
+        assert!(error.to_string().contains(advice), "{error}");
     }
 }
 

@@ -176,6 +176,7 @@ impl SessionError {
                 CatalogError::Indexed { .. } => "indexed-target",
                 CatalogError::ShortRetention { .. } => "short-retention",
                 CatalogError::SchemaMismatch { .. }
+                | CatalogError::SchemaChangePending { .. }
                 | CatalogError::Narrowed { .. }
                 | CatalogError::CannotFollow { .. } => "schema-mismatch",
                 CatalogError::SettingsChanged { .. }

@@ -62,7 +62,11 @@ impl Rejections {
             }
         }
         let has_key = form.has_key();
-        Self { has_key, keys, has_older_rows: AtomicBool::new(false) }
+        Self {
+            has_key,
+            keys,
+            has_older_rows: AtomicBool::new(false),
+        }
     }
 
     /// Whether a comparison has excused a row of the target whose values nothing records.

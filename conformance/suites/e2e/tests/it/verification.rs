@@ -212,10 +212,13 @@ async fn too_many_deletes_and_rows_that_differ_again_are_left_to_a_command() {
     again.assert(1, &["repaired rows differ again", " --repair`"]);
     assert_eq!(fixture.values().await, ["tampered", "two", "three"]);
 
-    let status = "status --set verify.interval=1h";
-    ended(&fixture.world, status).await.assert(0, &["differ again"]);
-    ended(&fixture.world, "verify --repair --yes").await.assert_clean();
-    let status = ended(&fixture.world, status).await.assert_clean();
+    ended(&fixture.world, "status")
+        .await
+        .assert(0, &["differ again"]);
+    ended(&fixture.world, "verify --repair --yes")
+        .await
+        .assert_clean();
+    let status = ended(&fixture.world, "status").await.assert_clean();
     assert!(!status.contains("differ again"), "{status}");
 }
 
