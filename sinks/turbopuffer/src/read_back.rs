@@ -3,6 +3,7 @@
 //! With typed values, the host is told how each attribute rounds. Without them, rounded columns and vectors
 //! are left out. A lossy key column is restored from `mz_key` or the id.
 
+mod foreign;
 mod identity;
 
 use std::collections::BTreeMap;
@@ -41,7 +42,16 @@ type Document = Map<String, Value>;
 type Row<'a> = BTreeMap<&'a str, Cell>;
 
 /// The rows of documents, and the cursor of the next page.
-type Documents<'a> = (Vec<Row<'a>>, Option<Value>);
+type Documents<'a> = (Vec<PageRow<'a>>, Option<Value>);
+
+#[derive(Serialize)]
+struct PageRow<'a> {
+    /// What the sink cannot have written, so that the row differs whatever its values. It must come first.
+    #[serde(rename = "mz:extra", skip_serializing_if = "Vec::is_empty")]
+    extra: Vec<String>,
+    #[serde(flatten)]
+    values: Row<'a>,
+}
 
 #[derive(Deserialize)]
 struct Found {
@@ -92,7 +102,7 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
                 None => return Err(missing(self, view, namespace)),
             }
         };
-        if let Some(first) = rows.first_mut() {
+        if let Some(PageRow { values: first, .. }) = rows.first_mut() {
             // A rejected row leaves a tombstone, so a live document under its key is foreign.
             first.insert("mz:rejected", Cell::Value(json!("absent")));
             if table.has_typed_values {
@@ -136,7 +146,9 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 self.confirm_active(incarnation)?;
                 return Err(tenants::deleted(&namespace));
             };
-            if found.iter().any(|row| is_misplaced(table, row, tenant))
+            if found
+                .iter()
+                .any(|row| is_misplaced(table, &row.values, tenant))
                 && self.registry().template_of(incarnation)?.as_ref()
                     == Some(&self.config.namespace)
             {
@@ -160,7 +172,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         Ok((documents, next))
     }
 
-    /// The live documents after an id; `None` if the namespace does not exist.
+    /// The documents after an id that are live or in the future; `None` if the namespace does not exist.
     fn documents<'a>(
         &self,
         table: &'a Table,
@@ -168,32 +180,35 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         after: Option<Value>,
         limit: usize,
     ) -> Result<Option<Documents<'a>>, Error> {
-        let mut filters = vec![json!(["deleted", "Eq", false])];
+        let max_timestamp =
+            foreign::max_timestamp(self.control.text(), self.client.host().now_ms());
+        // A tombstone in the future blocks the writes of its key, as a live document does.
+        let mut filters = vec![json!([
+            "Or",
+            [
+                ["deleted", "Eq", false],
+                ["mz_timestamp", "Gt", max_timestamp]
+            ]
+        ])];
         filters.extend(after.iter().map(|id| json!(["id", "Gt", id])));
-        let verified = || table.attributes.iter().filter(|a| a.is_verified);
-        let (projection, names): (_, Value) =
-            if !table.embedded_columns.is_empty() || table.exact_key.is_some() {
-                // Naming `mz_empty_texts` or `mz_key` would fail in a namespace that predates it.
-                // `written_at` keeps the list from being empty.
-                let vectors = table.placeholders.iter().map(|(name, _)| name.as_str());
-                let skipped = vectors.filter(|name| verified().all(|a| a.name != *name));
-                (
-                    "exclude_attributes",
-                    skipped.chain(["written_at"]).collect(),
-                )
-            } else {
-                let is_needed = |a: &&Attribute| a.is_verified || table.key.contains(&a.column);
-                let needed = table.attributes.iter().filter(is_needed);
-                (
-                    "include_attributes",
-                    needed.map(|a| a.name.as_str()).collect(),
-                )
-            };
+        // Excluding attributes also returns those of other writers. Naming `mz_empty_texts` or `mz_key`
+        // would fail in a namespace that predates it.
+        let is_unused = |a: &&Attribute| !a.is_verified && !table.key.contains(&a.column);
+        let unused = table.attributes.iter().filter(is_unused);
+        let embeddings = table
+            .transforms
+            .iter()
+            .map(|it| it.settings.attribute.as_str());
+        let excluded: Vec<&str> = unused
+            .map(|a| a.name.as_str())
+            .chain(embeddings)
+            .chain(["written_at"])
+            .collect();
         let query = json!({
             "rank_by": ["id", "asc"],
             "filters": ["And", filters],
             "limit": limit,
-            projection: names,
+            "exclude_attributes": excluded,
             "consistency": { "level": "strong" },
         });
         let body = query.to_string().into_bytes();
@@ -214,9 +229,12 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         };
         let last = found.rows.last().and_then(|document| document.get("id"));
         let next = last.filter(|_| found.rows.len() >= limit).cloned();
+        let schema: Document = serde_json::from_str(&table.schema)?;
         let rows = found.rows.into_iter().map(|document| {
             let id = document.get("id").cloned().unwrap_or_default();
-            identity::identified(table, &id, row(table, document)).ok_or_else(|| {
+            let extra = foreign::marks(&document, &schema, max_timestamp);
+            let values = row(table, document);
+            identity::identified(table, &id, PageRow { extra, values }).ok_or_else(|| {
                 let message = format!(
                     "the namespace `{namespace}` has a document whose id is not that of its key; run \
                      `mz-wasm-sink resnapshot`"

@@ -4,24 +4,30 @@
 use mz_sink_guest::convergent::TextKey;
 use serde_json::{Value, json};
 
-use super::{Cell, Row, integer, key_part};
+use super::{Cell, PageRow, exact, integer, key_part};
 use crate::ids::{self, IdRule};
 use crate::schema::Table;
 use crate::types::Encoding;
 
+const WRONG_KEY: &str = "(key attributes that do not match the id)";
+
 /// The row of a document. If its key attributes do not match its id, the row has the key that the id
-/// spells and no other values, so that it differs and a repair reaches it. `None` if no such row exists.
-pub(super) fn identified<'a>(table: &'a Table, id: &Value, mut row: Row<'a>) -> Option<Row<'a>> {
-    let (IdRule::Text(_), Some(id)) = (&table.id, id.as_str()) else {
-        return Some(row);
-    };
+/// spells and is marked, so that it differs and a repair reaches it. `None` if the id spells no key.
+pub(super) fn identified<'a>(
+    table: &'a Table,
+    id: &Value,
+    mut row: PageRow<'a>,
+) -> Option<PageRow<'a>> {
     let attribute = |column: &usize| table.attributes.iter().find(|it| it.column == *column);
     let key = Vec::from_iter(table.key.iter().filter_map(attribute));
+    if key.is_empty() {
+        // Only the id stores the key.
+        return Some(row);
+    }
     let name = |position: usize| table.columns[table.key[position]].as_str();
-    let parts = (0..key.len()).map(|position| match row.get(name(position))? {
+    let parts = (0..key.len()).map(|position| match row.values.get(name(position))? {
         Cell::Value(Value::Null) => None,
-        Cell::Value(Value::String(text)) => Some(text.clone()),
-        Cell::Value(other) => Some(other.to_string()),
+        Cell::Value(value) => Some(text_of(value)),
         Cell::Json(json) => Some(json.get().to_owned()),
     });
     let parts: Option<Vec<String>> = parts.collect();
@@ -33,30 +39,36 @@ pub(super) fn identified<'a>(table: &'a Table, id: &Value, mut row: Row<'a>) -> 
                 Encoding::Text | Encoding::Integer | Encoding::Unsigned
             )
     });
-    if !is_comparable {
-        return parts.map(|_| row);
-    }
-    if parts.is_some_and(|parts| id_of(&parts) == id) {
+    let id_text = text_of(id);
+    if parts.is_some_and(|parts| !is_comparable || id_of(&parts) == id_text) {
         return Some(row);
     }
-    let parts = (0..key.len()).map(|position| key_part(id, position, key.len()).map(str::to_owned));
+    row.extra.push(WRONG_KEY.to_owned());
+    if !matches!(table.id, IdRule::Text(_)) {
+        row.values.insert(name(0), Cell::Value(exact(id.clone())));
+        return Some(row);
+    }
+    let parts =
+        (0..key.len()).map(|position| key_part(&id_text, position, key.len()).map(str::to_owned));
     let parts = parts
         .collect::<Option<Vec<_>>>()
-        .filter(|it| id_of(it) == id)?;
-    let mut has_values = false;
-    for (column, cell) in &mut row {
-        let is_key = (0..key.len()).any(|position| name(position) == *column);
-        has_values |= !is_key && !matches!(cell, Cell::Value(Value::Null));
-        *cell = Cell::Value(Value::Null);
-    }
+        .filter(|it| id_of(it) == id_text)?;
     for (position, part) in parts.iter().enumerate() {
         let value = match key[position].encoding {
-            Encoding::Text => json!(part),
-            _ => integer(part)?,
+            Encoding::Integer | Encoding::Unsigned => integer(part)?,
+            Encoding::Bool => json!(part.parse::<bool>().ok()?),
+            _ => json!(part),
         };
-        row.insert(name(position), Cell::Value(value));
+        row.values.insert(name(position), Cell::Value(value));
     }
-    has_values.then_some(row)
+    Some(row)
+}
+
+fn text_of(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
 }
 
 fn id_of(parts: &[String]) -> String {
