@@ -109,6 +109,10 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
         }
         rows.push(b']');
         let is_last = position.cursor.is_none() && position.keys.is_empty();
+        // After a takeover, also one during the comparison, these are the rows of another sink.
+        if after.is_none() || is_last {
+            self.store.check_not_displaced()?;
+        }
         Ok(Page {
             rows: String::from_utf8_lossy(&rows).into_owned(),
             next: (!is_last)
@@ -240,7 +244,7 @@ fn unquoted(json: &[u8]) -> &[u8] {
 }
 
 /// The values by column, in the JSON form of the contract. `None` if the sink cannot have written them.
-/// Adds the names of fields that are no columns to `extra`.
+/// Adds the names of fields that are no columns, and of missing JSON members, to `extra`.
 fn stored_values(
     layout: &Layout,
     reply: Reply,
@@ -290,7 +294,14 @@ fn stored_values(
                     (column, json.as_bytes().to_vec())
                 })
             };
-            Some(members.into_iter().filter_map(value).collect())
+            let values: BTreeMap<_, _> = members.into_iter().filter_map(value).collect();
+            // Only a `jsonb` column is left out for NULL. An added column causes a snapshot.
+            for (index, column) in layout.view.columns.iter().enumerate() {
+                if column.ty != ColumnType::Json && !values.contains_key(&index) {
+                    extra.push(format!("{} (missing)", column.name));
+                }
+            }
+            Some(values)
         }
     }
 }

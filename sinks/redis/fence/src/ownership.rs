@@ -6,6 +6,7 @@ use mz_sink_guest::redis::{Command, Redis, Reply};
 use mz_sink_guest::{Error, Result};
 use serde::{Deserialize, Serialize};
 
+use crate::claim::displaced;
 use crate::pattern::Pattern;
 use crate::store::{Cursor, FULL_SCAN_COUNT, KEY_PREFIX, READ_PEERS, SLOTS_PER_CALL, State, Store};
 
@@ -148,6 +149,16 @@ impl<H: Redis> Store<H> {
     /// This sink and its keys, as of the last call.
     pub fn owner(&self) -> Result<Owner> {
         Owner::parse(&self.id, self.state.clone())
+    }
+
+    /// Fails with `displaced` if another sink has taken over keys of this one. It reads the current state.
+    #[doc(hidden)]
+    pub fn check_not_displaced(&self) -> Result {
+        let state = State::of(self.read(State::query(&self.id))?);
+        match Owner::parse(&self.id, state)?.record.displaced_by {
+            Some(successor) => Err(displaced(&successor)),
+            None => Ok(()),
+        }
     }
 
     /// Adds the copies of `owned` in a cluster, whose other primaries keep their keys if the one with the state

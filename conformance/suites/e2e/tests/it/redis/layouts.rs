@@ -77,10 +77,13 @@ async fn rows_are_plain_strings_and_hashes_that_verify_reads_back() {
     let mistyped = r#"{"k":"\\x62","n":"1","j":null,"b":false,"f":0.5,"raw":"\\x"}"#;
     node.cli(&["SET", "j:b", mistyped]).await.unwrap();
     node.cli(&["HSET", "h:b", "added", "x"]).await.unwrap();
+    let incomplete = r#"{"k":"\\x61","n":null,"b":null,"raw":null}"#;
+    node.cli(&["SET", "j:a", incomplete]).await.unwrap();
     let verify = redis.spawn("verify", &config).unwrap();
     let report = verify.end(e2e::PATIENCE).await.unwrap();
     contains(&report.output, "different values in n\n");
     contains(&report.output, "different values in added\n");
+    contains(&report.output, "different values in f (missing)\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

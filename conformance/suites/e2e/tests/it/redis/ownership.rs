@@ -115,6 +115,8 @@ async fn takeover(redis: &Redis) {
     let mut host = new.start().await;
     let displaced = "the sink `acme.new` has taken over";
     stops(running, displaced).await;
+    let refusal = redis.ends("verify", &old.config, 3).await.unwrap();
+    assert!(refusal.contains(displaced), "{refusal}");
     if redis.nodes.len() > 1 {
         // A write that it had begun is refused in every slot.
         let ticket = cli(redis, &["HGET", &old.state, "committed"]).await;
