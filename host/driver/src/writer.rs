@@ -41,7 +41,7 @@ pub(crate) enum Payload<'a> {
         report: &'a (dyn Fn(Report) + Sync),
     },
     /// Rows below the committed frontier. Rejected ones stay dead letters.
-    Command(Rows),
+    Command(Box<Rows>),
 }
 
 pub(crate) enum WriteError {
@@ -325,7 +325,7 @@ impl<'a, S: Sink> Writer<'a, S> {
                         .doubt(self.sink, expected, &self.views, rows.chunks())
                         .await?;
                 }
-                self.sink.write(Box::new(rows), texts.0, texts.1).await?;
+                self.sink.write(rows, texts.0, texts.1).await?;
             }
         }
         self.observe(Some(next)).await?;
