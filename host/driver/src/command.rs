@@ -62,7 +62,10 @@ pub(crate) async fn write(
     expected: Option<&str>,
     next: &str,
 ) -> Result<(), CommandFailure> {
-    let (stored, error) = match writer.write(Payload::Command(rows.into()), expected, next).await {
+    let (stored, error) = match writer
+        .write(Payload::Command(rows.into()), expected, next)
+        .await
+    {
         Ok(()) => return Ok(()),
         Err(WriteError::Sink(SinkError::Conflict(_))) => return Err(CommandFailure::Overtaken),
         Err(WriteError::Sink(error @ SinkError::Unknown(_))) => (writer.checkpoint().await, error),

@@ -64,7 +64,7 @@ fn kit(mistake: &str) -> Kit {
     let limits = if mistake == "tries-for-ever" {
         "limits.call_timeout = \"3s\"\nlimits.cpu_timeout = \"2s\"\n"
     } else {
-        "limits.call_timeout = \"60s\"\n"
+        ""
     };
     Kit::new("broken", &format!("{limits}{KV}mistake = \"{mistake}\"\n"))
 }

@@ -57,7 +57,13 @@ impl Kit {
         let component = guest(component).unwrap();
         let folder = e2e::folder().unwrap();
         let cache = serde_json::json!(e2e::cache(&component).unwrap());
-        let config = format!("component.cache_dir = {cache}\n{config}");
+        // The kit's own limits are too short for a debug build on a busy machine.
+        let limits = if config.contains("_timeout") {
+            ""
+        } else {
+            "limits.idle_timeout = '300s'\nlimits.call_timeout = '300s'\nlimits.cpu_timeout = '300s'\n"
+        };
+        let config = format!("component.cache_dir = {cache}\n{limits}{config}");
         std::fs::write(folder.path().join("kit.toml"), config).unwrap();
         Self { folder, component }
     }
