@@ -194,6 +194,13 @@ impl Director {
                 () = tokio::time::sleep(Duration::from_millis(50)) => {}
             }
         };
+        // The model has no name watch, so a worker that reads in slices can miss an added column.
+        if self.sim.state().profile.adds_columns
+            && matches!(&verified, Ok(Err(error)) if proof::awaits_schema_change(error))
+        {
+            self.sim.state().count("not verified");
+            return;
+        }
         let found = match verified {
             Ok(Ok(counts)) => Ok([counts.missing, counts.extra, counts.different]),
             Ok(Err(error)) => Err(error.to_string()),

@@ -34,11 +34,11 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         "history-lost" if matches!(error, SessionError::NoLedger { .. }) => {
             state.profile.may_lose_ledger()
         }
-        "history-lost" if state.profile.ledgers.is_some() => spent || !has(Mark::Resumed),
+        "history-lost" if state.profile.ledgers.is_some() => spent,
         "ledger" => matches!(error, SessionError::RetriesSpent { .. }),
         "history-lost" => {
             let stalls = state.profile.on_history_loss == OnHistoryLoss::Stall;
-            has(Mark::HistoryLost) && (stalls || spent || !has(Mark::Resumed))
+            has(Mark::HistoryLost) && (spent || (stalls && target.frontier.is_some()))
         }
         "dead-letter" | "spill" => has(Mark::LettersFull),
         "key-violation" => {

@@ -21,6 +21,7 @@ use crate::dice::Dice;
 use crate::ids::{TargetId, WorkerId};
 use crate::profile::Kind;
 use crate::sink::{ModelSink, ModelStore, decoded};
+use crate::sink_state::ModelState;
 use crate::source::ModelSource;
 use crate::state::Shared;
 use crate::target::Letter;
@@ -38,7 +39,7 @@ pub(crate) struct Starting {
 }
 
 impl Starting {
-    pub(crate) fn new(sim: &Shared, target: TargetId) -> Self {
+    fn new(sim: &Shared, target: TargetId) -> Self {
         let (id, mut dice, config) = {
             let mut state = sim.state();
             let mut dice = state.dice.fork();
@@ -75,6 +76,20 @@ impl Starting {
             sink: Checkpointed::new(sink, keeper),
             asked,
         }
+    }
+
+    /// A command, which gets the sink's ledger and settings from its state.
+    pub(crate) fn command(sim: &Shared, target: TargetId) -> Self {
+        let mut starting = Self::new(sim, target);
+        let spec = options::spec(&sim.state().profile, &starting.config);
+        starting.sink.state = Some(Arc::new(ModelState {
+            sim: sim.clone(),
+            worker: starting.id,
+            target,
+            dice: starting.dice.clone().fork(),
+            spec,
+        }));
+        starting
     }
 
     /// Holds and a catalog connection that end with the worker, as with its process.
@@ -159,7 +174,7 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
 /// back.
 pub(crate) fn command(sim: &Shared, dice: &mut Dice) {
     let target = sim.state().deployment();
-    let mut starting = Starting::new(sim, target);
+    let mut starting = Starting::command(sim, target);
     let (id, asks) = (starting.id, dice.chance(500));
     sim.note(format_args!(
         "worker {id} is a command for target {target}, asks: {asks}"

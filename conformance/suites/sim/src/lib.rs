@@ -29,6 +29,7 @@ mod proof;
 mod run;
 mod search;
 mod sink;
+mod sink_state;
 mod source;
 mod state;
 mod sweep;

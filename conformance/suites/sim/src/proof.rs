@@ -5,9 +5,11 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
+use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::catalog::column_type;
 use mz_sink_core::dead_letter::{Entry, Letters};
 use mz_sink_core::replay::wrong_row;
+use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Column, View};
 use mz_sink_core::verify::Counts;
 use mz_sink_driver::{
@@ -27,9 +29,19 @@ use crate::world::{Key, Layout, Text, view_name};
 /// Rows of a page. There are few rows, and the target is to change between two pages.
 const ROWS: usize = 3;
 
+/// Whether `verify` refused to run until the worker has followed a change of columns.
+pub(crate) fn awaits_schema_change(failure: &VerifyFailure) -> bool {
+    matches!(
+        failure,
+        VerifyFailure::Session(SessionError::Catalog(
+            CatalogError::SchemaChangePending { .. }
+        ))
+    )
+}
+
 /// Compares the target with its views, and adds the counts.
 pub(crate) async fn verify(sim: Shared, target: TargetId) -> Result<Counts, VerifyFailure> {
-    let mut starting = Starting::new(&sim, target);
+    let mut starting = Starting::command(&sim, target);
     let (mut source, mut side) = (starting.source(&sim), starting.source(&sim));
     let rejected = || {
         let letters = Letters::parse(&sim.state().targets[target].letter_file);

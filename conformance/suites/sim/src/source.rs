@@ -159,9 +159,6 @@ impl ModelSource {
             gist(sql),
             table.rows.len()
         ));
-        if sql.contains("SNAPSHOT = false") {
-            self.sim.state().workers[self.worker].mark(Mark::Resumed);
-        }
         if sql.contains("UP TO") {
             self.sim.state().count(
                 match (sql.contains("crc32"), sql.contains("SNAPSHOT = false")) {

@@ -18,8 +18,6 @@ pub(crate) enum Mark {
     Connected,
     SawIndex,
     SawNoObject,
-    /// The worker resumed from a checkpoint.
-    Resumed,
     CredentialsExpired,
     HistoryLost,
     ObjectDropped,

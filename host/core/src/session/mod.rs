@@ -80,6 +80,8 @@ pub struct Session {
     commands: VecDeque<Command>,
     /// The number of dead letters that are not durable yet.
     letters: usize,
+    /// Whether one could not be stored. No write may follow, because it could commit past the row.
+    has_lost_letter: bool,
     /// What was told about views, so that a look-up does not say it again.
     told: Vec<(String, Change)>,
     /// Whether the views have changed, so that the sink is opened again once its write has settled.
@@ -152,6 +154,7 @@ impl Session {
             config,
             commands: VecDeque::new(),
             letters: 0,
+            has_lost_letter: false,
             told: Vec::new(),
             ahead: None,
             stored: None,
@@ -313,12 +316,7 @@ impl Session {
             Event::SpillFailed(message) => self.fail(SessionError::Spill(message)),
             Event::DeadLettered(Ok(())) => self.letters = self.letters.saturating_sub(1),
             Event::DeadLettered(Err(message)) | Event::DeadLetterFailed(message) => {
-                // A write that was to follow would commit past the rows.
-                let writes = self.commands.len();
-                self.commands.retain(|c| !c.is_write());
-                if self.commands.len() < writes {
-                    self.writer.stop();
-                }
+                self.has_lost_letter = true;
                 self.fail(SessionError::DeadLetter(message));
             }
             Event::Shutdown => {
@@ -397,6 +395,11 @@ impl Session {
     fn pump(&mut self) {
         if self.stopped {
             return;
+        }
+        // The write may also be a retry that the writer has queued since the failure.
+        if self.has_lost_letter && self.commands.iter().any(Command::is_write) {
+            self.commands.retain(|command| !command.is_write());
+            self.writer.stop();
         }
         if self.ending.is_none()
             && self.reader.is_ended()

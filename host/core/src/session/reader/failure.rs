@@ -149,9 +149,12 @@ impl Reader {
 
     /// Schedules the recovery of a view. Returns whether the session continues.
     fn history_lost(&mut self, view: usize, out: &mut VecDeque<Command>) -> bool {
+        // Only the time of the first snapshot was lost, and the next attempt takes a new one.
+        if self.backlog.lower.is_none() {
+            return true;
+        }
         let recovery = self.after_history_loss(view);
-        // Without a commit there is no history to lose, and nothing to skip.
-        if recovery == Recovery::Stop || self.backlog.lower.is_none() {
+        if recovery == Recovery::Stop {
             return false;
         }
         let (is_new, policy) = if recovery == Recovery::Skip {

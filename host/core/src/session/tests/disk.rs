@@ -117,6 +117,21 @@ fn a_write_that_waits_for_dead_letters_that_cannot_be_kept_never_starts() {
 }
 
 #[test]
+fn a_retry_after_a_dead_letter_has_failed_ends_the_session() {
+    let mut script = Script::resumed(config(), 100);
+    script.is_disk_slow = true;
+    script.rows(&[put(100, 1), progress(101)]);
+    let expected = script.write.as_ref().unwrap().expected.clone();
+    script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
+    assert_eq!(script.later(), ["open"]);
+    script.rows(&[change(110, "key_violation", 2, None), progress(120)]);
+    let told = script.on(Event::DeadLettered(Err("no space".into())));
+    assert_eq!(told, ["disconnect"]);
+    let told = script.on(Event::SinkOpened(Ok(expected)));
+    assert_eq!(told, ["stop: dead-letter"]);
+}
+
+#[test]
 fn a_disk_that_never_answers_is_not_waited_for_for_ever() {
     let mut script = slow_letter();
     assert_eq!(script.on(Event::Shutdown), ["disconnect"]);

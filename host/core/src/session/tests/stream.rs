@@ -314,6 +314,21 @@ fn lost_history_is_looked_into_once_and_then_stops() {
 }
 
 #[test]
+fn a_first_snapshot_that_loses_its_time_is_retried_within_the_budget() {
+    let gone = || server_error("22000", "could not find a valid timestamp for the query");
+    let mut script = Script::snapshot(config());
+    for _ in 0..config().retry.attempts {
+        let told = script.on(fetched(Err(gone())));
+        assert_eq!(told, ["disconnect", "retry after history-lost"]);
+        script.later();
+        script.on(connected(Ok(())));
+        assert_eq!(script.source(), ["declare snapshot", "fetch"]);
+    }
+    let told = script.on(fetched(Err(gone())));
+    assert_eq!(told, ["disconnect", "stop: history-lost"]);
+}
+
+#[test]
 fn an_index_made_meanwhile_is_named_rather_than_lost_history() {
     let mut script = Script::resumed(config(), 100);
     let gone = server_error("22000", "could not find a valid timestamp for the query");
