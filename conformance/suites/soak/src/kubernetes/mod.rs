@@ -3,13 +3,15 @@
 
 mod commits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use e2e::kubernetes::{self, Cluster, NAMESPACE, Pod, eventually, ready};
 use e2e::{Random, World};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
 use tokio::sync::Mutex;
 use tokio_postgres::{Client, IsolationLevel};
 
@@ -150,6 +152,22 @@ async fn change(world: Arc<World>, changes: Arc<Mutex<u64>>) -> Result<()> {
     }
 }
 
+/// Fails if a paused pod has resumed or ended. A resumed pod renews its Lease, which would look as if
+/// the others had failed to expire it.
+fn ensure_still_frozen(pod: &Pod) -> Result<()> {
+    let id = Pid::from_raw(pod.host.id().try_into()?);
+    match waitpid(id, Some(WaitPidFlag::WCONTINUED | WaitPidFlag::WNOHANG))? {
+        WaitStatus::StillAlive => Ok(()),
+        WaitStatus::Continued(_) => bail!(
+            "{} was resumed by a SIGCONT from outside the soak, so the freeze proves nothing. The \
+             kernel can send one when the script that started the soak ends; keep that script \
+             running",
+            pod.name
+        ),
+        status => bail!("{} ended while it was frozen: {status:?}", pod.name),
+    }
+}
+
 impl Soak {
     async fn run(&mut self, resources: &[serde_json::Value], options: &Options) -> Result<()> {
         for _ in 0..3 {
@@ -213,9 +231,12 @@ impl Soak {
     async fn freeze(&mut self) -> Result<()> {
         let (pod, sinks) = self.take_busiest()?;
         pod.host.pause(true)?;
-        ensure!(self.settle().await? == sinks, "other sinks have moved");
-        pod.host.pause(false)?;
+        let moved = self.settle().await;
+        let woken = ensure_still_frozen(&pod).and_then(|()| pod.host.pause(false));
+        // A failure prints the logs of the pods in the list.
         self.pods.push(pod);
+        woken?;
+        ensure!(moved? == sinks, "other sinks have moved");
         ensure!(
             self.settle().await? == sinks,
             "the woken pod took other sinks"
@@ -313,11 +334,19 @@ impl Soak {
     async fn settled_owners(&self) -> Result<Result<Owners, String>> {
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases");
         let leases = self.cluster.plane.get(&path).await?;
-        let members = leases["items"].as_array().map_or(0, Vec::len);
-        if members != self.pods.len() {
-            return Ok(Err(format!("there are {members} Leases")));
+        let mut renewals = BTreeMap::new();
+        for lease in leases["items"].as_array().into_iter().flatten() {
+            let name = lease["metadata"]["name"].as_str().context("no name")?;
+            let renewed = lease["spec"]["renewTime"].as_str().unwrap_or("never");
+            renewals.insert(name, renewed);
         }
         let pods: Vec<_> = self.pods.iter().map(|pod| pod.name.as_str()).collect();
+        let expected: BTreeSet<_> = pods.iter().collect();
+        if !renewals.keys().eq(expected) {
+            return Ok(Err(format!(
+                "the pods are {pods:?}, but the Leases and their last renewals are {renewals:?}"
+            )));
+        }
         let mut owners = Owners::new();
         for sink in self.cluster.sinks().await? {
             let (metadata, status) = (&sink["metadata"], &sink["status"]);
