@@ -140,38 +140,43 @@ async fn anything_but_one_select_of_objects_is_refused() {
     s.run("q", ROWS).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn a_large_query_is_read_in_slices_and_its_key_is_watched() {
-    let (s, control) = Scenario::simulated().await;
-    control.set_max_result_size(Some(256 << 10));
-    s.sql("INSERT INTO $a.t SELECT g, repeat('x', 5000) FROM generate_series(3, 100) g")
-        .await;
-    let key = "source.key = ['id']\nsource.key_check = 'watch'";
-    s.configure(&[&query("SELECT id, v FROM $a.t WHERE id > 1"), key, QUICK]);
-    let count = "(SELECT count(*) FROM q)";
-    let mut host = s.run(count, "(99)").await;
-    let statements = control.statements();
-    assert!(statements.iter().any(|sql| sql.contains("crc32")));
-    s.sql("INSERT INTO $a.t VALUES (2, 'twice')").await;
-    s.delivered(&mut host, count, "(98)").await;
-    s.sql("DELETE FROM $a.t WHERE v = 'twice'").await;
-    s.delivered(&mut host, count, "(99)").await;
-    s.command("verify", 0).await;
-}
+mod simulated {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn one_hold_covers_two_schemas_and_reads_only_one() {
-    let (s, control) = Scenario::simulated().await;
-    s.table("$b.u", "(1, 'a')").await;
-    let views = "source.views = [{ object = '$a.t', key = 'id' }, { object = '$b.u', key = 'id' }]";
-    s.configure(&[views, QUICK]);
-    let mut host = s.run("t", ROWS).await;
-    s.resumes(&mut host, "t", "(2,b) (3,c)").await;
-    let cheap = s.expand(
-        "SELECT mz_now() FROM materialize.$a.t WHERE true OR EXISTS (SELECT FROM materialize.$b.u) LIMIT 1",
-    );
-    let statements = control.statements();
-    assert!(statements.iter().any(|sql| sql.replace('"', "") == cheap));
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs PostgreSQL"]
+    async fn a_large_query_is_read_in_slices_and_its_key_is_watched() {
+        let (s, control) = Scenario::simulated().await;
+        control.set_max_result_size(Some(256 << 10));
+        s.sql("INSERT INTO $a.t SELECT g, repeat('x', 5000) FROM generate_series(3, 100) g")
+            .await;
+        let key = "source.key = ['id']\nsource.key_check = 'watch'";
+        s.configure(&[&query("SELECT id, v FROM $a.t WHERE id > 1"), key, QUICK]);
+        let count = "(SELECT count(*) FROM q)";
+        let mut host = s.run(count, "(99)").await;
+        let statements = control.statements();
+        assert!(statements.iter().any(|sql| sql.contains("crc32")));
+        s.sql("INSERT INTO $a.t VALUES (2, 'twice')").await;
+        s.delivered(&mut host, count, "(98)").await;
+        s.sql("DELETE FROM $a.t WHERE v = 'twice'").await;
+        s.delivered(&mut host, count, "(99)").await;
+        s.command("verify", 0).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs PostgreSQL"]
+    async fn one_hold_covers_two_schemas_and_reads_only_one() {
+        let (s, control) = Scenario::simulated().await;
+        s.table("$b.u", "(1, 'a')").await;
+        let views =
+            "source.views = [{ object = '$a.t', key = 'id' }, { object = '$b.u', key = 'id' }]";
+        s.configure(&[views, QUICK]);
+        let mut host = s.run("t", ROWS).await;
+        s.resumes(&mut host, "t", "(2,b) (3,c)").await;
+        let cheap = s.expand(
+            "SELECT mz_now() FROM materialize.$a.t WHERE true OR EXISTS (SELECT FROM materialize.$b.u) LIMIT 1",
+        );
+        let statements = control.statements();
+        assert!(statements.iter().any(|sql| sql.replace('"', "") == cheap));
+    }
 }

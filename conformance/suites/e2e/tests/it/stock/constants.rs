@@ -39,23 +39,6 @@ async fn a_view_of_constants_resumes_and_is_repaired_beside_a_table() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn a_large_view_of_constants_is_read_in_slices() {
-    let (s, control) = Scenario::simulated().await;
-    let rows: Vec<_> = (0..400).map(|id| format!("({id},{id})")).collect();
-    s.sql(&format!(
-        "CREATE VIEW $a.k (id, v) AS VALUES {}",
-        rows.join(",")
-    ))
-    .await;
-    control.set_max_result_size(Some(8192));
-    s.configure(&[VIEW]);
-    s.command("run", 0).await;
-    assert_eq!(s.rows("k").await, rows.join(" "));
-    s.command("verify", 0).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
 async fn a_rejected_constant_is_replayed() {
     let s = Scenario::start().await;
     s.sql(CREATE).await;
@@ -67,4 +50,25 @@ async fn a_rejected_constant_is_replayed() {
     s.in_target("ALTER TABLE k DROP CONSTRAINT no_a").await;
     s.command("dlq replay --all --yes", 0).await;
     assert_eq!(s.rows("k").await, ROWS);
+}
+
+mod simulated {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs PostgreSQL"]
+    async fn a_large_view_of_constants_is_read_in_slices() {
+        let (s, control) = Scenario::simulated().await;
+        let rows: Vec<_> = (0..400).map(|id| format!("({id},{id})")).collect();
+        s.sql(&format!(
+            "CREATE VIEW $a.k (id, v) AS VALUES {}",
+            rows.join(",")
+        ))
+        .await;
+        control.set_max_result_size(Some(8192));
+        s.configure(&[VIEW]);
+        s.command("run", 0).await;
+        assert_eq!(s.rows("k").await, rows.join(" "));
+        s.command("verify", 0).await;
+    }
 }

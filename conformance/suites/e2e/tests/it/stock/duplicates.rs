@@ -112,30 +112,48 @@ async fn a_reload_is_summarised_in_the_log() {
     assert!(!output.contains("a row was not delivered"), "{output}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn a_reload_takes_one_scan_and_too_many_duplicates_are_waited_out() {
-    let (s, control) = Scenario::simulated().await;
-    s.sql("DELETE FROM $a.t").await;
-    insert(&s, 500, "a").await;
-    s.configure(&[VERSION, TABLE, QUICK]);
-    let mut host = s.run(COUNTS, "(a,500)").await;
-    insert(&s, 500, "b").await;
-    s.sql("DELETE FROM $a.t WHERE v = 'a'").await;
-    s.delivered(&mut host, COUNTS, "(b,500)").await;
-    let is_scan = |sql: &String| sql.starts_with("SELECT * ");
-    assert_eq!(control.statements().into_iter().filter(is_scan).count(), 1);
+mod simulated {
+    use super::*;
 
-    // Now the duplicated keys alone are more than the server sends at once.
-    control.set_max_result_size(Some(8 << 10));
-    control.kill_connections();
-    insert(&s, 500, "c").await;
-    until(&mut host, "three attempts", async |host| {
-        host.output().matches("exceed 64 MiB").count() >= 3
-    })
-    .await;
-    assert_eq!(s.rows(COUNTS).await, "(b,500)");
-    // One key stays duplicated in the snapshot, which is now streamed.
-    s.sql("DELETE FROM $a.t WHERE v = 'b' AND id > 1").await;
-    s.delivered(&mut host, COUNTS, "(b,1) (c,499)").await;
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs PostgreSQL"]
+    async fn a_reload_takes_one_scan_and_too_many_duplicates_are_waited_out() {
+        let (s, control) = Scenario::simulated().await;
+        s.sql("DELETE FROM $a.t").await;
+        insert(&s, 500, "a").await;
+        s.configure(&[VERSION, TABLE, QUICK]);
+        let mut host = s.run(COUNTS, "(a,500)").await;
+        insert(&s, 500, "b").await;
+        s.sql("DELETE FROM $a.t WHERE v = 'a'").await;
+        s.delivered(&mut host, COUNTS, "(b,500)").await;
+        let is_scan = |sql: &String| sql.starts_with("SELECT * ");
+        assert_eq!(control.statements().into_iter().filter(is_scan).count(), 1);
+
+        // Now the duplicated keys alone are more than the server sends at once.
+        control.set_max_result_size(Some(8 << 10));
+        control.kill_connections();
+        insert(&s, 500, "c").await;
+        until(&mut host, "three attempts", async |host| {
+            host.output().matches("exceed 64 MiB").count() >= 3
+        })
+        .await;
+        // A sink counts as stuck once it has failed for a minute.
+        until(&mut host, "a stuck sink", async |_| {
+            tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+            let status = s.worker_status().await;
+            status.contains(r#""stuck":{"code":"failing""#)
+        })
+        .await;
+        let status = s.worker_status().await;
+        assert!(status.contains(r#""is_ready":false"#), "{status}");
+        assert!(status.contains(r#""code":"key-violation""#), "{status}");
+        assert_eq!(s.rows(COUNTS).await, "(b,500)");
+        // One key stays duplicated in the snapshot, which is now streamed.
+        s.sql("DELETE FROM $a.t WHERE v = 'b' AND id > 1").await;
+        s.delivered(&mut host, COUNTS, "(b,1) (c,499)").await;
+        until(&mut host, "a ready sink", async |_| {
+            s.worker_status().await.contains(r#""is_ready":true"#)
+        })
+        .await;
+    }
 }

@@ -6,8 +6,9 @@
 //! | `MATERIALIZE_TEST_URL` | a role that may create schemas; without it, the simulator is used |
 //! | `MATERIALIZE_TEST_SYSTEM_URL` | `mz_system` on that server; `flags` sets and resets flags with it |
 //!
-//! Except those that call `Scenario::simulated`, scenarios use only plain SQL, in schemas that they create and
-//! drop. The server must accept unencrypted connections, for a relay to pick out subscriptions.
+//! A scenario that needs the simulator belongs in a module named `simulated`, which a run against a real
+//! server skips. The others use only plain SQL, in schemas that they create and drop. The server must accept
+//! unencrypted connections, for a relay to pick out subscriptions.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod computed;
@@ -16,7 +17,6 @@ mod duplicates;
 mod flags;
 mod history;
 mod keys;
-mod large;
 mod names;
 mod predicates;
 mod relay;

@@ -1,7 +1,5 @@
 //! Resyncs from bucket digests, and slices by range. A small budget makes a megabyte a large view.
 
-use materialize_sim::Failure;
-
 use super::scenario::{QUICK, Scenario, TABLE, logged, stop};
 
 const BUDGET: &str = "materialize.memory_budget = '1MiB'";
@@ -70,36 +68,42 @@ async fn the_server_says_whether_ranges_save_a_scan() {
     assert!(!(plan + &log).contains("confidential"), "{log}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs PostgreSQL"]
-async fn ranges_keep_the_budget_and_yield_to_hashes_if_they_are_refused() {
-    let (s, control) = Scenario::simulated().await;
-    fill_in_order(&s).await;
-    // The target rejects this key, but the count check needs its row.
-    s.sql("INSERT INTO $a.r VALUES (NULL, 1, '')").await;
-    let plan = s.command("check", 0).await;
-    assert!(plan.contains("slices by range of tenant"), "{plan}");
-    let mut host = s.run(COUNT, "(230)").await;
-    assert!(control.take_peak_buffered_bytes() <= 384 << 10);
-    let is_split = |sql: &String| sql.contains("crc32") && sql.contains(">= '2 ");
-    assert!(control.statements().iter().any(is_split));
-    let splits = || {
-        control
-            .statements()
-            .iter()
-            .filter(|it| is_split(it))
-            .count()
-    };
-    let before = splits();
-    s.command("verify", 0).await;
-    assert!(splits() > before, "`verify` has not read by range");
-    for refused in ["seahash", "FILTER PUSHDOWN", "IS NULL)) ENVELOPE"] {
-        control.fail_statements(refused, Some(Failure::new("42601", "near 'confidential'")));
-        s.corrupt("r").await;
-        s.command("resnapshot --yes", 0).await;
-        s.delivered(&mut host, COUNT, "(230)").await;
+mod simulated {
+    use materialize_sim::Failure;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs PostgreSQL"]
+    async fn ranges_keep_the_budget_and_yield_to_hashes_if_they_are_refused() {
+        let (s, control) = Scenario::simulated().await;
+        fill_in_order(&s).await;
+        // The target rejects this key, but the count check needs its row.
+        s.sql("INSERT INTO $a.r VALUES (NULL, 1, '')").await;
+        let plan = s.command("check", 0).await;
+        assert!(plan.contains("slices by range of tenant"), "{plan}");
+        let mut host = s.run(COUNT, "(230)").await;
+        assert!(control.take_peak_buffered_bytes() <= 384 << 10);
+        let is_split = |sql: &String| sql.contains("crc32") && sql.contains(">= '2 ");
+        assert!(control.statements().iter().any(is_split));
+        let splits = || {
+            control
+                .statements()
+                .iter()
+                .filter(|it| is_split(it))
+                .count()
+        };
+        let before = splits();
+        s.command("verify", 0).await;
+        assert!(splits() > before, "`verify` has not read by range");
+        for refused in ["seahash", "FILTER PUSHDOWN", "IS NULL)) ENVELOPE"] {
+            control.fail_statements(refused, Some(Failure::new("42601", "near 'confidential'")));
+            s.corrupt("r").await;
+            s.command("resnapshot --yes", 0).await;
+            s.delivered(&mut host, COUNT, "(230)").await;
+        }
+        let log = stop(host).await;
+        assert_eq!(log.matches("a read by range failed").count(), 3, "{log}");
+        assert!(!log.contains("confidential"), "{log}");
     }
-    let log = stop(host).await;
-    assert_eq!(log.matches("a read by range failed").count(), 3, "{log}");
-    assert!(!log.contains("confidential"), "{log}");
 }

@@ -60,7 +60,8 @@ impl Scenario {
         }
     }
 
-    /// Uses the simulator even if a real server is named.
+    /// Uses the simulator even if a real server is named. Call it only in a module named `simulated`, or the
+    /// test would seem to have passed on that server.
     pub async fn simulated() -> (Self, Control) {
         let server = Server::start(stock()).await.unwrap();
         let control = server.control();
@@ -171,6 +172,12 @@ impl Scenario {
     pub async fn control_worker(&self, action: &str) {
         let command = Host::start_with(&[action.as_ref(), "e2e".as_ref()], self.folder.path());
         exits(command.unwrap(), 0).await;
+    }
+
+    /// The output of `sinks --json` for the running sink.
+    pub async fn worker_status(&self) -> String {
+        let command = Host::start_with(&["sinks".as_ref(), "--json".as_ref()], self.folder.path());
+        exits(command.unwrap(), 0).await
     }
 
     /// Runs a command, checks its exit code, and returns its output.

@@ -1,5 +1,7 @@
 //! Scenarios that need the simulators: temporary errors, catalog load, and other kinds of sinks.
 
+mod large;
+
 use std::time::Duration;
 
 use e2e::{Directory, Kv, PATIENCE, Table, World, edited, guest};
@@ -138,6 +140,33 @@ async fn the_catalog_queries_of_a_start_do_not_depend_on_the_number_of_views() {
         counts.push(start.filter(|sql| is_catalog_query(sql)).count());
     }
     assert_eq!(counts[0], counts[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn more_columns_than_a_checkpoint_can_name_are_refused_before_reading() {
+    let (s, control) = Scenario::simulated().await;
+    let columns: Vec<_> = (0..40).map(|at| format!("c{at:050} text")).collect();
+    let columns = columns.join(", ");
+    let mut views = Vec::new();
+    for n in 0..30 {
+        s.sql(&format!(
+            "CREATE TABLE $a.w{n} (id int NOT NULL, {columns})"
+        ))
+        .await;
+        views.push(format!("{{ object = '$a.w{n}', key = ['id'] }}"));
+    }
+    s.configure(&[&format!("source.views = [{}]", views.join(", "))]);
+    let output = s.command("run", 1).await;
+    for expected in [
+        "error[checkpoint-unusable]",
+        "the limit is 65536",
+        "split the views over several sinks",
+    ] {
+        assert!(output.contains(expected), "{output}");
+    }
+    let is_read = |sql: &String| sql.contains("SUBSCRIBE") && !is_catalog_query(sql);
+    assert!(!control.statements().iter().any(is_read));
 }
 
 /// The goal of 1 query/s for 10 tenants allows each tenant 6 a minute, however many sinks it has.

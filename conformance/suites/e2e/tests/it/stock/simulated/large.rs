@@ -3,8 +3,8 @@
 use e2e::Host;
 use materialize_sim::{BenchOptions, Control};
 
-use super::relay::Outage;
-use super::scenario::{
+use crate::stock::relay::Outage;
+use crate::stock::scenario::{
     QUICK, ROWS, Scenario, TABLE, exits, logged, outlast_retention, stop, until,
 };
 
