@@ -65,9 +65,6 @@ pub struct Plan {
     pub sends_added_columns: bool,
     /// For each watched view in `snapshot_of`, the keys that must not be deleted.
     pub duplicates: BTreeMap<u32, DuplicateKeys>,
-    /// Whether the rows are what the target already holds, and only extend the digests of a valid ledger to
-    /// added columns. The sink gets none.
-    pub widens_digests: bool,
 }
 
 /// How a write relates to what the ledger holds.
@@ -105,8 +102,8 @@ pub enum Status {
 pub enum Report {
     /// Precedes a successful [`Event::SinkOpened`](crate::session::Event::SinkOpened).
     Opened(Status),
-    /// Follows `Opened`: the views whose digests do not cover all of their columns.
-    NarrowDigests(BTreeSet<u32>),
+    /// Follows `Opened`: the views with rows that were delivered before a column was added.
+    AddedColumns(BTreeSet<u32>),
     /// Precedes the result of a write: what the sink got in place of the rows that were read.
     Prepared {
         /// Rows in the batch.
@@ -138,6 +135,8 @@ pub enum GapCause {
     Interrupted,
     /// It had more duplicated keys than the key watch can track.
     DuplicateKeys,
+    /// It has gained columns, whose first values an earlier subscription could not see.
+    AddedColumns,
 }
 
 impl GapCause {
@@ -149,6 +148,7 @@ impl GapCause {
             Self::ViewError => "view-error",
             Self::Interrupted => "interrupted-resync",
             Self::DuplicateKeys => "duplicate-keys",
+            Self::AddedColumns => "added-columns",
         }
     }
 }

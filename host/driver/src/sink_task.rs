@@ -72,7 +72,7 @@ impl SinkTask {
             event,
             Some(
                 Event::Ledger(
-                    Report::Opened(_) | Report::NarrowDigests(_) | Report::Prepared { .. }
+                    Report::Opened(_) | Report::AddedColumns(_) | Report::Prepared { .. }
                 ) | Event::State(Ok(_))
             )
         );
@@ -137,8 +137,8 @@ async fn open(
         report(Event::Ledger(Report::Opened(status)));
     }
     if let Some(ledger) = writer.ledger() {
-        report(Event::Ledger(Report::NarrowDigests(
-            ledger.narrow_digests(views),
+        report(Event::Ledger(Report::AddedColumns(
+            ledger.views_with_added_columns(views),
         )));
     }
     Ok(stored)

@@ -157,6 +157,12 @@ impl Control {
         Ok(())
     }
 
+    /// Stops the subscriptions to names and columns in the catalog, or lets them continue.
+    pub fn stall_names(&self, stalled: bool) {
+        self.world.inner().stalls_names = stalled;
+        self.world.notify();
+    }
+
     /// Stops the write frontier of an object, in streams and in the catalog, or lets it catch up.
     /// So the object lags behind the others. Changes become visible only when it catches up.
     ///

@@ -12,7 +12,7 @@
 //! | a cluster has no replica | `pause_cluster`; `ALTER CLUSTER .. SET (REPLICATION FACTOR 0)` |
 //! | the first FETCH fails | `fail_next_subscription`; `DROP ..` after DECLARE |
 //! | the shard of a new object is not listed yet | `hide_shards` |
-//! | nothing is answered; one stream is silent | `stall`; `stall_stream` |
+//! | nothing is answered; one stream is silent | `stall`; `stall_stream`, `stall_names` |
 //! | an object lags behind the others | `hold_frontier` |
 //! | credentials expire, sessions idle, a balancer has no upstream | `end_sessions`, `set_logins`, `set_password`; `SET idle_in_transaction_session_timeout` |
 //! | a statement is cancelled | `cancel_statements`; a cancel request, `pg_cancel_backend` |

@@ -338,6 +338,7 @@ impl Session {
         let mut buffer = RowBuffer::new(limit);
         let mut changed = self.world.changed.subscribe();
         let mut expired = false;
+        let watches_names = cursor.watches_names();
         loop {
             changed.mark_unchanged();
             if *self.world.stalled.borrow() {
@@ -355,6 +356,7 @@ impl Session {
                     .is_some_and(|slice| Some(slice.index) == faults.stalled_slice);
                 (faults.poison.clone(), faults.stalled || is_slice_stalled)
             };
+            let stalled = stalled || (watches_names && self.world.inner().stalls_names);
             let stalled = stalled || self.check_replica(&cursor.cluster).is_err();
             let step = match poison {
                 _ if stalled => Ok(Step::Idle(None)),

@@ -88,6 +88,8 @@ pub(crate) struct Inner {
     pub(crate) role_defaults: BTreeMap<String, BTreeMap<String, String>>,
     /// The number of further queries for which `mz_storage_shards` is empty.
     pub(crate) hidden_shard_queries: usize,
+    /// Whether subscriptions to the catalog send nothing.
+    pub(crate) stalls_names: bool,
     pub(crate) subscriptions: BTreeMap<u64, Subscription>,
     pub(crate) names: Names,
     pub(crate) privileges: Privileges,
@@ -170,6 +172,7 @@ impl World {
                 paused_clusters: BTreeSet::new(),
                 role_defaults: BTreeMap::new(),
                 hidden_shard_queries: 0,
+                stalls_names: false,
                 subscriptions: BTreeMap::new(),
                 names: Names::new(),
                 privileges: Privileges::default(),

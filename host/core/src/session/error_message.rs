@@ -211,6 +211,7 @@ impl SessionError {
                     GapCause::ViewError => "produced an error",
                     GapCause::Interrupted => "has an unfinished resync",
                     GapCause::DuplicateKeys => "had too many duplicated keys",
+                    GapCause::AddedColumns => "has new columns",
                 };
                 Message::new(format!(
                     "{object} {cause}, and this sink has no valid ledger to compute the difference from"

@@ -33,7 +33,7 @@ impl Session {
                 GapCause::HistoryLost | GapCause::DuplicateKeys => {
                     self.reader.forecast().expiry(found)
                 }
-                GapCause::Swap => Cause::Swapped,
+                GapCause::Swap | GapCause::AddedColumns => Cause::Swapped,
                 GapCause::ViewError => Cause::ViewError,
                 GapCause::Interrupted => Cause::Interrupted,
             };
@@ -65,14 +65,43 @@ impl Session {
         self.writer.announce(expired.snapshots(), &resyncs, out)
     }
 
+    /// Rebuilds a missing ledger, or brings a valid one up to date with added columns.
     pub(super) fn rebuild_if_due(&mut self) {
-        if let Some(committed) = self.writer.committed()
-            && self.writer.is_ready()
-            && (self.writer.lacks_ledger() || self.writer.has_narrow_digests())
-        {
-            let is_valid = !self.writer.lacks_ledger();
+        let Some(committed) = self.writer.committed().filter(|_| self.writer.is_ready()) else {
+            return;
+        };
+        if self.writer.lacks_ledger() {
             self.reader
-                .rebuild_ledger(self.now, committed, is_valid, &mut self.commands);
+                .rebuild_ledger(self.now, committed, &mut self.commands);
+        } else {
+            self.resync_added_columns(committed);
         }
+    }
+
+    /// Sends the values of added columns that were set while a subscription still had the old columns.
+    /// The ledger shows that this is due until the resync commits, so a crash only delays it.
+    fn resync_added_columns(&mut self, committed: Frontier) {
+        let views = self.writer.views_with_added_columns();
+        // A resync reads the present, which may be past the end.
+        let has_end = self.config.up_to.is_some() || committed >= self.config.end();
+        if views.is_empty() || has_end || !self.reader.is_following() {
+            return;
+        }
+        if self.has_caught_up(committed) {
+            for view in views {
+                self.reader.expired.add_gap(view, GapCause::AddedColumns);
+            }
+            self.reader.look_up_again(&mut self.commands);
+        }
+    }
+
+    /// Whether the changes from before the last lookup are delivered. A resync would reduce them to their
+    /// net difference.
+    fn has_caught_up(&self, committed: Frontier) -> bool {
+        let objects = self.reader.objects().iter();
+        let frontiers = objects.filter_map(|it| Some(it.object.frontiers?.write));
+        let goal = self.reader.goal.or(frontiers.min()).unwrap_or(0);
+        let is_idle = !self.reader.backlog.has_closed_rows();
+        goal <= committed || (is_idle && self.reader.closed().is_some_and(|it| goal <= it))
     }
 }

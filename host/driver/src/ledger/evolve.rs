@@ -5,37 +5,46 @@
 //!
 //! | entries | the rows that were delivered without the new columns |
 //! | --- | --- |
-//! | digests | are compared in their own layout, until one read of the view extends their digests; a resync before that sends those with a value in a new column |
+//! | digests | are compared in their own layout |
 //! | whole rows | have NULL in them, and a retraction that matches no row is one of theirs |
+//!
+//! Either way, the next resync sends those that have a value in a new column, and forgets the earlier layouts.
 
 use std::collections::BTreeSet;
 
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
-use mz_sink_core::ledger::{Fingerprints, Layout, Mode, Plan, State, Table, Version};
+use mz_sink_core::ledger::{Layout, Mode, Plan, State, Table, Version};
 use mz_sink_core::session::Write;
-use mz_sink_core::types::{Envelope, View};
+use mz_sink_core::types::View;
 
-use super::compare::{ViewRows, undelivered};
+use super::compare::ViewRows;
 use super::scan::Scan;
 use super::{Error, Ledger};
 use crate::batch::BatchReader;
 
 impl Ledger {
-    /// The views whose digests lacked columns when the sink was opened. Keyed sinks take a snapshot anyway.
-    pub(crate) fn narrow_digests(&self, views: &[View]) -> BTreeSet<u32> {
-        let is_narrow = |view: &View| {
-            let (layout, table) = (
-                Layout::of(view, self.envelope),
-                self.inspected_tables.get(&view.name),
-            );
-            table.is_some_and(|table| table.layouts().any(|it| layout.adds_columns_to(it)))
+    /// The views whose tables lacked columns when the sink was opened. Keyed sinks take a snapshot anyway.
+    pub(crate) fn views_with_added_columns(&self, views: &[View]) -> BTreeSet<u32> {
+        let has_added = |view: &View| {
+            let table = self.inspected_tables.get(&view.name);
+            lacks_columns(table, &Layout::of(view, self.envelope))
         };
-        let applies = self.sends_events && self.envelope == Envelope::Upsert;
         let views = views.iter().zip(0..);
         views
-            .filter(|(view, _)| applies && is_narrow(view))
+            .filter(|(view, _)| self.sends_events && has_added(view))
             .map(|(_, index)| index)
             .collect()
+    }
+
+    /// Whether columns were added in place before a write, and no resync has sent their values yet.
+    pub(super) fn lacks_committed_columns(
+        &self,
+        table: Option<&Table>,
+        write: &Write,
+        view: &View,
+    ) -> bool {
+        self.committed_layout(write, view)
+            .is_some_and(|layout| lacks_columns(table, &layout))
     }
 
     /// Prepares the stored table of a view for a batch. Returns whether it has rewritten its entries.
@@ -70,9 +79,6 @@ impl Ledger {
             memory: self.memory,
             duplicates: None,
         };
-        if plan.widens_digests {
-            return rows.widen_digests(table).await;
-        }
         let mut has_rewritten = false;
         if layout.has_whole_rows() {
             // A change that was in flight comes again with more columns and another ordinal, so its entries
@@ -125,56 +131,12 @@ impl Ledger {
     }
 }
 
+/// Whether some rows of `table` were delivered with fewer columns than `layout` has.
+fn lacks_columns(table: Option<&Table>, layout: &Layout) -> bool {
+    table.is_some_and(|table| table.layouts().any(|it| layout.adds_columns_to(it)))
+}
+
 impl ViewRows<'_> {
-    /// Digests all columns of the rows that `table` has as delivered. The rows are those of the last commit,
-    /// and every other entry stays as it is. Returns whether it has staged anything.
-    async fn widen_digests(&mut self, table: &mut Table) -> Result<bool, Error> {
-        if !table.layouts().any(|it| self.layout.adds_columns_to(it)) {
-            return Ok(false);
-        }
-        match self.stage_wider_digests(table).await {
-            Ok(wider) => *table = wider,
-            Err(error @ Error::Full(_)) => tracing::warn!(
-                view = %self.view.name,
-                "the next resync will not compare the added columns: {error}"
-            ),
-            Err(error) => return Err(error),
-        }
-        Ok(true)
-    }
-
-    async fn stage_wider_digests(&mut self, table: &Table) -> Result<Table, Error> {
-        let (mut delivered_as, passes) = (self.codecs_of(table, false), self.passes(table));
-        let (mut codec, mut wider, mut key) = (self.codec(), self.sorter(), Vec::new());
-        for pass in 0..passes {
-            let is_in_pass = |key: &[u8]| Fingerprints::pass_of(key, passes) == pass;
-            let mut delivered = self.fingerprints(table, is_in_pass).await?;
-            self.reader.seek_view(self.index);
-            while let Some(chunk) = self.next().await? {
-                let all = (0..chunk.rows()).collect();
-                let others = undelivered(&chunk, all, &mut delivered_as, &mut delivered);
-                for row in (0..chunk.rows()).filter(|row| others.binary_search(row).is_err()) {
-                    codec.key(&chunk, row, &mut key);
-                    wider
-                        .push(self.log, &key, codec.version(&chunk, row))
-                        .await?;
-                }
-            }
-            let missing = delivered.into_missing();
-            let is_left = |key: &[u8], versions: &[Version]| {
-                Ok(match versions.first().map(|it| it.state) {
-                    Some(State::Present(digest)) => missing.contains(Fingerprints::of(key, digest)),
-                    _ => is_in_pass(key),
-                })
-            };
-            let left = self.log.merge(&table.runs, None, is_left).await?;
-            wider.runs.extend((left.entries > 0).then_some(left));
-        }
-        let mut runs = wider.finish(self.log).await?;
-        runs.iter_mut().for_each(|run| run.confirmed = true);
-        Ok(Table::new(self.layout.clone(), runs))
-    }
-
     /// Moves each retraction that has no row to the same row without the added columns.
     async fn match_retractions(&mut self, table: &mut Table) -> Result<(), Error> {
         let (mut narrow, mut padded, mut ordinal) = (Vec::new(), Vec::new(), 0_u32);

@@ -44,7 +44,7 @@ impl Pending {
         write: &Write,
         plan: &Plan,
     ) -> Result<(BatchReader, Report), Error> {
-        let is_rebuild = plan.mode == Mode::Rebuild || plan.widens_digests;
+        let is_rebuild = plan.mode == Mode::Rebuild;
         let is_replaced = |view: &u32| is_rebuild || plan.resync_of.contains(view);
         let mut segments = write.segments.clone();
         // The placeholders of streamed views determine the positions of those that follow them.
@@ -198,7 +198,6 @@ impl Ledger {
             Mode::Append if !manifest.belongs_to(tag) => Err(Error::Outdated(
                 "the ledger no longer matches the checkpoint",
             )),
-            Mode::Append if plan.widens_digests => Ok(()),
             Mode::Append if is_versioned && write.info.upper <= manifest.latest + 1 => {
                 Err(Error::Outdated(
                     "the ledger has entries that are newer than the rows that were read",
@@ -243,9 +242,6 @@ impl Ledger {
         if let Some(table) = &mut stored {
             pending.has_rewritten |= self.evolve(table, reader, write, plan, index).await?;
         }
-        if plan.widens_digests {
-            return Ok(stored);
-        }
         let comparable = stored.clone().filter(|it| layout.has_key_of(&it.layout));
         if let Some(table) = &comparable {
             // Only a read of all rows can replace the digests of an earlier release. A resync stages a
@@ -261,7 +257,9 @@ impl Ledger {
             .filter(|it| it.layout.identifies_rows_of(view));
         let deletes_in_snapshots = self.deletes_in_snapshots();
         let has_stale_doubts = self.was_removed_in_flight(write, &view.name);
-        let is_swapped = plan.resync_of.contains(&index) && self.is_swapped(write, view);
+        let is_swapped = plan.resync_of.contains(&index)
+            && self.is_swapped(write, view)
+            && !self.lacks_committed_columns(stored.as_ref(), write, view);
         let mut rows = ViewRows {
             log: &mut self.log,
             reader,

@@ -6,9 +6,6 @@
 //!
 //! A replaced worker may have sent changes that no ledger of this worker has recorded. None of them is
 //! later than the held time, so the target equals the views once the commits have passed it.
-//!
-//! The same read extends the digests of a valid ledger to added columns. That ledger has the changes of all
-//! workers, so nothing has to be waited for.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -40,18 +37,12 @@ impl Reader {
         &mut self,
         now: Now,
         committed: Frontier,
-        is_valid: bool,
         out: &mut VecDeque<Command>,
     ) {
         if !self.is_following() || self.closed().is_none() || committed >= self.config.end() {
             return;
         }
-        let held = if is_valid && !self.is_scheduled() {
-            (self.rebuild.not_before <= now).then(|| resume_as_of(committed))
-        } else {
-            self.rebuild.held.filter(|_| self.side.is_holding())
-        };
-        match held {
+        match self.rebuild.held.filter(|_| self.side.is_holding()) {
             Some(held) if held < committed || has_ledger_bug(LedgerBug::RebuiltTooEarly) => {
                 self.rebuild.attempts = (self.rebuild.attempts + 1).min(MAX_DOUBLINGS);
                 let wait = BACKOFF * (1 << (self.rebuild.attempts - 1));

@@ -32,8 +32,8 @@ pub(super) struct LedgerState {
     status: Option<Status>,
     /// As of the last time that the sink was opened.
     opened: Option<Status>,
-    /// The views whose digests do not cover all of their columns.
-    narrow_digests: BTreeSet<u32>,
+    /// The views with rows that were delivered before a column was added.
+    added_columns: BTreeSet<u32>,
     /// The tag in the stored checkpoint.
     pub(super) stored_tag: Option<String>,
     /// Views whose resync may have begun. It is repeated until it commits.
@@ -59,12 +59,14 @@ impl Writer {
         )
     }
 
-    /// Whether a resync would miss changes of added columns, although the ledger is valid. A receiver that
-    /// stores rows is resynced instead, because it needs those columns.
-    pub(in crate::session) fn has_narrow_digests(&self) -> bool {
-        !self.ledger.narrow_digests.is_empty()
-            && self.ledger_latest().is_some()
-            && !self.spec.declares(Keyword::StoresState)
+    /// The views whose added columns may have values that were never delivered. A receiver that stores rows
+    /// is left out, because its resync is part of the schema change.
+    pub(in crate::session) fn views_with_added_columns(&self) -> Vec<usize> {
+        if self.ledger_latest().is_none() || self.spec.declares(Keyword::StoresState) {
+            return Vec::new();
+        }
+        let views = self.ledger.added_columns.iter();
+        views.map(|view| *view as usize).collect()
     }
 
     /// Whether the stored tag belongs to a ledger that this worker does not update. Writes without
@@ -152,7 +154,6 @@ impl Writer {
             resync_of: reload.resync_of,
             selections: reload.selections,
             duplicates: reload.duplicates,
-            widens_digests: reload.is_rebuild && mode == Mode::Append,
             // A receiver that stores rows would otherwise lack the column until each row changes.
             sends_added_columns: self.spec.declares(Keyword::StoresState),
         })
@@ -191,11 +192,8 @@ impl Writer {
                 (plan.mode == Mode::Rebuild).then_some(Command::Tell(Notice::LedgerRebuilt)),
             );
         }
-        if in_flight.plan.as_ref().is_some_and(|it| it.widens_digests) {
-            out.push_back(Command::Tell(Notice::LedgerRebuilt));
-        }
         for view in &in_flight.info.snapshot_of {
-            self.ledger.narrow_digests.remove(view);
+            self.ledger.added_columns.remove(view);
             self.ledger.resyncing.remove(&(*view as usize));
         }
         if let Some(prepared) = in_flight.prepared {
@@ -230,7 +228,7 @@ impl Writer {
     ) -> Outcome {
         match report {
             Report::Opened(status) => self.ledger.opened = Some(status),
-            Report::NarrowDigests(views) => self.ledger.narrow_digests = views,
+            Report::AddedColumns(views) => self.ledger.added_columns = views,
             Report::Prepared {
                 rows,
                 bytes,

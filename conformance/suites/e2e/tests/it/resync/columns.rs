@@ -1,5 +1,6 @@
 //! An event sink continues with added columns, and its ledger still says what was delivered.
 
+use e2e::Host;
 use serde_json::Value;
 
 use super::dead_letters::terminate;
@@ -87,12 +88,44 @@ async fn a_resync_after_an_added_column_sends_only_the_difference() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
-async fn a_column_that_was_ignored_has_values_that_were_never_delivered() {
-    // Previous rows show that a receiver lacks the column.
-    for (format, resynced) in [
-        ("", &["put 2 b y"][..]),
-        (PAIRED, &["put 2 b y", "put 3 c x"]),
-    ] {
+async fn a_value_that_is_set_before_the_new_column_is_noticed_is_sent() {
+    for (format, crashes) in [("", false), ("", true), (PAIRED, false), (PAIRED, true)] {
+        let site = Site::with_table(&[format]).await;
+        site.control.stall_names(true);
+        let mut host = site.start("run");
+        let delivers = async |host: &mut Host, statements: &[&str], line: &str| {
+            site.sql(statements).await;
+            until(host, async |_| !site.receiver.received().is_empty()).await;
+            assert_eq!(site.take_lines(), [line]);
+        };
+        let update = |k: u32| format!("UPDATE data.blue SET v = 'new' WHERE k = {k}");
+        delivers(&mut host, &[&update(1)], "put 1 new -").await;
+        let backfill = "UPDATE data.blue SET c = 'x' WHERE k = 2";
+        delivers(&mut host, &[ADD, backfill, &update(3)], "put 3 new -").await;
+        // Another event shows that the frontier is committed past the backfill.
+        delivers(&mut host, &[&update(4)], "put 4 new -").await;
+
+        if crashes {
+            host.kill_9().unwrap();
+            site.control.stall_names(false);
+            let mut events = site.events_of_a_run().await;
+            // Its batch may not have committed.
+            events.retain(|line| line != "put 4 new -");
+            assert_eq!(events, ["put 2 b x"]);
+        } else {
+            site.control.stall_names(false);
+            logged(&mut host, "resynced", 1).await;
+            terminate(host).await;
+            assert_eq!(site.take_lines(), ["put 2 b x"]);
+        }
+        assert!(site.events_of_a_run().await.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn the_values_of_a_column_that_was_ignored_are_sent_once() {
+    for format in ["", PAIRED] {
         let site = Site::with_table(&[format, IGNORE]).await;
         site.sql(&[ADD, "UPDATE data.blue SET c = 'x' WHERE k <= 3"])
             .await;
@@ -100,12 +133,28 @@ async fn a_column_that_was_ignored_has_values_that_were_never_delivered() {
         site.configure_table(&[format, "source.key_check = 'trust'"]);
         site.sql(&["UPDATE data.blue SET v = 'new' WHERE k = 1"])
             .await;
-        assert_eq!(site.events_of_a_run().await, ["put 1 new x"]);
+        assert_eq!(
+            site.events_of_a_run().await,
+            ["put 1 new x", "put 2 b x", "put 3 c x"]
+        );
 
         site.in_a_gap(&["UPDATE data.blue SET c = 'y' WHERE k = 2"])
             .await;
-        assert_eq!(site.events_of_a_run().await, resynced);
+        assert_eq!(site.events_of_a_run().await, ["put 2 b y"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn changes_during_a_stop_stay_separate_events_when_a_column_is_added() {
+    let site = Site::with_table(&[]).await;
+    site.sql(&[
+        ADD,
+        "UPDATE data.blue SET c = 'x' WHERE k = 1",
+        "UPDATE data.blue SET c = 'y' WHERE k = 1",
+    ])
+    .await;
+    assert_eq!(site.events_of_a_run().await, ["put 1 a x", "put 1 a y"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,12 +191,15 @@ async fn a_plain_diff_sink_resyncs_after_it_has_followed_an_added_column() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
 async fn a_value_in_a_column_that_was_added_during_a_gap_is_sent() {
-    let site = Site::with_table(&[]).await;
-    site.in_a_gap(&[ADD, "UPDATE data.blue SET c = 'y' WHERE k = 2"])
-        .await;
-    assert_eq!(site.events_of_a_run().await, ["put 2 b y"]);
-    site.in_a_gap(&["UPDATE data.blue SET c = 'z' WHERE k = 3"])
-        .await;
-    assert_eq!(site.events_of_a_run().await, ["put 3 c z"]);
+    for format in ["", PAIRED] {
+        let site = Site::with_table(&[format]).await;
+        site.in_a_gap(&[ADD, "UPDATE data.blue SET c = 'y' WHERE k = 2"])
+            .await;
+        assert_eq!(site.events_of_a_run().await, ["put 2 b y"]);
+        site.in_a_gap(&["UPDATE data.blue SET c = 'z' WHERE k = 3"])
+            .await;
+        assert_eq!(site.events_of_a_run().await, ["put 3 c z"]);
+    }
 }

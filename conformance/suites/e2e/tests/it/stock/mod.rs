@@ -10,6 +10,7 @@
 //! drop. The server must accept unencrypted connections, for a relay to pick out subscriptions.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod column_flags;
 mod computed;
 mod constants;
 mod duplicates;

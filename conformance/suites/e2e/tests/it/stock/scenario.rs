@@ -167,6 +167,15 @@ impl Scenario {
         spawn(command, "postgres", &self.folder.path().join("sink.toml"))
     }
 
+    /// Starts `run` with only Materialize and these settings, which must name a built-in component.
+    pub fn start_builtin(&self, settings: &[&str]) -> Host {
+        let folder = self.folder.path();
+        let config = format!("sink_id = 'e2e'\n{}\n", self.expand(&settings.join("\n")));
+        std::fs::write(folder.join("mz-wasm-sink.toml"), config).unwrap();
+        let variables = [("MATERIALIZE_URL", self.url.as_str())];
+        Host::start_from(folder, &["run".as_ref()], folder, &variables).unwrap()
+    }
+
     /// Runs `pause`, `resume` or `restart` for the running sink.
     pub async fn control_worker(&self, action: &str) {
         let command = Host::start_with(&[action.as_ref(), "e2e".as_ref()], self.folder.path());
