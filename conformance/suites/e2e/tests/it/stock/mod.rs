@@ -11,6 +11,7 @@
 //! unencrypted connections, for a relay to pick out subscriptions.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod column_flags;
 mod computed;
 mod constants;
 mod duplicates;
