@@ -7,9 +7,11 @@
 //!
 //! Sinks get values as the server prints them, because ids derive from that text. Only comparisons respell.
 
+use crate::catalog::column_type;
 use crate::chunk::{Chunk, Value};
 use crate::duplicates::Key;
-use crate::types::{ColumnType, View};
+use crate::typed::Type;
+use crate::types::{ColumnType, Envelope, View};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spelling {
@@ -17,6 +19,12 @@ pub enum Spelling {
     /// Also that of PostgreSQL.
     New,
 }
+
+/// What both spellings of the unit begin with.
+const MON: &str = " mon";
+
+/// The last release that is known to print the old spellings, as in [`release`].
+const OLD_RELEASE: u32 = 26_023;
 
 /// The first release that is known to print the new spellings, as in [`release`].
 const NEW_RELEASE: u32 = 26_040;
@@ -29,11 +37,25 @@ pub fn release(version: &str) -> Option<u32> {
     Some((u32::from(major) * 1000 + u32::from(minor)).min(NEW_RELEASE))
 }
 
-/// Whether some keys of a view have two spellings.
-pub fn is_in_key(view: &View) -> bool {
-    view.key
-        .iter()
-        .any(|at| has_spellings(&view.columns[*at].ty))
+/// Whether rows that were delivered under the `recorded` release may be spelled differently `now`. Older
+/// programs record none, so their rows may have the old spellings.
+pub fn may_differ(recorded: Option<u32>, now: Option<u32>) -> bool {
+    now.is_some_and(|now| recorded.map_or(now > OLD_RELEASE, |then| then != now))
+}
+
+/// Whether a column that identifies the rows of a view has two spellings. Under the diff envelope, all
+/// columns identify a row.
+pub fn is_in_identity(view: &View, envelope: Envelope) -> bool {
+    let mut columns = view.columns.iter().enumerate();
+    columns.any(|(at, column)| {
+        (envelope == Envelope::Diff || view.key.contains(&at)) && has_spellings(&column.ty)
+    })
+}
+
+/// Whether the spellings of a key of this view can differ in quotes alone, which typed values do not show.
+pub fn may_requote_key(view: &View) -> bool {
+    let mut key = view.key.iter();
+    key.any(|at| may_quote_nulls(&view.columns[*at].ty))
 }
 
 impl Spelling {
@@ -58,23 +80,47 @@ impl Spelling {
 
     /// A value in this spelling; `None` if it has that already.
     pub(crate) fn apply(self, ty: &ColumnType, text: &[u8]) -> Option<String> {
-        let respelled = match ty {
-            _ if has_intervals(ty) => {
-                let new = str::from_utf8(text).ok()?.replace(" month", " mon");
-                match self {
-                    Self::Old => new.replace(" mon", " month"),
-                    Self::New => new,
-                }
-            }
-            ColumnType::Other(name)
-                if is_collection(name)
-                    && text.windows(4).any(|it| it.eq_ignore_ascii_case(b"null")) =>
-            {
-                self.quote_nulls(str::from_utf8(text).ok()?, name.contains("map"))
-            }
-            _ => return None,
-        };
-        (respelled.as_bytes() != text).then_some(respelled)
+        if !has_spellings(ty) {
+            return None;
+        }
+        let text = str::from_utf8(text).ok()?;
+        let mut respelled = self.spell_months(ty, text);
+        let mut words = text.as_bytes().windows(4);
+        if may_quote_nulls(ty) && words.any(|it| it.eq_ignore_ascii_case(b"null")) {
+            let is_map = ty.sql_name().contains("map");
+            respelled = Some(self.quote_nulls(respelled.as_deref().unwrap_or(text), is_map));
+        }
+        respelled.filter(|it| it != text)
+    }
+
+    /// `None` if the value has no months, or if they cannot be told from strings.
+    fn spell_months(self, ty: &ColumnType, text: &str) -> Option<String> {
+        let (first, rest) = text.split_once(MON)?;
+        // For each occurrence, whether it is in an interval.
+        let mut is_interval = Vec::new();
+        if has_only_intervals(ty) {
+            is_interval.extend(text.matches(MON).map(|_| true));
+        } else if ty.sql_name().contains("interval") {
+            ty.value_type()
+                .write_json_with(text, &mut Vec::new(), &mut |ty, element, _| {
+                    is_interval.extend(element.matches(MON).map(|_| *ty == Type::Interval));
+                    Some(())
+                })?;
+        }
+        // The keys of a map are not visited, nor are elements of an unknown type.
+        if is_interval.len() != text.matches(MON).count() {
+            return None;
+        }
+        let mut out = String::from(first);
+        for (after, is_interval) in rest.split(MON).zip(is_interval) {
+            let ending = after.strip_prefix("th").unwrap_or(after);
+            out.extend(match self {
+                _ if !is_interval => [MON, after],
+                Self::Old => [" month", ending],
+                Self::New => [MON, ending],
+            });
+        }
+        Some(out)
     }
 
     /// A key of `view` in this spelling.
@@ -124,17 +170,34 @@ fn token_len(text: &[u8], is_map: bool) -> usize {
     delimiter(0).or_else(next).unwrap_or(text.len())
 }
 
-/// Whether some values of this type have two spellings.
+/// Whether some values of this type may have two spellings. A record can contain any type.
 pub(crate) fn has_spellings(ty: &ColumnType) -> bool {
-    has_intervals(ty) || matches!(ty, ColumnType::Other(name) if is_collection(name))
+    has_only_intervals(ty)
+        || may_quote_nulls(ty)
+        || matches!(ty, ColumnType::Other(name) if name.starts_with("record"))
 }
 
-/// A list whose element type is unknown may hold strings, in which `month` is not `mon`.
-fn has_intervals(ty: &ColumnType) -> bool {
+fn has_only_intervals(ty: &ColumnType) -> bool {
     match ty {
-        ColumnType::Other(name) => name == "interval[]" || name.starts_with("interval list"),
+        ColumnType::Other(name) => element_name(name) == "interval",
         other => *other == ColumnType::Interval,
     }
+}
+
+fn may_quote_nulls(ty: &ColumnType) -> bool {
+    let may_spell_null = |name: &str| {
+        let element = column_type(element_name(name), -1);
+        matches!(
+            element,
+            ColumnType::Text | ColumnType::Json | ColumnType::Other(_)
+        )
+    };
+    matches!(ty, ColumnType::Other(name) if is_collection(name) && may_spell_null(name))
+}
+
+/// The type of the elements of an array or a list, or else the type itself.
+fn element_name(name: &str) -> &str {
+    name.trim_end_matches("[]").trim_end_matches(" list")
 }
 
 fn is_collection(name: &str) -> bool {
@@ -147,7 +210,6 @@ fn is_collection(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::column_type;
 
     #[test]
     fn each_spelling_converts_to_the_other() {
@@ -163,12 +225,55 @@ mod tests {
             ("text[]", r#"[0:1]={"é\\",null}"#, r#"[0:1]={"é\\","null"}"#),
             ("list", "{{null},{nullable}}", r#"{{"null"},{nullable}}"#),
             ("map", "{null=>null}", r#"{"null"=>"null"}"#),
+            (
+                "map[text=>interval]",
+                r#"{null=>"2 months"}"#,
+                r#"{"null"=>"2 mons"}"#,
+            ),
+            (
+                "record(a: text,b: interval)",
+                r#"("1 month","1 month")"#,
+                r#"("1 month","1 mon")"#,
+            ),
         ] {
             let (ty, old_text, new_text) = (column_type(ty, -1), old.as_bytes(), new.as_bytes());
             assert_eq!(Spelling::New.apply(&ty, old_text).as_deref(), Some(new));
             assert_eq!(Spelling::Old.apply(&ty, new_text).as_deref(), Some(old));
             assert_eq!(Spelling::of(&ty, old_text), Some(Spelling::Old));
             assert_eq!(Spelling::of(&ty, new_text), Some(Spelling::New));
+        }
+    }
+
+    #[test]
+    fn a_container_has_spellings_unless_its_elements_rule_them_out() {
+        let has = |ty: &str| has_spellings(&column_type(ty, -1));
+        for ty in [
+            "record",
+            "record[]",
+            "map",
+            "list",
+            "interval list",
+            "jsonb[]",
+        ] {
+            assert!(has(ty), "{ty}");
+        }
+        for ty in ["integer[]", "uuid list", "jsonb", "int4range"] {
+            assert!(!has(ty), "{ty}");
+        }
+    }
+
+    #[test]
+    fn releases_differ_until_the_new_spellings_are_certain() {
+        for (recorded, now, expected) in [
+            ("v26.23.0", "v26.23.1", false),
+            ("v26.23.0", "v26.24.0", true),
+            ("v26.40.0", "v27.1.0", false),
+            ("v26.23.0", "", false),
+            ("", "v26.23.0", false),
+            ("", "v26.40.0", true),
+        ] {
+            let differs = may_differ(release(recorded), release(now));
+            assert_eq!(differs, expected, "{recorded} to {now}");
         }
     }
 
@@ -181,6 +286,8 @@ mod tests {
             ("list", r#"{"2 months"}"#),
             ("jsonb", r#"{"a":[1,null]}"#),
             ("record", "(null)"),
+            ("record", r#"("2 months")"#),
+            ("map[text=>interval]", r#"{"2 months"=>"1 day"}"#),
         ] {
             assert_eq!(
                 Spelling::of(&column_type(ty, -1), text.as_bytes()),

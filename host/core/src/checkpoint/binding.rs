@@ -91,7 +91,8 @@ impl Claim {
             annotations.binding = Some(Binding {
                 receiver: recorded.receiver.or(self.binding.receiver),
                 query: recorded.query.filter(|_| keeps_rows).or(self.binding.query),
-                release: recorded.release.or(self.binding.release),
+                // Even a missing one can tell the next worker to take a snapshot.
+                release: recorded.release,
                 ..self.binding
             });
         });

@@ -132,13 +132,14 @@ impl Layout {
         Ok(())
     }
 
-    /// `None` if no key in this layout has two spellings.
-    pub fn respeller(&self) -> Option<KeyRespeller> {
-        let types: Vec<_> = self
-            .key
-            .values()
-            .map(|form| column_type(form, -1))
-            .collect();
+    /// `None` if no key in this layout has two spellings. `view` has the element types, which a layout lacks.
+    pub fn respeller(&self, view: &View) -> Option<KeyRespeller> {
+        let type_of = |(name, form): (&String, &String)| {
+            let mut columns = view.columns.iter();
+            let column = columns.find(|it| it.name == *name && text_form(&it.ty) == *form);
+            column.map_or_else(|| column_type(form, -1), |it| it.ty.clone())
+        };
+        let types: Vec<_> = self.key.iter().map(type_of).collect();
         types
             .iter()
             .any(has_spellings)

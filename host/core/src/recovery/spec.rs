@@ -147,6 +147,12 @@ impl SinkSpec {
         self.guarantee != Guarantee::Transactional
     }
 
+    /// Whether the target keeps the current rows of a view.
+    #[doc(hidden)]
+    pub fn stores_rows(&self) -> bool {
+        !self.sends_events() || self.declares(Keyword::StoresState)
+    }
+
     pub(crate) fn sends_events(&self) -> bool {
         self.guarantee == Guarantee::AtLeastOnce
     }

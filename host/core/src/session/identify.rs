@@ -10,6 +10,7 @@ use crate::catalog::{CatalogError, Change, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::ledger::GapCause;
 use crate::owner::Origin;
+use crate::spelling;
 use crate::types::Frontier;
 
 impl Session {
@@ -87,9 +88,14 @@ impl Session {
         let admission = admit(stored, lookup, &self.spec.settings.schema, &self.config)?;
         let mut now = admission.views;
         let is_superseded = self.writer.claim.is_some_and(|it| it.needs_snapshot);
+        let recorded = stored.annotations().binding.and_then(|it| it.release);
+        let release = Origin::of(self.reader.objects()).release;
+        let is_upgraded = self.writer.tracks_release() && spelling::may_differ(recorded, release);
         for view in &mut now {
             self.reader.forecast().classify(stored, view);
-            if is_superseded && stored.frontier.is_some() && !view.needs_snapshot() {
+            let is_stale = is_superseded
+                || (is_upgraded && spelling::is_in_identity(&view.view, self.config.envelope));
+            if is_stale && stored.frontier.is_some() && !view.needs_snapshot() {
                 // A resync would trust the ledger.
                 view.changes
                     .retain(|it| !matches!(it, Change::Swapped { .. }));

@@ -38,7 +38,7 @@ impl Ledger {
         let mut codec = BucketCodec::new(view, &layout, seed, request.buckets);
         let mut sums = BucketSums::new(layout.salt(seed), request.buckets);
         let respeller = layout
-            .respeller()
+            .respeller(view)
             .filter(|_| self.compares_keys_by_meaning());
         let mut scan = Scan::open(&mut self.log, &runs, None).await?;
         while scan.advance(&mut self.log).await? {

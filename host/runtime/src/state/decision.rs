@@ -12,6 +12,7 @@ mod partitions;
 mod tests;
 
 use mz_sink_core::owner::{Binding, Claimed, Hex, Owner, QueryNames, Receiver, Stamp};
+use mz_sink_core::spelling;
 use mz_sink_driver::state::Intent;
 use serde_json::json;
 
@@ -119,7 +120,7 @@ pub(super) fn decide(facts: &Facts) -> Decision {
         query: facts.query_names(recorded.query),
         has_own_partition: dead_letters.own.is_own(),
         release: (facts.origin.release.or(recorded.release))
-            .filter(|_| facts.has_respelled_keys && !sink.sends_events),
+            .filter(|_| facts.has_respelled_keys && sink.stores_rows),
     };
     let has_new_receiver = (recorded.receiver.zip(binding.receiver))
         .is_some_and(|(then, now)| then.digest != now.digest);
@@ -142,7 +143,8 @@ pub(super) fn decide(facts: &Facts) -> Decision {
     Decision {
         conflicts: conflicts.into_iter().flatten().collect(),
         has_new_receiver: has_new_receiver && claimed.is_some_and(|it| !it.awaits_snapshot),
-        may_respell: differ(recorded.release, binding.release),
+        may_respell: claimed.is_some_and(|it| !it.awaits_snapshot)
+            && spelling::may_differ(recorded.release, binding.release),
         verdict,
         owner,
         binding,

@@ -9,6 +9,7 @@ use mz_sink_core::catalog::ObjectRef;
 use mz_sink_core::ledger::Manifest;
 use mz_sink_core::owner::{Claimed, Hex, Origin, Stamp};
 use mz_sink_core::spelling;
+use mz_sink_core::types::Envelope;
 use mz_sink_driver::CheckpointStore as _;
 use mz_sink_driver::ledger::LedgerStore as _;
 use mz_sink_driver::state::{Intent, Opening};
@@ -26,6 +27,8 @@ pub(super) struct Configured {
     /// `None` until the component is loaded.
     pub(super) component: Option<String>,
     pub(super) sends_events: bool,
+    pub(super) stores_rows: bool,
+    pub(super) envelope: Envelope,
     pub(super) is_leased: bool,
     pub(super) keeps_ledger: bool,
     pub(super) is_served: bool,
@@ -52,6 +55,8 @@ impl Configured {
             id: config.sink_id.clone(),
             component: None,
             sends_events: false,
+            stores_rows: true,
+            envelope: Envelope::Upsert,
             is_leased: false,
             keeps_ledger: false,
             is_served: home.is_served,
@@ -93,7 +98,7 @@ pub(super) struct Facts {
     pub(super) sink: Configured,
     pub(super) origin: Origin,
     pub(super) views: Vec<String>,
-    /// Whether releases of Materialize spell some of their keys differently.
+    /// Whether releases of Materialize spell a value that identifies their rows differently.
     pub(super) has_respelled_keys: bool,
     pub(super) checkpoint: Stored,
     /// What another component has left in a `checkpoint.store` that this one does not use.
@@ -156,7 +161,8 @@ impl Facts {
         let owner = claimed.as_ref().and_then(|it| it.owner);
         self.origin = opening.origin.clone();
         self.views = opening.views.iter().map(|it| it.name.clone()).collect();
-        self.has_respelled_keys = opening.views.iter().any(spelling::is_in_key);
+        self.has_respelled_keys =
+            (opening.views.iter()).any(|it| spelling::is_in_identity(it, self.sink.envelope));
         self.released = home.released(claimed.is_some() && owner.is_none());
 
         let has_identity = |it: &Record| it.identity() == owner.map(|it| it.identity);

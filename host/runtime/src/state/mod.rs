@@ -36,7 +36,7 @@ use mz_sink_driver::state::Intent;
 use mz_sink_sandbox::Inspection;
 
 use crate::failure::Failure;
-use crate::{checkpoints, load};
+use crate::{checkpoints, load, previous_rows};
 use decision::Verdict;
 use home::Home;
 use selection::{Selection, as_configured};
@@ -177,6 +177,8 @@ impl State {
         let sink = &mut selection.facts.sink;
         sink.component = Some(inspection.name.chars().take(MAX_NAME_CHARS).collect());
         sink.sends_events = inspection.guarantee == Guarantee::AtLeastOnce;
+        sink.stores_rows = spec.stores_rows();
+        sink.envelope = previous_rows::envelope(&config, inspection);
         sink.is_leased = checkpoints::is_leased(inspection);
         sink.keeps_ledger = spec.keeps_ledger();
         let path = selection.ledger.as_ref().map(|it| it.readable().clone());

@@ -11,7 +11,8 @@ use crate::planted::{self, Planted};
 use crate::release::Segment;
 use crate::session::SessionError;
 use crate::session::command::{Command, Notice, Write};
-use crate::types::{Envelope, Frontier, Timestamp};
+use crate::spelling;
+use crate::types::{Envelope, Frontier, Timestamp, View};
 
 impl Writer {
     /// Gives a batch to the sink.
@@ -44,6 +45,12 @@ impl Writer {
         self.send(Box::new(in_flight), out)
     }
 
+    /// Whether the session itself records and compares the server's release, as for a subscription. For a
+    /// sink with state, the claim does that.
+    pub(in crate::session) fn tracks_release(&self) -> bool {
+        self.claim.is_none() && self.spec.stores_rows()
+    }
+
     /// Continues from the stored checkpoint, and takes the next epoch with an empty write.
     pub(in crate::session) fn claim(
         &mut self,
@@ -62,6 +69,12 @@ impl Writer {
         if let Some(claim) = self.claim {
             self.annotations.owner = Some(claim.owner);
             self.annotations.binding = Some(claim.binding);
+        }
+        let has_spellings = |view: &View| spelling::is_in_identity(view, self.config.envelope);
+        let views = self.views.as_deref().unwrap_or_default();
+        if self.tracks_release() && self.origin.release.is_some() && views.iter().any(has_spellings)
+        {
+            self.annotations.binding.get_or_insert_default().release = self.origin.release;
         }
         // The claim records the current settings, which only a snapshot makes true of these views.
         for view in snapshots {

@@ -3,7 +3,7 @@
 use mz_sink_config::provenance::Overridden;
 use mz_sink_core::ledger::Manifest;
 use mz_sink_core::owner::Origin;
-use mz_sink_core::types::View;
+use mz_sink_core::types::{Envelope, View};
 
 use super::*;
 use crate::state::facts::{Configured, NamedLetters};
@@ -25,6 +25,8 @@ fn production() -> Facts {
             id: "s".into(),
             component: Some("search".into()),
             sends_events: false,
+            stores_rows: true,
+            envelope: Envelope::Upsert,
             is_leased: false,
             keeps_ledger: true,
             is_served: false,
@@ -349,5 +351,25 @@ fn a_conflict_leaves_the_commands_that_inspect_or_resolve_it() {
         let mut intents = vec![Read, Run, Repair, Steer, Remove];
         intents.retain(|it| !conflict.stops(*it));
         assert_eq!(intents, allowed, "{conflict:?}");
+    }
+}
+
+#[test]
+fn rows_from_an_unknown_release_are_replaced_if_the_server_may_print_other_keys() {
+    for (release, stores_rows, expected) in [
+        (26_023, true, false),
+        (26_040, true, true),
+        (26_040, false, false),
+    ] {
+        let mut facts = production();
+        facts.checkpoint = Stored::Found(Claimed::default());
+        facts.has_respelled_keys = true;
+        facts.origin.release = Some(release);
+        facts.sink.stores_rows = stores_rows;
+        assert_eq!(
+            decide(&facts).may_respell,
+            expected,
+            "{release} {stores_rows}"
+        );
     }
 }

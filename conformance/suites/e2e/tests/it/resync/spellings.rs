@@ -43,18 +43,40 @@ impl Site {
         self.committed(host).await;
     }
 
-    /// Upgrades the server with its history, and then deletes the row whose key is respelled.
-    async fn upgrade_with_history(&self, host: &mut Host) {
+    /// Restarts the server as v26.40 with its history.
+    async fn restart_upgraded(&self, host: &mut Host) {
         self.committed(host).await;
+        drop(self.receiver.take_received());
         self.control.stop();
         self.control.set_new_spellings(true);
         self.control.start();
+    }
+
+    /// Upgrades the server with its history, and then deletes the row whose key is respelled.
+    async fn upgrade_with_history(&self, host: &mut Host) {
+        self.restart_upgraded(host).await;
         logged(host, "may print other keys", 1).await;
         let time = self.control.frontier("data.s").unwrap().unwrap() - 1;
         let rows = self.control.fold("data.s", time).unwrap().into_keys();
         let respelled = rows.filter(|row| row[1].as_deref() == Some("key"));
         let deletes = respelled.map(|row| (row, -1)).collect();
         self.control.apply("data.s", deletes).unwrap();
+    }
+
+    /// Runs the configured sink through an upgrade that deletes one row, and verifies the other two.
+    async fn verifies_after_upgrade(&self, keeps_history: bool) {
+        if keeps_history {
+            self.control.set_retention(ORDERS, 3_600_000).unwrap();
+        }
+        let mut host = self.start("run");
+        if keeps_history {
+            self.upgrade_with_history(&mut host).await;
+            self.committed(&mut host).await;
+        } else {
+            self.upgrade(&mut host).await;
+        }
+        let output = self.command("verify", 0).await;
+        assert!(output.contains("2 rows are equal"), "{output}");
     }
 
     /// `OP KEY` for each new event, sorted.
@@ -122,44 +144,76 @@ async fn no_document_stays_under_its_old_id_if_the_history_is_retained() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn only_a_receiver_that_stores_rows_gets_a_snapshot_that_deletes_the_old_id() {
+    let snapshot = ["delete 2 months", "put 1 day", "put 2 days", "put 2 mons"];
+    for (request_per, expected) in [("key", &snapshot[..]), ("change", &[])] {
+        let site = Site::with_interval_key().await;
+        site.control.set_retention(ORDERS, 3_600_000).unwrap();
+        site.init(&site.webhook(), "").await;
+        site.edit("[sink]", &format!("[sink]\nrequest_per = '{request_per}'"));
+        let mut host = site.start("run");
+        site.restart_upgraded(&mut host).await;
+        logged(&mut host, "claimed the sink", 2).await;
+        site.committed(&mut host).await;
+        assert_eq!(site.take_operations(), expected);
+
+        site.sql(&["DELETE FROM data.s WHERE v = 'key'"]).await;
+        site.committed(&mut host).await;
+        assert_eq!(site.take_operations(), ["delete 2 mons"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
 async fn redis_keeps_no_key_in_the_old_spelling() {
-    let site = Site::with_interval_key().await;
-    site.control.set_retention(ORDERS, 3_600_000).unwrap();
-    let redis = redis_server::Server::start(&[]).await.unwrap();
-    site.init(
-        &format!("redis --from public.orders --key k --to {}", redis.url()),
-        "",
-    )
-    .await;
-    let mut host = site.start("run");
-    site.upgrade_with_history(&mut host).await;
-    site.committed(&mut host).await;
-    let output = site.command("verify", 0).await;
-    assert!(output.contains("2 rows are equal"), "{output}");
+    for keeps_history in [true, false] {
+        let site = Site::with_interval_key().await;
+        let redis = redis_server::Server::start(&[]).await.unwrap();
+        let sink = format!("redis --from public.orders --key k --to {}", redis.url());
+        site.init(&sink, "").await;
+        site.verifies_after_upgrade(keeps_history).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
 async fn opensearch_keeps_no_document_in_the_old_spelling() {
-    let site = Site::with_interval_key().await;
-    site.control.set_retention(ORDERS, 3_600_000).unwrap();
-    let server = opensearch_sim::Server::start(Default::default())
-        .await
-        .unwrap();
-    site.init(
-        &format!(
+    for keeps_history in [true, false] {
+        let site = Site::with_interval_key().await;
+        let server = opensearch_sim::Server::start(Default::default())
+            .await
+            .unwrap();
+        let sink = format!(
             "opensearch --from public.orders --key k --to {}",
             server.url()
-        ),
-        "",
-    )
-    .await;
-    let mut host = site.start("run");
-    site.upgrade_with_history(&mut host).await;
-    site.committed(&mut host).await;
-    let output = site.command("verify", 0).await;
-    assert!(output.contains("2 rows are equal"), "{output}");
+        );
+        site.init(&sink, "").await;
+        site.verifies_after_upgrade(keeps_history).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn postgres_deletes_a_respelled_row_with_or_without_a_key() {
+    for identity in ["key = 'k'", "envelope = 'diff'"] {
+        let site = Site::with_spellings("text[]", ["{\"null\"}", "{a}", "{b}"]).await;
+        site.control.set_retention(ORDERS, 3_600_000).unwrap();
+        let database = postgres_server::database().await.unwrap();
+        let config = format!(
+            "version = 2\nsink_id = 's'\ncomponent.file = 'builtin:postgres'\n{FAST}\n\
+             [postgres.main]\nurl = '{}'\n[source]\nobject = '{ORDERS}'\n{identity}\n",
+            database.url()
+        );
+        std::fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
+        let mut host = site.start("run");
+        site.upgrade_with_history(&mut host).await;
+        site.committed(&mut host).await;
+        let postgres = database.connect().await.unwrap();
+        let rows = "SELECT string_agg(v, ' ' ORDER BY v) FROM orders";
+        let rows: String = postgres.query_one(rows, &[]).await.unwrap().get(0);
+        assert_eq!(rows, "gone values", "{identity}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -124,3 +124,19 @@ async fn values_verify_in_whichever_way_the_server_spells_them() {
     let _host = s.run("s", r#"(1,"2 mons","{""null""}")"#).await;
     s.command("verify", 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_key_finds_its_row_in_whichever_way_the_server_spells_it() {
+    let s = Scenario::start().await;
+    s.sql(
+        r#"CREATE TABLE $a.s (k text[] NOT NULL, v int);
+        INSERT INTO $a.s VALUES ('{"null"}', 1), ('{a}', 2)"#,
+    )
+    .await;
+    s.configure(&["source = { object = '$a.s', key = ['k'] }"]);
+    let mut host = s.run("s", r#"({a},2) ("{""null""}",1)"#).await;
+    s.command("verify", 0).await;
+    s.sql("DELETE FROM $a.s WHERE v = 1").await;
+    s.delivered(&mut host, "s", "({a},2)").await;
+}

@@ -7,6 +7,7 @@ mod library;
 mod long_lived;
 mod scenarios;
 mod several_views;
+mod spellings;
 mod values;
 
 use std::path::{Path, PathBuf};
