@@ -52,12 +52,6 @@ pub fn is_in_identity(view: &View, envelope: Envelope) -> bool {
     })
 }
 
-/// Whether the spellings of a key of this view can differ in quotes alone, which typed values do not show.
-pub fn may_requote_key(view: &View) -> bool {
-    let mut key = view.key.iter();
-    key.any(|at| may_quote_nulls(&view.columns[*at].ty))
-}
-
 impl Spelling {
     /// That of the first value in a chunk of `view` that has two.
     pub fn of_chunk(view: &View, chunk: &Chunk) -> Option<Self> {

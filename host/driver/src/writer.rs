@@ -149,9 +149,6 @@ impl<'a, S: Sink> Writer<'a, S> {
     pub(crate) async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
         let stored = self.sink.open(views).await?;
         self.views = views.to_vec();
-        if let (Some(ledger), Some(state)) = (&mut self.ledger, &self.state) {
-            ledger.set_receiver(state.spec(), views);
-        }
         Ok(stored)
     }
 

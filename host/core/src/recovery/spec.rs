@@ -148,8 +148,7 @@ impl SinkSpec {
     }
 
     /// Whether the target keeps the current rows of a view.
-    #[doc(hidden)]
-    pub fn stores_rows(&self) -> bool {
+    pub(crate) fn stores_rows(&self) -> bool {
         !self.sends_events() || self.declares(Keyword::StoresState)
     }
 

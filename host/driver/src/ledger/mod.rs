@@ -94,8 +94,6 @@ pub(crate) struct Ledger {
     sink_id: String,
     envelope: Envelope,
     sends_events: bool,
-    /// Whether a receiver of events stores another row for each spelling of a key.
-    has_text_ids: bool,
     pairs_rows: bool,
     is_transactional: bool,
     memory: usize,
@@ -124,7 +122,6 @@ impl Ledger {
             sink_id: config.sink_id.clone(),
             envelope: config.envelope,
             sends_events: config.guarantee == Guarantee::AtLeastOnce,
-            has_text_ids: false,
             pairs_rows,
             is_transactional: config.guarantee == Guarantee::Transactional,
             memory: config.memory_bytes,

@@ -1,27 +1,19 @@
 //! Keeps a resync from deleting a live row under the old [spelling](mz_sink_core::spelling) of its key.
 //!
-//! A table or a receiver may take both spellings for one key. Convergent targets and receivers that store
-//! rows derive their ids from the text instead, so a resync has to move such a row to its new id.
+//! A table or a receiver may take both spellings for one key. Convergent targets derive their ids from the
+//! text instead, so a resync has to move such a row to its new id.
 
 use mz_sink_core::ledger::{KeyRespeller, Table};
-use mz_sink_core::recovery::{Keyword, SinkSpec};
-use mz_sink_core::spelling::{self, Spelling};
-use mz_sink_core::types::{Frontier, View};
+use mz_sink_core::spelling::Spelling;
+use mz_sink_core::types::Frontier;
 
 use super::compare::ViewRows;
 use super::scan::Scan;
 use super::{Error, Ledger};
 
 impl Ledger {
-    /// Notes how the receiver identifies the rows of `views`. If it could get both spellings of a key as the
-    /// same typed value, a delete of the old one would remove the live row.
-    pub(crate) fn set_receiver(&mut self, spec: &SinkSpec, views: &[View]) {
-        self.has_text_ids =
-            spec.declares(Keyword::StoresState) && !views.iter().any(spelling::may_requote_key);
-    }
-
     pub(super) fn compares_keys_by_meaning(&self) -> bool {
-        (self.sends_events && !self.has_text_ids) || self.is_transactional
+        self.sends_events || self.is_transactional
     }
 }
 

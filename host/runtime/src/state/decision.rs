@@ -120,7 +120,7 @@ pub(super) fn decide(facts: &Facts) -> Decision {
         query: facts.query_names(recorded.query),
         has_own_partition: dead_letters.own.is_own(),
         release: (facts.origin.release.or(recorded.release))
-            .filter(|_| facts.has_respelled_keys && sink.stores_rows),
+            .filter(|_| facts.has_respelled_keys && !sink.sends_events),
     };
     let has_new_receiver = (recorded.receiver.zip(binding.receiver))
         .is_some_and(|(then, now)| then.digest != now.digest);
@@ -143,7 +143,9 @@ pub(super) fn decide(facts: &Facts) -> Decision {
     Decision {
         conflicts: conflicts.into_iter().flatten().collect(),
         has_new_receiver: has_new_receiver && claimed.is_some_and(|it| !it.awaits_snapshot),
+        // A leased sink may be unable to clear its target, so a mere suspicion must not stop it.
         may_respell: claimed.is_some_and(|it| !it.awaits_snapshot)
+            && (recorded.release.is_some() || !sink.is_leased)
             && spelling::may_differ(recorded.release, binding.release),
         verdict,
         owner,

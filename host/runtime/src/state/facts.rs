@@ -27,7 +27,6 @@ pub(super) struct Configured {
     /// `None` until the component is loaded.
     pub(super) component: Option<String>,
     pub(super) sends_events: bool,
-    pub(super) stores_rows: bool,
     pub(super) envelope: Envelope,
     pub(super) is_leased: bool,
     pub(super) keeps_ledger: bool,
@@ -55,7 +54,6 @@ impl Configured {
             id: config.sink_id.clone(),
             component: None,
             sends_events: false,
-            stores_rows: true,
             envelope: Envelope::Upsert,
             is_leased: false,
             keeps_ledger: false,

@@ -177,7 +177,6 @@ impl State {
         let sink = &mut selection.facts.sink;
         sink.component = Some(inspection.name.chars().take(MAX_NAME_CHARS).collect());
         sink.sends_events = inspection.guarantee == Guarantee::AtLeastOnce;
-        sink.stores_rows = spec.stores_rows();
         sink.envelope = previous_rows::envelope(&config, inspection);
         sink.is_leased = checkpoints::is_leased(inspection);
         sink.keeps_ledger = spec.keeps_ledger();

@@ -12,7 +12,6 @@ use crate::dead_letter::KEY_VIOLATION;
 use crate::decode::DecodeError;
 use crate::duplicates::{Key, ResolvedViolations};
 use crate::ledger::{Layout, RowCodec};
-use crate::recovery::Keyword;
 use crate::release::{CHUNK_BYTES, Segment};
 use crate::session::command::{Command, DeadLetter, Notice};
 use crate::session::key_watch::WatchMode;
@@ -26,12 +25,11 @@ impl Reader {
         let (spec, config) = (&self.spec, &self.config);
         let is_watched = spec.relies_on_key(config, &config.views[view])
             && spec.watches_key(&self.objects[view], &self.views[view].key_names());
-        let stores_rows = !spec.sends_events() || spec.declares(Keyword::StoresState);
         let continues = config.on_key_violation != OnKeyViolation::Stall;
         is_watched.then(|| match config.envelope {
             Envelope::Diff => WatchMode::FirstRow,
             Envelope::Upsert if !spec.keeps_duplicated_keys() => WatchMode::Delete,
-            Envelope::Upsert if stores_rows && continues => WatchMode::Replace,
+            Envelope::Upsert if spec.stores_rows() && continues => WatchMode::Replace,
             Envelope::Upsert => WatchMode::Withhold,
         })
     }

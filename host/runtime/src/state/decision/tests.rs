@@ -25,7 +25,6 @@ fn production() -> Facts {
             id: "s".into(),
             component: Some("search".into()),
             sends_events: false,
-            stores_rows: true,
             envelope: Envelope::Upsert,
             is_leased: false,
             keeps_ledger: true,
@@ -356,20 +355,18 @@ fn a_conflict_leaves_the_commands_that_inspect_or_resolve_it() {
 
 #[test]
 fn rows_from_an_unknown_release_are_replaced_if_the_server_may_print_other_keys() {
-    for (release, stores_rows, expected) in [
-        (26_023, true, false),
-        (26_040, true, true),
-        (26_040, false, false),
+    for (release, sends_events, is_leased, expected) in [
+        (26_023, false, false, false),
+        (26_040, false, false, true),
+        (26_040, true, false, false),
+        (26_040, false, true, false),
     ] {
         let mut facts = production();
         facts.checkpoint = Stored::Found(Claimed::default());
         facts.has_respelled_keys = true;
         facts.origin.release = Some(release);
-        facts.sink.stores_rows = stores_rows;
-        assert_eq!(
-            decide(&facts).may_respell,
-            expected,
-            "{release} {stores_rows}"
-        );
+        (facts.sink.sends_events, facts.sink.is_leased) = (sends_events, is_leased);
+        let case = format!("{release} {sends_events} {is_leased}");
+        assert_eq!(decide(&facts).may_respell, expected, "{case}");
     }
 }

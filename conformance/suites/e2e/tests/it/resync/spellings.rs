@@ -105,7 +105,7 @@ async fn an_event_sink_gets_no_delete_for_a_live_row() {
         site.edit("[sink]", &format!("[sink]\nevent_format = '{format}'"));
         let mut host = site.start("run");
         site.upgrade(&mut host).await;
-        assert_eq!(site.take_operations(), expected);
+        assert_eq!(site.take_operations(), [""; 0]);
 
         terminate(host).await;
         site.sql(&["DELETE FROM data.s WHERE v = 'key'"]).await;
@@ -145,9 +145,8 @@ async fn no_document_stays_under_its_old_id_if_the_history_is_retained() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running"]
-async fn only_a_receiver_that_stores_rows_gets_a_snapshot_that_deletes_the_old_id() {
-    let snapshot = ["delete 2 months", "put 1 day", "put 2 days", "put 2 mons"];
-    for (request_per, expected) in [("key", &snapshot[..]), ("change", &[])] {
+async fn a_webhook_gets_no_delete_for_the_old_spelling_if_the_history_is_retained() {
+    for request_per in ["key", "change"] {
         let site = Site::with_interval_key().await;
         site.control.set_retention(ORDERS, 3_600_000).unwrap();
         site.init(&site.webhook(), "").await;
