@@ -105,7 +105,7 @@ async fn an_event_sink_gets_no_delete_for_a_live_row() {
         site.edit("[sink]", &format!("[sink]\nevent_format = '{format}'"));
         let mut host = site.start("run");
         site.upgrade(&mut host).await;
-        assert_eq!(site.take_operations(), [""; 0]);
+        assert_eq!(site.take_operations(), expected);
 
         terminate(host).await;
         site.sql(&["DELETE FROM data.s WHERE v = 'key'"]).await;
@@ -155,7 +155,7 @@ async fn a_webhook_gets_no_delete_for_the_old_spelling_if_the_history_is_retaine
         site.restart_upgraded(&mut host).await;
         logged(&mut host, "claimed the sink", 2).await;
         site.committed(&mut host).await;
-        assert_eq!(site.take_operations(), expected);
+        assert_eq!(site.take_operations(), [""; 0]);
 
         site.sql(&["DELETE FROM data.s WHERE v = 'key'"]).await;
         site.committed(&mut host).await;
