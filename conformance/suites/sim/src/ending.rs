@@ -38,7 +38,7 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         "ledger" => matches!(error, SessionError::RetriesSpent { .. }),
         "history-lost" => {
             let stalls = state.profile.on_history_loss == OnHistoryLoss::Stall;
-            has(Mark::HistoryLost) && (spent || (stalls && target.frontier.is_some()))
+            has(Mark::HistoryLost) && (stalls || spent)
         }
         "dead-letter" | "spill" => has(Mark::LettersFull),
         "key-violation" => {
