@@ -39,6 +39,7 @@ use admission::Estimates;
 use backlog::Backlog;
 pub(super) use duplicates::{check_violation, key_violations};
 use gaps::Expired;
+pub(super) use gaps::first_resync_time;
 use rebuild::Rebuild;
 use resolve::{Lookups, Resolving};
 use retry::SourceRetries;
@@ -80,7 +81,7 @@ struct Plan {
     snapshots: BTreeSet<usize>,
     /// Views that continue from now.
     skips: BTreeSet<usize>,
-    /// The time of the snapshots, if it is held already.
+    /// The time of the snapshots, if it is chosen already.
     read_at: Option<Timestamp>,
     sizes: snapshot::Sizes,
     is_streamed: bool,

@@ -1,6 +1,7 @@
 //! Carries out the [recovery decision](crate::recovery), and records it before its first row.
 
 use super::command::{Command, Notice};
+use super::reader::first_resync_time;
 use super::{OnHistoryLoss, Session, SessionError};
 use crate::ledger::GapCause;
 use crate::recovery::{Cause, LedgerState, Recovery};
@@ -19,6 +20,7 @@ impl Session {
     /// Returns whether the stored checkpoint is ready for the views that cannot resume. Otherwise it
     /// starts the write that makes it so.
     pub(super) fn recover(&mut self, from: Frontier) -> Result<bool, SessionError> {
+        self.resync_added_columns(from);
         let mut skips = self.reader.expired.has_skips();
         if self.reader.expired.is_empty() && !skips {
             return Ok(true);
@@ -65,43 +67,26 @@ impl Session {
         self.writer.announce(expired.snapshots(), &resyncs, out)
     }
 
-    /// Rebuilds a missing ledger, or brings a valid one up to date with added columns.
     pub(super) fn rebuild_if_due(&mut self) {
-        let Some(committed) = self.writer.committed().filter(|_| self.writer.is_ready()) else {
-            return;
-        };
-        if self.writer.lacks_ledger() {
+        if let Some(committed) = self.writer.committed()
+            && self.writer.is_ready()
+            && self.writer.lacks_ledger()
+        {
             self.reader
                 .rebuild_ledger(self.now, committed, &mut self.commands);
-        } else {
-            self.resync_added_columns(committed);
         }
     }
 
-    /// Sends the values of added columns that were set while a subscription still had the old columns.
-    /// The ledger shows that this is due until the resync commits, so a crash only delays it.
-    fn resync_added_columns(&mut self, committed: Frontier) {
-        let views = self.writer.views_with_added_columns();
-        // A resync reads the present, which may be past the end.
-        let has_end = self.config.up_to.is_some() || committed >= self.config.end();
-        if views.is_empty() || has_end || !self.reader.is_following() {
-            return;
-        }
-        if self.has_caught_up(committed) {
-            for view in views {
+    /// Schedules a resync for the values of added columns that were set while a subscription still had
+    /// the old columns. It precedes all other changes, which would otherwise retract rows in a form that
+    /// was never delivered. The ledger shows that it is due until it commits.
+    fn resync_added_columns(&mut self, from: Frontier) {
+        let earliest = first_resync_time(from, self.writer.ledger_latest());
+        // A write in flight may be that resync.
+        if self.writer.is_ready() && earliest < self.config.end() {
+            for view in self.writer.views_with_added_columns() {
                 self.reader.expired.add_gap(view, GapCause::AddedColumns);
             }
-            self.reader.look_up_again(&mut self.commands);
         }
-    }
-
-    /// Whether the changes from before the last lookup are delivered. A resync would reduce them to their
-    /// net difference.
-    fn has_caught_up(&self, committed: Frontier) -> bool {
-        let objects = self.reader.objects().iter();
-        let frontiers = objects.filter_map(|it| Some(it.object.frontiers?.write));
-        let goal = self.reader.goal.or(frontiers.min()).unwrap_or(0);
-        let is_idle = !self.reader.backlog.has_closed_rows();
-        goal <= committed || (is_idle && self.reader.closed().is_some_and(|it| goal <= it))
     }
 }

@@ -4,7 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ledger::GapCause;
 use crate::session::writer::Reload;
-use crate::types::Timestamp;
+use crate::types::{Frontier, Timestamp};
+
+/// How often a resync is tried in the past, where nothing may protect its time.
+const EARLY_ATTEMPTS: u8 = 5;
+
+/// The first time whose rows win over all that may have been sent. `latest` is that of the ledger.
+pub(in crate::session) fn first_resync_time(
+    from: Frontier,
+    latest: Option<Timestamp>,
+) -> Timestamp {
+    latest.map_or(from, |latest| from.max(latest.saturating_add(1)))
+}
 
 /// Views whose contents must be read again although there is a checkpoint.
 #[derive(Debug, Default)]
@@ -19,6 +30,7 @@ pub(in crate::session) struct Expired {
     pub(in crate::session) recorded_until: Option<Timestamp>,
     /// The first time that was held since the claim, if a snapshot of events has to be later.
     pub(super) first_held: Option<Timestamp>,
+    early_attempts: u8,
 }
 
 impl Expired {
@@ -54,7 +66,27 @@ impl Expired {
     }
 
     pub(in crate::session) fn add_gap(&mut self, view: usize, cause: GapCause) {
-        self.gaps.entry(view).or_insert(cause);
+        use GapCause::{AddedColumns, Interrupted};
+        let known = self.gaps.entry(view).or_insert(cause);
+        // Any other cause rules out an early read, but an interrupted resync may have been one.
+        if (*known == AddedColumns && cause != Interrupted)
+            || (*known, cause) == (Interrupted, AddedColumns)
+        {
+            *known = cause;
+        }
+    }
+
+    /// If views have only gained columns, their history is intact. A resync then reads as early as it can,
+    /// so that the later changes stay separate events. Counts as an attempt.
+    pub(super) fn early_time(&mut self, from: Frontier) -> Option<Timestamp> {
+        let is_added = |cause: &GapCause| *cause == GapCause::AddedColumns;
+        let applies = !self.gaps.is_empty()
+            && self.gaps.values().all(is_added)
+            && self.snapshots.is_empty()
+            && self.skips.is_empty()
+            && self.early_attempts < EARLY_ATTEMPTS;
+        self.early_attempts += u8::from(applies);
+        applies.then(|| first_resync_time(from, self.recorded_until))
     }
 
     pub(in crate::session) fn remove(&mut self, view: usize) {

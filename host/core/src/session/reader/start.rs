@@ -40,8 +40,11 @@ impl Reader {
         self.backlog.lower = from;
         self.retries.has_worked |= from.is_some();
         let all = 0..self.streams.len();
+        // The frontier of scheduled views is their next refresh.
+        let past = from.filter(|_| !self.is_scheduled());
         let plan = Plan {
             from,
+            read_at: past.and_then(|from| self.expired.early_time(from)),
             snapshots: match from {
                 None => all.collect(),
                 Some(_) => self.expired.all(),

@@ -1,5 +1,7 @@
 //! An event sink continues with added columns, and its ledger still says what was delivered.
 
+use std::collections::BTreeMap;
+
 use e2e::Host;
 use serde_json::Value;
 
@@ -131,17 +133,44 @@ async fn the_values_of_a_column_that_was_ignored_are_sent_once() {
             .await;
         site.events_of_a_run().await;
         site.configure_table(&[format, "source.key_check = 'trust'"]);
-        site.sql(&["UPDATE data.blue SET v = 'new' WHERE k = 1"])
+        site.sql(&["UPDATE data.blue SET v = 'new' WHERE k = 4"])
             .await;
         assert_eq!(
             site.events_of_a_run().await,
-            ["put 1 new x", "put 2 b x", "put 3 c x"]
+            ["put 1 a x", "put 2 b x", "put 3 c x", "put 4 new -"]
         );
 
         site.in_a_gap(&["UPDATE data.blue SET c = 'y' WHERE k = 2"])
             .await;
         assert_eq!(site.events_of_a_run().await, ["put 2 b y"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_row_is_never_retracted_with_a_value_that_was_not_delivered() {
+    const DIFF: &str = "source.envelope = 'diff'";
+    let site = Site::with_table(&[DIFF, IGNORE]).await;
+    site.sql(&[ADD, "UPDATE data.blue SET c = 'x' WHERE k = 1"])
+        .await;
+    site.events_of_a_run().await;
+    site.configure_table(&[DIFF]);
+    site.sql(&[
+        "UPDATE data.blue SET v = 'new' WHERE k = 2",
+        "DELETE FROM data.blue WHERE k = 1",
+    ])
+    .await;
+    site.command("run --once", 0).await;
+
+    let mut counts = BTreeMap::from([("null".to_owned(), 1)]);
+    for request in site.receiver.take_received() {
+        let event: Value = serde_json::from_slice(&request.body).unwrap();
+        if event["row"]["k"] == 1 {
+            let count = counts.entry(event["row"]["c"].to_string()).or_default();
+            *count += if event["op"] == "put" { 1 } else { -1 };
+        }
+    }
+    assert_eq!(Vec::from_iter(counts.into_values()), [0, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
