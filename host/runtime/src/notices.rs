@@ -155,11 +155,17 @@ pub fn logger(
             lower = gap.lower,
             upper = gap.upper,
             rows = gap.rows,
-            "{}; changes that were made and undone during the gap were not sent",
+            "{}{}",
             if gap.resync {
                 "resynced: the rows that differ are committed"
             } else {
                 "closed a gap with a snapshot"
+            },
+            // Nothing can be undone within one timestamp.
+            if gap.upper > gap.lower.saturating_add(1) {
+                "; changes that were made and undone during the gap were not sent"
+            } else {
+                ""
             }
         ),
         Notice::LedgerInvalid(Status::Unavailable(why)) => tracing::warn!(
