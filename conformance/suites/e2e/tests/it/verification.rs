@@ -454,11 +454,12 @@ async fn a_tenant_can_ask_for_comparisons_and_their_result_outlasts_the_server()
     let directory = Directory::new(1).await.unwrap();
     directory.describe(0, "verify.interval = '100ms'").unwrap();
     let mut host = directory.serve(&[]).unwrap();
-    logged(&mut host, MATCHES).await;
+    let world = &directory.kv.world;
+    // The status shows a result once it is stored, whereas the log comes earlier.
+    until_one_sink_matches(&mut host, world).await;
     directory.describe(0, "verify.interval = '24h'").unwrap();
     host.kill_9().unwrap();
 
-    let world = &directory.kv.world;
     let mut host = directory.serve(&[]).unwrap();
     until_one_sink_matches(&mut host, world).await;
     assert!(!host.output().contains(MATCHES), "{}", host.output());
