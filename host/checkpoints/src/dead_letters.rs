@@ -56,14 +56,22 @@ const WRITE_STAMP: &str = "INSERT INTO mz_wasm_sink_dead_letter_owners VALUES ($
 
 const DELETE_STAMP: &str = "DELETE FROM mz_wasm_sink_dead_letter_owners WHERE sink_id = $1";
 
-/// Keeps the rows that the source lacks under another key, and adds those that only the source has.
-const COPY: &str = "WITH source AS (SELECT * FROM mz_wasm_sink_dead_letters WHERE sink_id = $2), \
-    replaced AS (DELETE FROM mz_wasm_sink_dead_letters \
-        WHERE sink_id = $1 AND id NOT IN (SELECT id FROM source) RETURNING *) \
+/// Adds the rows of another key, and returns the ids that only this key has.
+const COPY: &str = "WITH copied AS (INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter) \
+        SELECT $1, id, letter FROM mz_wasm_sink_dead_letters WHERE sink_id = $2 \
+        ORDER BY position ON CONFLICT DO NOTHING) \
+    SELECT id FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 \
+    EXCEPT SELECT id FROM mz_wasm_sink_dead_letters WHERE sink_id = $2";
+
+const SET_ASIDE: &str = "WITH replaced AS (DELETE FROM mz_wasm_sink_dead_letters \
+        WHERE sink_id = $1 AND id = ANY (string_to_array($2, ' ')) RETURNING *) \
     INSERT INTO mz_wasm_sink_dead_letters (sink_id, id, letter) \
-    SELECT key, id, letter FROM (SELECT $1 AS key, * FROM source \
-        UNION ALL SELECT $1 || '@replaced', * FROM replaced) letters \
-    ORDER BY position ON CONFLICT DO NOTHING";
+    SELECT $1 || '@replaced', id, letter FROM replaced ORDER BY position ON CONFLICT DO NOTHING";
+
+const OTHER_KEYS: &str = "SELECT sink_id, count(*) FROM mz_wasm_sink_dead_letters other \
+    WHERE split_part(sink_id, '@', 1) = split_part($1, '@', 1) AND NOT EXISTS \
+        (SELECT FROM mz_wasm_sink_dead_letters WHERE sink_id = $1 AND id = other.id) \
+    GROUP BY sink_id ORDER BY sink_id";
 
 const UNDEFINED_TABLE: &str = "42P01";
 
@@ -210,10 +218,25 @@ impl DeadLetterTable {
         self.query_if_exists(DELETE_STAMP, &[]).map(drop)
     }
 
-    /// Atomically makes the dead letters a copy of those with another key. Internal.
+    /// Adds the dead letters of another key, and returns the ids that it lacks. Internal.
     #[doc(hidden)]
-    pub fn copy_from(&mut self, key: &str) -> Result<(), Error> {
-        self.query_if_exists(COPY, &[key]).map(drop)
+    pub fn copy_from(&mut self, key: &str) -> Result<Vec<String>, Error> {
+        let rows = self.query_if_exists(COPY, &[key])?;
+        Ok(rows.iter().filter_map(|row| row.try_get(0).ok()).collect())
+    }
+
+    /// Moves dead letters to the key `KEY@replaced`. Internal.
+    #[doc(hidden)]
+    pub fn set_aside(&mut self, ids: &[String]) -> Result<(), Error> {
+        self.query_if_exists(SET_ASIDE, &[&ids.join(" ")]).map(drop)
+    }
+
+    /// The other keys of the same sink id, each with its number of rows that this key lacks. Internal.
+    #[doc(hidden)]
+    pub fn other_keys(&mut self) -> Result<Vec<(String, i64)>, Error> {
+        let rows = self.query_if_exists(OTHER_KEYS, &[])?;
+        let parse = |row: &Row| Some((row.try_get(0).ok()?, row.try_get(1).ok()?));
+        Ok(rows.iter().filter_map(parse).collect())
     }
 
     /// Reads all dead letters, oldest first.

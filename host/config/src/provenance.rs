@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use mz_sink_core::owner::Hex;
+use mz_sink_core::owner::{Hex, ReceiverDigest, TargetDigest};
 use serde::{Deserialize, Serialize};
 
 /// How a configuration came about.
@@ -16,15 +16,17 @@ pub struct Provenance {
     pub has_read_objects: bool,
     /// Set once the sink's part of the store of dead letters is known.
     pub dead_letters: Option<LocatedDeadLetters>,
+    /// The key in the table of dead letters that `--partition` selects instead of the sink's own.
+    pub partition: Option<String>,
 }
 
 /// Digests of a configuration without its flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overridden {
     /// Of the receiver; `None` if only flags name one.
-    pub receiver: Option<Hex<8>>,
+    pub receiver: Option<ReceiverDigest>,
     /// Of the target.
-    pub target: Hex<8>,
+    pub target: TargetDigest,
     /// Whether a flag names the sink id.
     pub has_sink_id: bool,
 }

@@ -1,11 +1,14 @@
 //! Values that releases of Materialize print in different ways. Internal to the host; not a stable API.
 //!
-//! | value | v26.23 | v26.40 |
-//! | --- | --- | --- |
-//! | an interval | `2 months` | `2 mons` |
-//! | an element that spells null in another case than `NULL` | `{null}` | `{"null"}` |
+//! | release | value | before | since |
+//! | --- | --- | --- | --- |
+//! | v26.36 | an interval | `2 months` | `2 mons` |
+//! | v26.36 | an element that spells null in another case than `NULL` | `{null}` | `{"null"}` |
+//! | v26.38 | a BC date in a composite value | unquoted | quoted |
+//! | v26.38 | a fraction that rounds up to a whole second | wrong | corrected |
 //!
-//! Sinks get values as the server prints them, because ids derive from that text. Only comparisons respell.
+//! Sinks get values as the server prints them, because ids derive from that text. Only comparisons respell,
+//! and only for the changes of v26.36.
 
 use crate::catalog::column_type;
 use crate::chunk::{Chunk, Value};
@@ -23,33 +26,68 @@ pub enum Spelling {
 /// What both spellings of the unit begin with.
 const MON: &str = " mon";
 
-/// The last release that is known to print the old spellings, as in [`release`].
-const OLD_RELEASE: u32 = 26_023;
+/// The first words of the names of types that contain a date or a time.
+const DATE_TYPES: [&str; 7] = [
+    "date",
+    "daterange",
+    "time",
+    "timestamp",
+    "timestamptz",
+    "tsrange",
+    "tstzrange",
+];
 
-/// The first release that is known to print the new spellings, as in [`release`].
-const NEW_RELEASE: u32 = 26_040;
+/// The [`release`] that changed intervals and elements that spell null.
+const MONS_RELEASE: u32 = 26_036;
 
-/// A number that differs between two versions of Materialize, such as `v26.23.1 (abc)`, if they may spell
-/// a value differently. The release that made the change is not known.
+/// The [`release`] that changed BC dates and fractions of seconds.
+const DATES_RELEASE: u32 = 26_038;
+
+/// Later releases count as this one, because older programs take a snapshot for any other number.
+const MAX_RELEASE: u32 = 26_040;
+
+/// Numbers a version of Materialize, such as `v26.23.1 (abc)`.
 pub fn release(version: &str) -> Option<u32> {
     let mut numbers = version.strip_prefix('v')?.split('.').map(str::parse::<u16>);
     let (major, minor) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
-    Some((u32::from(major) * 1000 + u32::from(minor)).min(NEW_RELEASE))
+    Some((u32::from(major) * 1000 + u32::from(minor)).min(MAX_RELEASE))
 }
 
-/// Whether rows that were delivered under the `recorded` release may be spelled differently `now`. Older
-/// programs record none, so their rows may have the old spellings.
-pub fn may_differ(recorded: Option<u32>, now: Option<u32>) -> bool {
-    now.is_some_and(|now| recorded.map_or(now > OLD_RELEASE, |then| then != now))
-}
-
-/// Whether a column that identifies the rows of a view has two spellings. Under the diff envelope, all
-/// columns identify a row.
-pub fn is_in_identity(view: &View, envelope: Envelope) -> bool {
-    let mut columns = view.columns.iter().enumerate();
-    columns.any(|(at, column)| {
-        (envelope == Envelope::Diff || view.key.contains(&at)) && has_spellings(&column.ty)
+/// Whether the keys of a view that were delivered under the `recorded` release may be spelled differently
+/// `now`. Older programs record no release, so their rows count as older than v26.36.
+pub(crate) fn respells(view: &View, envelope: Envelope, recorded: Option<u32>, now: u32) -> bool {
+    let crosses = |change: u32, then: u32| (then >= change) != (now >= change);
+    identity_types(view, envelope).any(|ty| {
+        (has_spellings(ty) && crosses(MONS_RELEASE, recorded.unwrap_or(0)))
+            // Otherwise, upgrading this program would reload every view with a timestamp in its key.
+            || (has_date_spellings(ty) && crosses(DATES_RELEASE, recorded.unwrap_or(now)))
     })
+}
+
+/// Whether any known change affects the columns that identify the rows of a view.
+pub fn is_in_identity(view: &View, envelope: Envelope) -> bool {
+    identity_types(view, envelope).any(|ty| has_spellings(ty) || has_date_spellings(ty))
+}
+
+/// Under the diff envelope, all columns identify a row.
+fn identity_types(view: &View, envelope: Envelope) -> impl Iterator<Item = &ColumnType> {
+    let columns = view.columns.iter().enumerate();
+    columns
+        .filter(move |(at, _)| envelope == Envelope::Diff || view.key.contains(at))
+        .map(|(_, column)| &column.ty)
+}
+
+/// Whether v26.38 may have changed a value of this type.
+fn has_date_spellings(ty: &ColumnType) -> bool {
+    match ty {
+        ColumnType::Time | ColumnType::Timestamp | ColumnType::TimestampTz => true,
+        ColumnType::Other(name) => {
+            let mut words = name.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
+            let has_unknown_elements = matches!(element_name(name), "list" | "map" | "record");
+            has_unknown_elements || words.any(|word| DATE_TYPES.contains(&word))
+        }
+        _ => false,
+    }
 }
 
 impl Spelling {
@@ -257,17 +295,32 @@ mod tests {
     }
 
     #[test]
-    fn releases_differ_until_the_new_spellings_are_certain() {
-        for (recorded, now, expected) in [
-            ("v26.23.0", "v26.23.1", false),
-            ("v26.23.0", "v26.24.0", true),
-            ("v26.40.0", "v27.1.0", false),
-            ("v26.23.0", "", false),
-            ("", "v26.23.0", false),
-            ("", "v26.40.0", true),
+    fn only_an_upgrade_across_a_change_of_the_key_respells_a_view() {
+        for (ty, recorded, now, expected) in [
+            ("interval", "v26.23.0", "v26.35.2", false),
+            ("interval", "v26.35.2", "v26.36.0", true),
+            ("interval", "v26.36.0", "v26.35.2", true),
+            ("text[]", "v26.36.0", "v27.1.0", false),
+            ("text[]", "", "v26.35.0", false),
+            ("text[]", "", "v26.40.0", true),
+            ("date[]", "v26.23.0", "v26.37.0", false),
+            ("date[]", "v26.37.0", "v26.38.0", true),
+            ("date", "v26.23.0", "v26.40.0", false),
+            ("record", "v26.37.0", "v26.38.0", true),
+            ("record", "v26.38.0", "v27.1.0", false),
+            ("timestamp with time zone", "v26.37.0", "v26.38.0", true),
+            ("timestamp with time zone", "", "v26.40.0", false),
         ] {
-            let differs = may_differ(release(recorded), release(now));
-            assert_eq!(differs, expected, "{recorded} to {now}");
+            let column = crate::types::Column {
+                name: "c".into(),
+                ty: column_type(ty, -1),
+                nullable: false,
+            };
+            let view = View::with_key("v", vec![column], &[]).expect("a view");
+            let (then, now) = (release(recorded), release(now).expect("a version"));
+            let found = [Envelope::Diff, Envelope::Upsert]
+                .map(|envelope| respells(&view, envelope, then, now));
+            assert_eq!(found, [expected, false], "{ty} from {recorded} to {now}");
         }
     }
 

@@ -4,7 +4,7 @@ use mz_sink_core::admission::{Admission, Lookup, admit_command};
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::{CatalogError, ResolvedObject, column_type, split_name};
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
-use mz_sink_core::owner::Origin;
+use mz_sink_core::owner::{Origin, Owner};
 use mz_sink_core::session::{SessionConfig, SessionError, ViewConfig};
 use mz_sink_core::statements;
 use mz_sink_core::types::{Column, ColumnType, View};
@@ -63,6 +63,7 @@ impl Seen {
         &mut self,
         writer: &mut Writer<'_, impl Sink>,
     ) -> Result<(), SessionError> {
+        let owner = self.stored.as_deref().and_then(Owner::of);
         match writer.checkpoint().await {
             Ok(stored) => self.stored = stored,
             // The instance is gone.
@@ -72,8 +73,21 @@ impl Seen {
             }
             Err(_) => {}
         }
-        Ok(())
+        follow_owner(writer, owner, &mut self.stored).await
     }
+}
+
+/// Selects the state again if a worker has moved the sink, so that a command does not restore `owner`.
+async fn follow_owner(
+    writer: &mut Writer<'_, impl Sink>,
+    owner: Option<Owner>,
+    stored: &mut Option<String>,
+) -> Result<(), SessionError> {
+    if stored.as_deref().and_then(Owner::of) != owner {
+        let found = writer.find_state(stored).await;
+        found.map_err(|error| error.during("checkpoint"))?;
+    }
+    Ok(())
 }
 
 /// Opens the sink, even if its views are gone. Of the checkpoint, only the environment is checked.
@@ -219,9 +233,12 @@ pub(crate) async fn open(
         .map(|it| it.view)
         .collect();
     writer.switch_views(&views).await?;
+    let owner = Owner::of(stored);
     // This fails if rows cannot be written on from there.
     let stored = writer.checkpoint().await;
-    let Some(stored) = stored.map_err(|error| SessionError::of_sink("checkpoint", error))? else {
+    let mut stored = stored.map_err(|error| SessionError::of_sink("checkpoint", error))?;
+    follow_owner(writer, owner, &mut stored).await?;
+    let Some(stored) = stored else {
         return Ok(None);
     };
     // A write compares this checkpoint, so this is the one to be admitted to.

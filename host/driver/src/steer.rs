@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use mz_sink_core::catalog::{self, Frontiers};
-use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::checkpoint::{Checkpoint, CheckpointError, ViewIdentity};
 use mz_sink_core::message::Message;
 use mz_sink_core::owner::Owner;
 use mz_sink_core::session::{SessionConfig, SessionError};
@@ -153,6 +153,13 @@ async fn attempt(
     let writer = &mut Writer::new(sink, None).with_intent(Intent::Steer);
     let mut seen = see_any_environment(source, writer, config).await?;
     seen.refresh(writer).await?;
+    // A damaged checkpoint may be replaced, but not the intact one of another sink.
+    if let Some(stored) = &seen.stored
+        && let Err(error @ CheckpointError::OtherSink { .. }) =
+            Checkpoint::parse(stored, &config.sink_id)
+    {
+        return Err(SessionError::from(error).into());
+    }
     if !accepts_environment {
         seen.check_environment(config).map_err(SessionError::from)?;
     }

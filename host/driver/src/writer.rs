@@ -59,7 +59,11 @@ impl From<SinkError> for WriteError {
 
 impl From<SessionError> for WriteError {
     fn from(error: SessionError) -> Self {
-        Self::State(error)
+        match error {
+            // An unreachable store is retried like an unreachable target.
+            SessionError::SinkRetryable(call) => Self::Sink(SinkError::Retryable(call.failure)),
+            error => Self::State(error),
+        }
     }
 }
 
@@ -84,6 +88,7 @@ pub(crate) struct Writer<'a, S> {
     /// As of the last lookup.
     pub(crate) origin: Origin,
     identity: Option<Identity>,
+    has_reserved_state: bool,
     has_adopted_state: bool,
 }
 
@@ -97,6 +102,7 @@ impl<'a, S: Sink> Writer<'a, S> {
             intent: Intent::Read,
             origin: Origin::default(),
             identity: None,
+            has_reserved_state: false,
             has_adopted_state: false,
         }
     }
@@ -210,7 +216,7 @@ impl<'a, S: Sink> Writer<'a, S> {
                 .await;
         }
         let identity = self.identity.insert(found?);
-        self.has_adopted_state = false;
+        (self.has_reserved_state, self.has_adopted_state) = (false, false);
         if let Some(ledger) = &mut self.ledger {
             ledger.set_stamp(identity.stamp.clone());
         }
@@ -340,11 +346,15 @@ impl<'a, S: Sink> Writer<'a, S> {
     async fn observe(&mut self, stored: Option<&str>) -> Result<(), SessionError> {
         if let (Some(state), Some(Identity { claim, .. })) = (&self.state, &mut self.identity) {
             if !self.has_adopted_state {
-                if stored.and_then(Owner::of) == Some(claim.owner) {
+                // A partition can change while the owner stays, so the first call always reserves.
+                let is_claimed = stored.and_then(Owner::of) == Some(claim.owner);
+                if !(is_claimed && self.has_reserved_state) {
+                    blocking(|| state.reserve())?;
+                    self.has_reserved_state = true;
+                }
+                if is_claimed {
                     blocking(|| state.adopt(&self.views, self.intent))?;
                     self.has_adopted_state = true;
-                } else {
-                    blocking(|| state.reserve())?;
                 }
             }
             let is_due =

@@ -1,124 +1,34 @@
 //! Lists, replays and discards dead letters.
 
+mod locate;
+pub(crate) mod ownership;
 pub(crate) mod store;
 mod writer;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::{Entry, Selection};
-use mz_sink_core::message::{Message, command, setting};
-use mz_sink_core::recovery::Runner;
+use mz_sink_core::message::{Message, command};
 use mz_sink_core::replay::Replayed;
 use mz_sink_core::session::SessionError;
-use mz_sink_driver::state::Intent;
 use mz_sink_driver::{LetterFile, ReplayFailure, ReplayOptions};
 
-use crate::checkpoint_ops::{self, write_failure};
+use crate::checkpoint_ops::write_failure;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::random_seed;
-use crate::state::{self, State};
+use crate::state;
 
 pub use crate::state::keep_by_default;
+use locate::DOUBT;
+#[doc(hidden)]
+pub use locate::{admit_removal, locate, other_partitions};
 pub use store::{LetterStore, file_failure};
 use store::{OpenTable, table, table_failure};
 pub(crate) use writer::WorkerDeadLetters;
-
-/// How long a command waits for the checkpoint that says where the dead letters are.
-const LOCATE_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The errors that say that the dead letters at hand are another sink's.
-const CONFLICTS: [&str; 5] = [
-    "component-changed",
-    "configuration-changed",
-    "environment-changed",
-    "foreign-state",
-    "receiver-changed",
-];
-
-const DOUBT: &str = "these dead letters may be those of another address or environment, and only the \
-    checkpoint can tell whether they are this sink's";
-
-/// Returns the configuration with the file or the key of this sink's dead letters. The checkpoint is read
-/// if there are several candidates, or to make sure `for_update`, which also copies borrowed ones. Internal.
-#[doc(hidden)]
-pub async fn locate(
-    component: Result<ComponentPlace, Failure>,
-    config: Config,
-    for_update: bool,
-) -> Result<Config, Failure> {
-    if config.dead_letter.path.is_none() && config.dead_letter_store.is_none() {
-        return Ok(config);
-    }
-    let presumed = state::presume(&config);
-    // Flags and variables can lead anywhere, whereas `serve` has only its files.
-    let is_served = config.source_settings().runner == Runner::Supervisor;
-    if presumed.is_certain && (is_served || !for_update) {
-        return Ok(presumed.config);
-    }
-    let error = match locate_by_checkpoint(component, &config, for_update).await {
-        Ok(config) => return Ok(config),
-        Err(error) => error,
-    };
-    let is_conflict = CONFLICTS.contains(&error.code());
-    if for_update && is_conflict {
-        return Err(error);
-    }
-    if for_update && (presumed.is_doubtful || state::is_stamped_by_unknown(&config).await) {
-        let message = error.message().clone().after(format!("{DOUBT}: "));
-        return Err(Failure::failed_with(error.code(), message));
-    }
-    if presumed.is_doubtful || is_conflict {
-        let message = error.message().clone().after(format!("{DOUBT}: "));
-        tracing::warn!(message = message.logged());
-    }
-    Ok(presumed.config)
-}
-
-async fn locate_by_checkpoint(
-    component: Result<ComponentPlace, Failure>,
-    config: &Config,
-    for_update: bool,
-) -> Result<Config, Failure> {
-    let deployment = Deployment::load(&component?, config.clone(), None).await?;
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-    let (session, state) = (deployment.session(), deployment.state()?);
-    let standing = mz_sink_driver::standing(&mut source, &mut sink, &session);
-    let standing = tokio::time::timeout(LOCATE_TIMEOUT, standing).await;
-    let standing = standing
-        .map_err(|_| Failure::failed("connection", "the checkpoint could not be read in time"))?;
-    let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
-    if for_update {
-        admit_removal(state, standing.stored.is_some())?;
-        if standing.stored.is_some() && state.is_borrowed() {
-            checkpoint_ops::reclaim(&deployment).await?;
-        }
-    }
-    Ok(state.config())
-}
-
-/// Refuses to delete state that is not known to be this sink's. Its checkpoint has been read. Internal.
-#[doc(hidden)]
-pub fn admit_removal(state: &State, has_checkpoint: bool) -> Result<(), Failure> {
-    let allowed = state.allows(Intent::Remove);
-    allowed.map_err(|error| checkpoint_ops::session_failure(&error))?;
-    let Some(place) = state.original_checkpoint().filter(|_| !has_checkpoint) else {
-        return Ok(());
-    };
-    let problem = format!("this sink's checkpoint is in {place}, so nothing was removed");
-    Err(
-        Failure::needs_operator("foreign-state", problem).map_message(|message| {
-            message.advise_with(
-                "point {} at it, or run this command in its directory. If it is gone, run {} first",
-                [setting("checkpoint.store"), command("checkpoint reset")],
-            )
-        }),
-    )
-}
 
 /// The file that a configuration names.
 pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {

@@ -340,6 +340,11 @@ fn object_changed(sink_id: &str, object: &str, change: &Change) {
             %object,
             "a new snapshot was requested; it replaces the rows in the target"
         ),
+        Change::Respelled => tracing::info!(
+            %sink_id,
+            %object,
+            "taking a snapshot, because this release of Materialize may print other keys"
+        ),
         Change::Refollowed { from, to } => tracing::warn!(
             %sink_id,
             %object,

@@ -35,6 +35,9 @@ pub enum Change {
     },
     /// Somebody has asked for a new snapshot.
     SnapshotAsked,
+    /// Another release of Materialize may print the view's keys in another way.
+    #[doc(hidden)]
+    Respelled,
     /// The view was added to the sink.
     Added,
     /// The view was removed from the sink.
@@ -78,6 +81,7 @@ impl Reconciled {
                 change,
                 Change::Refollowed { .. }
                     | Change::SnapshotAsked
+                    | Change::Respelled
                     | Change::Added
                     | Change::Followed {
                         takes_snapshot: true,

@@ -39,6 +39,9 @@ pub(crate) struct Annotations {
     /// The settings of each view that has any.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     settings: BTreeMap<String, Digests>,
+    /// By setting, the digests of the numbers that may locate a leased sink's target.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) numbers: Option<Digests>,
     /// By setting, the digests of the templates that route rows. Older releases record none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) templates: Option<BTreeMap<String, String>>,
@@ -132,6 +135,7 @@ impl Annotations {
             snapshots,
             replayed,
             paths: settings.paths_digest(),
+            numbers: settings.numbers.clone(),
             settings: digests.filter(|(_, digests)| !digests.is_empty()).collect(),
             accepted,
             ..self.clone()

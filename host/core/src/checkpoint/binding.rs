@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Checkpoint;
 use crate::catalog::ResolvedObject;
-use crate::owner::{Hex, Owner};
+use crate::owner::{Hex, Owner, QueryDigest, ReceiverDigest, RelativeAddressDigest};
 
 /// Where a lookup has found the configured views.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Origin {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receiver {
     /// A digest of the settings that locate it.
-    pub digest: Hex<8>,
+    pub digest: ReceiverDigest,
     /// Whether a flag has set it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_from_flag: bool,
@@ -46,7 +46,7 @@ pub struct Receiver {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryNames {
     /// Of its SQL.
-    pub text: Hex<8>,
+    pub text: QueryDigest,
     /// Of [`Origin::inputs`].
     pub inputs: Hex<8>,
 }
@@ -64,7 +64,14 @@ pub struct Binding {
     /// Whether a named store has this sink's dead letters under its address, and not under its id alone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_partition: bool,
+    /// `None` unless the dead letters are in a table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relative_address: Option<RelativeAddressDigest>,
+    /// Whether the last writer was configured for typed values. A reset records no other settings.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_typed_values: bool,
     /// [`Origin::release`], if the sink stores rows under keys that another one may spell differently.
+    /// The session records it, so a claim leaves it empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<u32>,
 }
@@ -76,7 +83,7 @@ pub struct Claim {
     pub owner: Owner,
     /// The facts of this start.
     pub binding: Binding,
-    /// Whether another sink has written to the target since this one did, or its keys may be respelled.
+    /// Whether another sink has written to the target since this one did.
     pub needs_snapshot: bool,
 }
 

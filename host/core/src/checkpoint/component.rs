@@ -15,7 +15,7 @@ pub(crate) struct Component {
     pub(crate) name: String,
     guarantee: Guarantee,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    leased: bool,
+    pub(crate) leased: bool,
 }
 
 impl Component {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
+use super::Checkpoint;
 use super::component::Component;
 use crate::view_identity::ViewIdentity;
 
@@ -25,6 +26,9 @@ pub struct StoredSettings {
     values: Value,
     /// What the host has bound to the checkpoint, by the full names of the settings.
     bound: Digests,
+    /// The numeric settings of a leased sink that declares no paths. Each may be the id of a table or
+    /// mere tuning, so a change is reported but not refused.
+    pub(super) numbers: Option<Digests>,
     /// The component that interprets them.
     pub(crate) component: Option<Component>,
 }
@@ -53,6 +57,7 @@ impl StoredSettings {
             paths: paths.take(MAX_PATHS).map(str::to_owned).collect(),
             values: values.into(),
             bound: Digests::new(),
+            numbers: None,
             component: None,
         }
     }
@@ -80,6 +85,33 @@ impl StoredSettings {
             .map(|(name, value)| (name.clone(), digest(value)));
         self.bound.extend(digests);
         self.paths.insert(FULL_NAME.into());
+        self.numbers = (!is_declared).then(|| self.number_digests());
+    }
+
+    fn number_digests(&self) -> Digests {
+        let settings = self.values.as_object().into_iter().flatten();
+        let entry =
+            |(name, value)| Some((format!("{FULL_NAME}sink.{name}"), digest(&numbers(value)?)));
+        settings.filter_map(entry).collect()
+    }
+
+    /// A digest of all numeric settings that differ from their defaults. Internal.
+    #[doc(hidden)]
+    pub fn numbers_digest(&self) -> String {
+        digest(&json!(self.number_digests()))
+    }
+
+    /// The numeric settings that may locate a leased sink's target, and have changed since a worker
+    /// wrote `checkpoint`. Internal.
+    #[doc(hidden)]
+    pub fn changed_numbers(&self, checkpoint: &str) -> Vec<String> {
+        match (
+            Checkpoint::annotations_in(checkpoint).numbers,
+            &self.numbers,
+        ) {
+            (Some(then), Some(now)) => changed("", &then, now),
+            _ => Vec::new(),
+        }
     }
 
     /// Records that `setting` is turned on, so that turning it on or off needs a snapshot. Internal.
@@ -126,6 +158,19 @@ impl StoredSettings {
         let declared = self.paths.iter().filter_map(of_path);
         declared.chain(self.bound.clone()).collect()
     }
+}
+
+/// A setting reduced to its numbers, or `None` if it has none.
+fn numbers(value: &Value) -> Option<Value> {
+    let reduced: Value = match value {
+        Value::Number(_) => value.clone(),
+        Value::Array(values) => values.iter().filter_map(numbers).collect(),
+        Value::Object(values) => (values.iter())
+            .filter_map(|(name, value)| Some((name, numbers(value)?)))
+            .collect(),
+        _ => return None,
+    };
+    (reduced != json!([]) && reduced != json!({})).then_some(reduced)
 }
 
 /// Collects the parts of a setting that may locate a target.

@@ -141,6 +141,9 @@ pub enum SessionError {
     /// A flag would send the changes that the configured receiver has yet to get to another one.
     #[doc(hidden)]
     ReceiverOverridden(String),
+    /// The store of dead letters cannot be used, and a retry would not help.
+    #[doc(hidden)]
+    DeadLetterStore(String),
     /// The driver broke the rules of this crate.
     Unexpected {
         /// What came.
@@ -220,7 +223,7 @@ impl SessionError {
             Self::RetriesSpent { last, .. } => last.code(),
             Self::TimestampTooLarge { .. } => "timestamp-too-large",
             Self::Spill(_) => "spill",
-            Self::DeadLetter(_) => "dead-letter",
+            Self::DeadLetter(_) | Self::DeadLetterStore(_) => "dead-letter",
             Self::KeyViolation { .. }
             | Self::TooManyDuplicates(_)
             | Self::AwaitingUniqueKeys(_)

@@ -110,7 +110,7 @@ impl SessionError {
             ))
             .advise("This is a bug in the server or in this program: please report it"),
             Self::Checkpoint(error) => error.message(),
-            Self::CheckpointStore(text) | Self::Ledger(text) => Message::parse(text),
+            Self::CheckpointStore(text) | Self::Ledger(text) | Self::DeadLetterStore(text) => Message::parse(text),
             Self::CheckpointLost => Message::new(
                 "this sink's checkpoint disappeared from the target while it was running: it was \
                  deleted, or the sink was retired",

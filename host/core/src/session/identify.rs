@@ -89,17 +89,25 @@ impl Session {
         let mut now = admission.views;
         let is_superseded = self.writer.claim.is_some_and(|it| it.needs_snapshot);
         let recorded = stored.annotations().binding.and_then(|it| it.release);
+        // A leased sink may be unable to clear its target, so a mere suspicion must not stop it.
+        let component = &self.spec.settings.schema.settings.component;
+        let is_exempt = recorded.is_none() && component.iter().any(|component| component.leased);
         let release = Origin::of(self.reader.objects()).release;
-        let is_upgraded = self.writer.tracks_release() && spelling::may_differ(recorded, release);
+        let release = release.filter(|_| self.writer.tracks_release() && !is_exempt);
         for view in &mut now {
             self.reader.forecast().classify(stored, view);
-            let is_stale = is_superseded
-                || (is_upgraded && spelling::is_in_identity(&view.view, self.config.envelope));
+            let respells =
+                |now| spelling::respells(&view.view, self.config.envelope, recorded, now);
+            let is_stale = is_superseded || release.is_some_and(respells);
             if is_stale && stored.frontier.is_some() && !view.needs_snapshot() {
                 // A resync would trust the ledger.
                 view.changes
                     .retain(|it| !matches!(it, Change::Swapped { .. }));
-                view.changes.push(Change::SnapshotAsked);
+                view.changes.push(if is_superseded {
+                    Change::SnapshotAsked
+                } else {
+                    Change::Respelled
+                });
             }
         }
         for view in &admission.removed {

@@ -21,7 +21,7 @@ use crate::state::{self, address};
 use crate::{Deployment, Failure};
 
 /// How long a target may take to say whether it has a checkpoint.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 type FullName = [String; 3];
 
@@ -189,7 +189,7 @@ impl Request<'_> {
             let has_query = match first.object {
                 // A missing input of an edited query is more likely a typo.
                 ObjectRef::Query(sql) => (claimed.binding.and_then(|it| it.query))
-                    .is_some_and(|it| it.text == address::digest(sql)),
+                    .is_some_and(|it| it.text == address::of_query(sql)),
                 ObjectRef::Named(_) => true,
             };
             if has_query
@@ -203,7 +203,7 @@ impl Request<'_> {
         None
     }
 
-    async fn read_checkpoint(&self, config: Config) -> Option<String> {
+    pub(super) async fn read_checkpoint(&self, config: Config) -> Option<String> {
         let deployment = Deployment::load(self.component, config, None).await.ok()?;
         let mut sink = deployment.unrecorded_sink().ok()?;
         // These need views to be opened with, and create nothing for them. Others may create tables.

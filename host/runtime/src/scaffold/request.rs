@@ -109,6 +109,13 @@ impl Request<'_> {
             let note = "note     the source is large, so source.on_history_loss is \"resync\"";
             configured.summary.push(note.into());
         }
+        if !self.is_saved && self.continues_typed(&configured.config, inspection).await {
+            let set = configured
+                .document
+                .set(flag, &["source", "typed_values"], true.into());
+            set.map_err(bad_flag_with)?;
+            configured.config = draft.parse(&configured.document)?;
+        }
         let provenance = &mut configured.config.provenance;
         for ((source, view), scope) in sources.iter().zip(&scaffold.views).zip(scopes) {
             provenance.names.push(Resolution {

@@ -1,12 +1,49 @@
-//! Chooses the form of values for a new configuration file.
+//! Chooses the form of values where no setting does.
 
-use mz_sink_config::{ComponentPlace, Document};
+use mz_sink_config::{ComponentPlace, Config, Document};
 use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::typed::ValueForm;
+use mz_sink_core::owner::Claimed;
+use mz_sink_core::typed::{self, ValueForm};
 use mz_sink_driver::{Sink as _, Source as _, look_up};
+use mz_sink_sandbox::Inspection;
 
-use super::{Configured, bad_flag_with};
-use crate::{Deployment, Failure};
+use super::names::PROBE_TIMEOUT;
+use super::{Configured, Request, bad_flag_with};
+use crate::{Deployment, Failure, previous_rows};
+
+impl Request<'_> {
+    /// Whether the flags leave the form open, and the checkpoint records typed values. A checkpoint that
+    /// cannot be read now still refuses the other form later.
+    pub(super) async fn continues_typed(
+        &self,
+        config: &Config,
+        inspection: Option<&Inspection>,
+    ) -> bool {
+        let is_supported = |inspection| previous_rows::declares(config, inspection, typed::KEYWORD);
+        if config.typed_values().is_some() || !inspection.is_none_or(is_supported) {
+            return false;
+        }
+        let read = tokio::time::timeout(PROBE_TIMEOUT, self.read_checkpoint(config.clone()));
+        let form = |text: String| form_in(&text, &config.sink_id);
+        read.await
+            .ok()
+            .flatten()
+            .and_then(form)
+            .is_some_and(|form| form.is_typed())
+    }
+}
+
+/// The form of the delivered rows, or typed values if the pending snapshot was requested with them.
+fn form_in(checkpoint: &str, sink_id: &str) -> Option<ValueForm> {
+    let delivered = ValueForm::of(&Checkpoint::parse(checkpoint, sink_id).ok()?);
+    let claimed = Claimed::of(checkpoint);
+    let is_requested =
+        claimed.awaits_snapshot && claimed.binding.unwrap_or_default().has_typed_values;
+    Some(ValueForm::resolve(
+        Some(delivered.is_typed() || is_requested),
+        true,
+    ))
+}
 
 impl Configured {
     /// Turns typed values on if the component supports them, unless a flag has chosen the form or a
@@ -57,6 +94,5 @@ async fn stored_form(deployment: &Deployment) -> Option<ValueForm> {
     source.disconnect().await;
     let stored = sink.open(&found.ok()?.1).await;
     sink.close().await;
-    let found = Checkpoint::parse(&stored.ok()??, &deployment.config.sink_id).ok()?;
-    Some(ValueForm::of(&found))
+    form_in(&stored.ok()??, &deployment.config.sink_id)
 }

@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_config::{CheckpointStore, Config};
 use mz_sink_core::evolution::address;
-use mz_sink_core::owner::Hex;
+use mz_sink_core::owner::{
+    AddressDigest, Hex, LocationDigest, QueryDigest, ReceiverDigest, RelativeAddressDigest,
+    ServerDigest, TargetDigest,
+};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -28,6 +31,10 @@ const RECEIVING: [&str; 13] = [
 ];
 
 pub(crate) fn digest(text: &str) -> Hex<8> {
+    typed_digest(text)
+}
+
+pub(super) fn typed_digest<const N: usize, const KIND: char>(text: &str) -> Hex<N, KIND> {
     let digest = Sha256::digest(text);
     Hex(std::array::from_fn(|at| digest[at]))
 }
@@ -88,7 +95,7 @@ pub(crate) fn destination(config: &Config) -> Value {
 }
 
 /// Where the checkpoint is.
-pub(super) fn of_checkpoint(config: &Config) -> Hex<8> {
+pub(super) fn of_checkpoint(config: &Config) -> AddressDigest {
     let place = match &config.checkpoint.store {
         None => destination(config),
         Some(CheckpointStore::File(_)) => json!(checkpoint_store(config)),
@@ -100,39 +107,66 @@ pub(super) fn of_checkpoint(config: &Config) -> Hex<8> {
             None => json!([name, &server(&config.materialize.url)]),
         },
     };
-    digest(&place.to_string())
+    typed_digest(&place.to_string())
+}
+
+/// The server and the database of a connection, or its name if only a command could reveal them.
+pub(super) fn database(config: &Config, name: &str) -> String {
+    let url = config.postgres.get(name).and_then(|connection| {
+        let secret = connection.url_secret.as_ref();
+        let source = secret.and_then(|secret| config.secret_sources.get(secret));
+        let secret = secret.filter(|_| source.is_some_and(|source| source.command.is_none()));
+        (connection.url.clone()).or_else(|| config.secret(secret?).ok())
+    });
+    url.map_or(name.into(), |url| server(&url))
+}
+
+/// Where the checkpoint is, apart from the URL of the database that has the dead letters.
+pub(super) fn relative_to(config: &Config, database_of_letters: &str) -> RelativeAddressDigest {
+    let store = config.checkpoint.store.as_ref();
+    let mut parts = Vec::from_iter(store.map(|store| match store {
+        CheckpointStore::Postgres(name) if config.postgres.contains_key(name) => {
+            database(config, name)
+        }
+        _ => of_checkpoint(config).to_string(),
+    }));
+    if store.is_none() || config.checkpoint.is_offered {
+        parts.push("target".into());
+        parts.extend(config.target_addresses().into_values());
+        parts.extend(secret_servers(config));
+        parts.extend(strings("", &config.sink, |name| LOCATING.contains(&name)));
+    }
+    parts.retain(|part| part != database_of_letters);
+    typed_digest(&json!(parts).to_string())
+}
+
+/// The result of [`relative_to`] for a `checkpoint.store` in that same database.
+pub(super) fn same_database() -> RelativeAddressDigest {
+    typed_digest("[]")
+}
+
+pub(crate) fn of_query(sql: &str) -> QueryDigest {
+    typed_digest(sql)
 }
 
 /// Where the rows go. Any string may name a table or a queue.
-pub(crate) fn of_target(config: &Config) -> Hex<8> {
+pub(crate) fn of_target(config: &Config) -> TargetDigest {
     // Sinks of several environments can send their events to one receiver.
     let source = (config.checkpoint.store.as_ref()).map(|_| server(&config.materialize.url));
     let settings = strings("", &config.sink, |_| true);
-    digest(
-        &json!([
-            source,
-            config.target_addresses(),
-            secret_servers(config),
-            settings
-        ])
-        .to_string(),
-    )
+    let (addresses, secrets) = (config.target_addresses(), secret_servers(config));
+    typed_digest(&json!([source, addresses, secrets, settings]).to_string())
 }
 
 /// Where the rows go, whichever Materialize they come from.
-pub(super) fn of_location(config: &Config) -> Hex<8> {
+pub(super) fn of_location(config: &Config) -> LocationDigest {
     let (settings, port) = (strings("", &config.sink, |_| true), &config.sink["port"]);
-    let location = json!([
-        config.target_addresses(),
-        secret_servers(config),
-        settings,
-        port
-    ]);
-    digest(&location.to_string())
+    let (addresses, secrets) = (config.target_addresses(), secret_servers(config));
+    typed_digest(&json!([addresses, secrets, settings, port]).to_string())
 }
 
 /// Where events go. `None` if no setting says so.
-pub(crate) fn of_receiver(config: &Config) -> Option<Hex<8>> {
+pub(crate) fn of_receiver(config: &Config) -> Option<ReceiverDigest> {
     fn collect(path: &str, value: &Value, is_locating: bool, found: &mut Vec<String>) {
         match value {
             Value::String(url) if url.contains("://") => {
@@ -167,15 +201,15 @@ pub(crate) fn of_receiver(config: &Config) -> Option<Hex<8>> {
     found.sort();
     // A sink that only has a connection writes to its default streams or tables.
     let is_known = !found.is_empty() || !config.target_addresses().is_empty();
-    is_known.then(|| digest(&json!(found).to_string()))
+    is_known.then(|| typed_digest(&json!(found).to_string()))
 }
 
 /// Which Materialize the URL leads to, as far as that is known without a connection.
-pub(super) fn of_server(config: &Config) -> Hex<8> {
+pub(super) fn of_server(config: &Config) -> ServerDigest {
     let url = &config.materialize.url;
     let query = url.split_once('?').unwrap_or_default().1;
     let options = query.split('&').find(|it| it.starts_with("options="));
-    digest(&json!([server(url), options]).to_string())
+    typed_digest(&json!([server(url), options]).to_string())
 }
 
 /// The secrets that HTTP requests carry, which can select an account. It is too short to confirm a guess.
@@ -185,8 +219,7 @@ pub(super) fn of_credentials(config: &Config) -> Option<Hex<2>> {
     let values: Vec<_> = readable
         .filter_map(|(name, _)| config.secret(name).ok())
         .collect();
-    let Hex([first, second, ..]) = digest(&json!(values).to_string());
-    (!values.is_empty()).then_some(Hex([first, second]))
+    (!values.is_empty()).then(|| typed_digest(&json!(values).to_string()))
 }
 
 /// The digest in the name that releases without identities gave to the file of dead letters.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use mz_sink_checkpoints::ledger::LedgerKeys;
 use mz_sink_core::catalog::CatalogError;
-use mz_sink_core::message::{Message, command};
+use mz_sink_core::message::{Message, command, text};
 use mz_sink_core::owner::Claim;
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::SessionError;
@@ -16,12 +16,12 @@ use mz_sink_driver::ledger::LedgerOptions;
 use mz_sink_driver::state::{IdentifyFuture, Identity, Intent, Opening, SinkState};
 
 use super::decision::{Conflict, Verdict};
-use super::facts::Facts;
+use super::facts::{Facts, Stored};
 use super::home::{Home, Location};
 use super::record::Record;
-use super::selection::{Selection, take_dead_letters};
-use super::{State, address, named};
-use crate::dead_letters::store;
+use super::selection::Selection;
+use super::{State, address};
+use crate::dead_letters::{ownership, store};
 use crate::escape::one_line;
 
 fn unwritable(path: &Path) -> impl FnOnce(io::Error) -> SessionError {
@@ -39,7 +39,19 @@ impl State {
         let mut facts = Facts::local(&self.config, &home, sink);
         facts
             .complete(&self.config, &home, self.database(), opening)
-            .await;
+            .await?;
+        // An import is identified twice: without a checkpoint, and then with the one that it brings.
+        let is_import =
+            opening.intent == Intent::Steer && self.selected().facts.checkpoint == Stored::Missing;
+        facts.keeps_owner = matches!(opening.intent, Intent::Repair | Intent::Steer)
+            && !(is_import || self.may_move.load(Ordering::Relaxed));
+        if let Some(stored) = opening.stored
+            && facts
+                .claimed()
+                .is_some_and(|claimed| !claimed.awaits_snapshot)
+        {
+            facts.changed_numbers = self.spec.settings().schema.settings.changed_numbers(stored);
+        }
         let selected = Selection::new(&self.config, &home, facts);
         self.refuse(&selected, opening.intent)?;
 
@@ -49,7 +61,7 @@ impl State {
             claim: Claim {
                 owner: decision.owner,
                 binding: decision.binding,
-                needs_snapshot: decision.superseded_by().is_some() || decision.may_respell,
+                needs_snapshot: decision.superseded_by().is_some(),
             },
             replaces_component: matches!(decision.conflicts[..], [Conflict::Component(_), ..]),
         };
@@ -116,6 +128,14 @@ impl State {
                 [command("resnapshot")],
             ));
         }
+        if !selected.facts.changed_numbers.is_empty() {
+            let names = one_line(&selected.facts.changed_numbers.join(", "));
+            warnings.push(Message::with(
+                "{} changed since the last run. If that selects another table, the table lacks \
+                 the existing rows until you run {}",
+                [text(names), command("resnapshot")],
+            ));
+        }
         if decision.verdict == Verdict::New && decision.dead_letters.own.is_own() {
             let place = match &selected.dead_letters {
                 Some(file) => format!("in {}", file.own.display()),
@@ -149,6 +169,7 @@ impl State {
             environment: selected.facts.origin.environment.clone(),
             server: Some(sink.server),
             credentials: sink.credentials,
+            numbers: sink.numbers.clone(),
             component: sink.component.clone().unwrap_or_default(),
             objects: self.objects(),
             names,
@@ -157,7 +178,7 @@ impl State {
             ledger: readable(&selected.ledger).filter(|_| !decision.has_foreign_ledger),
             dead_letters: readable(&selected.dead_letters),
             partition: decision.dead_letters.readable(),
-            is_borrowed: selected.is_borrowed(),
+            is_borrowed: selected.borrows_files(),
             superseded_by: earlier.superseded_by.clone(),
         }
     }
@@ -178,15 +199,18 @@ impl State {
             self.ledger_file.set_path(own);
         }
         if let Some(Location { own, borrowed }) = &mut taken.dead_letters {
-            take_dead_letters(own, borrowed.take(), taken.stray_dead_letters.take())
+            ownership::take_file(own, borrowed.take(), taken.stray_dead_letters.take())
                 .map_err(unwritable(own))?;
         }
         let (id, letters) = (&self.config.sink_id, &mut taken.decision.dead_letters);
-        if let Some(borrowed) = letters.borrowed.take()
-            && let Ok(Some(mut table)) = store::table_at(&self.config, &letters.own.key(id))
+        letters.borrowed = None;
+        let outdated = std::mem::take(&mut taken.outdated_ids);
+        if !outdated.is_empty()
+            && let Err(error) = ownership::in_table(&self.config, &letters.own.key(id), |table| {
+                table.set_aside(&outdated)
+            })
         {
-            let copied = table.copy_from(&borrowed.key(id));
-            copied.map_err(|error| SessionError::DeadLetter(error.to_string()))?;
+            tracing::warn!(sink_id = %id, "the dead letters of an earlier run at this address remain: {error}");
         }
         if is_borrowed {
             let views = &selected.decision.record.views;
@@ -211,7 +235,7 @@ impl State {
         if selected.decision.dead_letters.own.is_own() || store.stamp.as_ref() == Some(&stamp) {
             return;
         }
-        match named::set_stamp(&self.config, store.stamp.as_ref(), &stamp) {
+        match ownership::set_stamp(&self.config, store.stamp.as_ref(), &stamp) {
             Ok(()) => store.stamp = Some(stamp),
             // The records and the checkpoints still tell copies apart.
             Err(error) => tracing::debug!(%error, "the store of dead letters was not stamped"),
@@ -270,8 +294,17 @@ impl SinkState for State {
     }
 
     fn reserve(&self) -> Result<(), SessionError> {
-        let selected = self.selected();
-        if !selected.is_borrowed() {
+        let mut selected = self.selected();
+        let (id, letters) = (&self.config.sink_id, selected.decision.dead_letters);
+        // The claim fails if a worker commits after this copy, so a partition is complete once a checkpoint
+        // names it, on whichever machine the sink continues.
+        if let Some(borrowed) = letters.borrowed {
+            let (own, borrowed) = (letters.own.key(id), borrowed.key(id));
+            let outdated =
+                ownership::in_table(&self.config, &own, |table| table.copy_from(&borrowed))?;
+            selected.outdated_ids = outdated.unwrap_or_default();
+        }
+        if !selected.borrows_files() {
             return Ok(());
         }
         let views = &selected.decision.record.views;
@@ -280,6 +313,9 @@ impl SinkState for State {
     }
 
     fn adopt(&self, views: &[View], intent: Intent) -> Result<(), SessionError> {
+        if intent != Intent::Run && self.selected().is_settled() {
+            return Ok(());
+        }
         self.take_files()?;
         if intent == Intent::Run && !self.has_warned.swap(true, Ordering::Relaxed) {
             for warning in self.warnings() {
@@ -312,12 +348,6 @@ impl SinkState for State {
                 sink_id = %self.config.sink_id,
                 "taking a snapshot, because the sink {} has written to the target",
                 one_line(id)
-            );
-        }
-        if selected.decision.may_respell {
-            tracing::info!(
-                sink_id = %self.config.sink_id,
-                "taking a snapshot, because this release of Materialize may print other keys"
             );
         }
         let record = &mut selected.decision.record;

@@ -2,7 +2,7 @@
 //!
 //! | the checkpoint | the sink |
 //! | --- | --- |
-//! | names an owner | is that owner; at another address or in another environment, a copy of it |
+//! | names an owner | is that owner; a worker in another environment, or at another address than its state, makes a copy |
 //! | names none, because an older worker wrote it | is the one whose ledger lists its tag, or that of its address |
 //! | is missing | is the one with the same target or checkpoint store, environment, credentials and component, or else new |
 //! | has not been read | is presumed to be the last one that ran with this configuration |
@@ -11,12 +11,11 @@ mod partitions;
 #[cfg(test)]
 mod tests;
 
-use mz_sink_core::owner::{Binding, Claimed, Hex, Owner, QueryNames, Receiver, Stamp};
-use mz_sink_core::spelling;
+use mz_sink_core::owner::{AddressDigest, Binding, Claimed, Owner, QueryNames, Receiver, Stamp};
 use mz_sink_driver::state::Intent;
 use serde_json::json;
 
-use super::address::digest;
+use super::address::{digest, same_database, typed_digest};
 use super::facts::{Facts, Stored};
 use super::record::Record;
 pub(super) use partitions::Partitions;
@@ -74,8 +73,6 @@ pub(super) struct Decision {
     pub(super) rivals: Vec<Record>,
     /// Whether the changes from now on go to another receiver than those before.
     pub(super) has_new_receiver: bool,
-    /// Whether Materialize may now print other keys for the rows in the target.
-    pub(super) may_respell: bool,
 }
 
 impl Decision {
@@ -96,9 +93,15 @@ impl Decision {
 pub(super) fn decide(facts: &Facts) -> Decision {
     let (sink, claimed) = (&facts.sink, facts.claimed());
     let record = facts.record();
+    let stamped = facts.stamped_owner();
+    // A record is outdated if another machine has since stamped a new sink at its address.
+    let is_current = |owner: &Owner| {
+        stamped.is_none_or(|stamped| stamped.address != owner.address)
+            || facts.stamps().any(|(stamp, _)| stamp.owner == *owner)
+    };
     let known = (claimed.and_then(|it| it.owner))
-        .or(record.owner)
-        .or_else(|| facts.stamped_owner());
+        .or(record.owner.filter(is_current))
+        .or(stamped);
     let former = facts.former_component().filter(|_| known.is_none());
     let owner = Owner {
         identity: known.map_or(sink.drawn, |it| it.identity),
@@ -119,14 +122,27 @@ pub(super) fn decide(facts: &Facts) -> Decision {
         receiver: facts.receiver(),
         query: facts.query_names(recorded.query),
         has_own_partition: dead_letters.own.is_own(),
-        release: (facts.origin.release.or(recorded.release))
-            .filter(|_| facts.has_respelled_keys && !sink.sends_events),
+        relative_address: if facts.keeps_owner
+            && known == Some(owner)
+            && !facts.is_own_address(owner.address)
+        {
+            recorded.relative_address
+        } else {
+            sink.relative_address
+        },
+        has_typed_values: sink.has_typed_values,
+        ..Binding::default()
     };
     let has_new_receiver = (recorded.receiver.zip(binding.receiver))
         .is_some_and(|(then, now)| then.digest != now.digest);
     let has_other_inputs = (recorded.query.zip(binding.query))
         .is_some_and(|(then, now)| then.text == now.text && then.inputs != now.inputs);
-    let rivals = facts.rivals();
+    let mut rivals = facts.possible_rivals();
+    // Another number or API key may select another table.
+    rivals.retain(|other| {
+        !differ(other.numbers.as_ref(), sink.numbers.as_ref())
+            && !differ(other.credentials, sink.credentials)
+    });
     // A record without this location does not say which of the two has written last.
     let unordered = rivals
         .first()
@@ -143,10 +159,6 @@ pub(super) fn decide(facts: &Facts) -> Decision {
     Decision {
         conflicts: conflicts.into_iter().flatten().collect(),
         has_new_receiver: has_new_receiver && claimed.is_some_and(|it| !it.awaits_snapshot),
-        // A leased sink may be unable to clear its target, so a mere suspicion must not stop it.
-        may_respell: claimed.is_some_and(|it| !it.awaits_snapshot)
-            && (recorded.release.is_some() || !sink.is_leased)
-            && spelling::may_differ(recorded.release, binding.release),
         verdict,
         owner,
         binding,
@@ -164,7 +176,7 @@ fn differ<T: PartialEq>(one: Option<T>, other: Option<T>) -> bool {
 }
 
 impl Facts {
-    fn claimed(&self) -> Option<&Claimed> {
+    pub(super) fn claimed(&self) -> Option<&Claimed> {
         match &self.checkpoint {
             Stored::Found(claimed) => Some(claimed),
             Stored::Unread | Stored::Missing => None,
@@ -343,30 +355,53 @@ impl Facts {
     }
 
     /// What tells this deployment from another one with the same address.
-    fn distinct_address(&self) -> Hex<8> {
+    fn distinct_address(&self) -> AddressDigest {
         let sink = &self.sink;
         let component = sink.component.as_ref().filter(|_| sink.is_served);
-        digest(&json!([sink.address, self.origin.environment, component]).to_string())
+        typed_digest(&json!([sink.address, self.origin.environment, component]).to_string())
     }
 
-    fn is_derived_address(&self, address: Hex<8>) -> bool {
+    fn is_derived_address(&self, address: AddressDigest) -> bool {
         address == self.sink.address || address == self.distinct_address()
     }
 
-    fn is_own_address(&self, address: Hex<8>) -> bool {
+    fn is_own_address(&self, address: AddressDigest) -> bool {
         let is_cloned = |it: &Stamp| it.owner.address == address && self.is_of_other_server(it);
         self.is_derived_address(address)
             || (self.sink.is_served && !self.stamps().any(|(it, _)| is_cloned(it)))
     }
 
+    /// Whether only the URL of the dead letters' database can have changed since the last claim. They have
+    /// then moved or been cloned together with the checkpoint.
+    pub(super) fn has_same_letters(&self) -> bool {
+        let recorded = self
+            .claimed()
+            .and_then(|claimed| claimed.binding?.relative_address);
+        self.sink.relative_address == Some(recorded.unwrap_or_else(same_database))
+    }
+
+    /// Whether the state stays under the address of its last owner, instead of being copied.
+    fn stays_with(&self, owner: Owner, record: &Record) -> bool {
+        let sink = &self.sink;
+        let has_same_state =
+            self.has_same_letters() && (sink.has_one_database || !sink.keeps_ledger);
+        self.is_own_address(owner.address)
+            || match &self.checkpoint {
+                Stored::Unread => self.is_here(record),
+                Stored::Missing => {
+                    has_same_state && self.stamps().any(|(stamp, _)| stamp.owner == owner)
+                }
+                Stored::Found(_) => has_same_state || self.keeps_owner,
+            }
+    }
+
     /// The address in the next claim.
-    fn address(&self, known: Option<Owner>, record: &Record, replaces: bool) -> Hex<8> {
+    fn address(&self, known: Option<Owner>, record: &Record, replaces: bool) -> AddressDigest {
         let environment = self.claimed().and_then(|it| it.environment.as_ref());
         if self.is_other_environment(environment) || (replaces && self.sink.is_served) {
             return self.distinct_address();
         }
-        let is_presumed = self.checkpoint == Stored::Unread && self.is_here(record);
-        if let Some(known) = known.filter(|it| is_presumed || self.is_own_address(it.address)) {
+        if let Some(known) = known.filter(|owner| self.stays_with(*owner, record)) {
             return known.address;
         }
         let mut records = self.records.iter();
@@ -414,7 +449,8 @@ impl Facts {
         Some(QueryNames { text, inputs })
     }
 
-    fn rivals(&self) -> Vec<Record> {
+    /// The other ids that write the same views with the same component, URLs and strings.
+    pub(super) fn possible_rivals(&self) -> Vec<Record> {
         let sink = &self.sink;
         let is_rival = |it: &&Record| {
             Some(&it.component) == sink.component.as_ref()

@@ -109,22 +109,14 @@ impl<'a> Home<'a> {
 
     /// The files of releases with this id and extension that no record has adopted.
     pub(super) fn released_files(&self, extension: &str) -> Vec<PathBuf> {
-        let digest = |path: &PathBuf| {
-            let name = path
-                .file_name()?
-                .to_str()?
-                .strip_prefix(&self.config.sink_id)?;
-            let (digest, rest) = name.strip_prefix('-')?.split_once('.')?;
-            Hex::<8>::try_from(digest.to_owned())
-                .ok()
-                .filter(|_| rest == extension)
-        };
         if self.is_served {
             return Vec::new();
         }
-        let files = record::files(&self.root);
-        files
-            .filter(|it| digest(it).is_some() && self.is_unclaimed(it))
+        record::files(&self.root)
+            .filter(|file| {
+                record::released_extension(file, &self.config.sink_id) == Some(extension)
+            })
+            .filter(|file| self.is_unclaimed(file))
             .collect()
     }
 

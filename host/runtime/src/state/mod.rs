@@ -5,8 +5,9 @@
 //!  configuration, records, checkpoint, stamps ─> Facts ─decide─> Decision ─> Selection ─> claim
 //! ```
 //!
-//! A checkpoint at a new address has either moved or been cloned, and nothing says which. So the sink
-//! *borrows* the state of the old address, and copies it once its claim has fenced its writer.
+//! A checkpoint at a new address has moved, was cloned, or is only reached by another route, and nothing
+//! says which. So a worker *borrows* the state of the old address, and copies it with its claim. A command
+//! leaves the owner as it is. State in the checkpoint's own database needs no copy.
 
 pub(crate) mod address;
 mod claim;
@@ -15,19 +16,20 @@ mod facts;
 pub(crate) mod failure_file;
 mod home;
 mod named;
-mod record;
+pub(crate) mod record;
 mod selection;
 mod verification;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_checkpoints::ledger::{FileLedger, LedgerKeys, PostgresLedger};
 use mz_sink_config::Config;
 use mz_sink_config::provenance::Resolution;
 use mz_sink_connect::ConnectSource;
+use mz_sink_core::batch::{self, SinkError};
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::Guarantee;
@@ -35,8 +37,9 @@ use mz_sink_driver::ledger::LedgerStore;
 use mz_sink_driver::state::Intent;
 use mz_sink_sandbox::Inspection;
 
+use crate::dead_letters::ownership;
 use crate::failure::Failure;
-use crate::{checkpoints, load, previous_rows};
+use crate::{checkpoints, load};
 use decision::Verdict;
 use home::Home;
 use selection::{Selection, as_configured};
@@ -68,6 +71,8 @@ pub(crate) struct Presumed {
     pub(crate) is_certain: bool,
     /// Whether they may well be those of another copy or environment.
     pub(crate) is_doubtful: bool,
+    /// Whether any sink with this id has run on this machine.
+    pub(crate) has_records: bool,
 }
 
 pub(crate) fn presume(config: &Config) -> Presumed {
@@ -77,6 +82,7 @@ pub(crate) fn presume(config: &Config) -> Presumed {
         config: selected.locate(&config),
         is_certain: selected.is_certain(),
         is_doubtful: selected.is_doubtful(),
+        has_records: !selected.facts.records.is_empty(),
     }
 }
 
@@ -88,12 +94,14 @@ pub(crate) fn relocated(config: &Config) -> Option<Config> {
     is_open.then(|| presume(config).config)
 }
 
-/// Whether some sink has stamped the named store of dead letters, and none is recorded on this machine.
-pub(crate) async fn is_stamped_by_unknown(config: &Config) -> bool {
-    let facts = Selection::presumed(config).facts;
-    facts.records.is_empty()
-        && facts.named_letters.is_some()
-        && named::stamp(config).await.is_some()
+/// The error for a store that may respond to a retry.
+pub(crate) fn unreachable_store(code: &str, message: String) -> SessionError {
+    let failure = batch::Failure {
+        code: code.into(),
+        message,
+        retry_after_ms: None,
+    };
+    SessionError::of_sink("open", SinkError::Retryable(failure))
 }
 
 /// The file that replaces a derived checkpoint file that does not exist here: the one that the sink
@@ -145,6 +153,7 @@ pub struct State {
     ledger_database: Option<(String, ConnectSource)>,
     selection: Arc<Mutex<Selection>>,
     has_warned: Arc<AtomicBool>,
+    may_move: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for State {
@@ -177,7 +186,8 @@ impl State {
         let sink = &mut selection.facts.sink;
         sink.component = Some(inspection.name.chars().take(MAX_NAME_CHARS).collect());
         sink.sends_events = inspection.guarantee == Guarantee::AtLeastOnce;
-        sink.envelope = previous_rows::envelope(&config, inspection);
+        sink.has_typed_values = spec.settings().schema.value_form().is_typed();
+        sink.numbers = Some(spec.settings().schema.settings.numbers_digest());
         sink.is_leased = checkpoints::is_leased(inspection);
         sink.keeps_ledger = spec.keeps_ledger();
         let path = selection.ledger.as_ref().map(|it| it.readable().clone());
@@ -190,6 +200,7 @@ impl State {
             ledger_file: FileLedger::new(path.unwrap_or_default(), Vec::new()),
             selection: Arc::new(Mutex::new(selection)),
             has_warned: Arc::default(),
+            may_move: Arc::default(),
             config,
             spec,
         })
@@ -228,6 +239,19 @@ impl State {
     /// Whether the state is that of another address, which this sink must not change.
     pub fn is_borrowed(&self) -> bool {
         self.selected().is_borrowed()
+    }
+
+    /// Whether the dead letters are those of another address, and this checkpoint may be a clone.
+    pub(crate) fn borrows_dead_letters(&self) -> bool {
+        let selected = self.selected();
+        let is_same =
+            selected.decision.verdict == Verdict::Copy && selected.facts.has_same_letters();
+        selected.borrows_dead_letters() && !is_same
+    }
+
+    /// Lets a command move the sink to this address, because no worker uses its state.
+    pub(crate) fn allow_move(&self) {
+        self.may_move.store(true, Ordering::Relaxed);
     }
 
     /// Whether an older release may have run this id at another address with the same dead letters.
@@ -273,6 +297,20 @@ impl State {
         let id = decision.superseded_by()?;
         let rivals = decision.rivals.iter().map(|it| &it.sink_id);
         rivals.min_by_key(|it| *it != id).cloned()
+    }
+
+    /// Why a leased sink's target may hold rows that it has not written. Blocks.
+    pub fn doubt_about_rows(&self) -> Option<String> {
+        let mut facts = Some(self.selected().facts.clone()).filter(|facts| facts.sink.is_leased)?;
+        if let Some(name) = facts.changed_numbers.first() {
+            return Some(format!("{name} has changed, and may select another table"));
+        }
+        facts.neighbors = Home::read(&self.config).neighbors();
+        // A rival has been marked, and takes a snapshot before it continues.
+        let rivals = decision::decide(&facts).rivals;
+        let mut others = facts.possible_rivals().into_iter();
+        let id = others.find(|other| !rivals.contains(other))?.sink_id;
+        Some(format!("the sink {id} may write to the same table"))
     }
 
     /// Whether the selected ledger is this sink's to delete.
@@ -331,7 +369,7 @@ impl State {
         ));
         drop(fs::remove_file(home.released(false).path));
         if store.is_some() && !decision.dead_letters.readable().is_own() {
-            named::remove_stamp(&self.config);
+            ownership::remove_stamp(&self.config);
         }
     }
 

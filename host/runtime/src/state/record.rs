@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_config::provenance::Resolution;
 use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::owner::{Hex, Owner};
+use mz_sink_core::owner::{AddressDigest, Hex, LocationDigest, Owner, ServerDigest, TargetDigest};
 use mz_sink_core::types::View;
 use serde::{Deserialize, Serialize};
 
+use super::address::absolute;
 use super::named::Partition;
 
 /// Of the file beside a record that names its successor. Another process writes it.
@@ -27,13 +28,15 @@ pub(super) struct Record {
     pub(super) sink_id: String,
     pub(super) owner: Option<Owner>,
     /// That of the configuration, which the owner's can be derived from.
-    pub(super) address: Option<Hex<8>>,
-    pub(super) target: Option<Hex<8>>,
+    pub(super) address: Option<AddressDigest>,
+    pub(super) target: Option<TargetDigest>,
     /// Set once a worker is known to be the last that has written there.
-    pub(super) location: Option<Hex<8>>,
+    pub(super) location: Option<LocationDigest>,
     pub(super) environment: Option<String>,
-    pub(super) server: Option<Hex<8>>,
+    pub(super) server: Option<ServerDigest>,
     pub(super) credentials: Option<Hex<2>>,
+    /// A digest of the numeric settings, any of which may select a table.
+    pub(super) numbers: Option<String>,
     pub(super) component: String,
     pub(super) objects: Vec<String>,
     pub(super) names: Vec<Resolution>,
@@ -53,7 +56,15 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn read(path: PathBuf) -> Option<Self> {
-        let record: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
+        let mut record: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
+        let folder = path.parent()?;
+        let local = |file: &Path| local_copy(file, folder, &record.sink_id);
+        if let Some(file) = record.checkpoint_file().and_then(local) {
+            record.checkpoint = Some(format!("file:{}", absolute(&file).display()));
+        }
+        for file in record.ledger.iter_mut().chain(&mut record.dead_letters) {
+            *file = local(file).unwrap_or(file.clone());
+        }
         let has_key = |view: &View| view.key.iter().all(|at| *at < view.columns.len());
         record.views.iter().all(has_key).then(|| Self {
             superseded_by: fs::read_to_string(path.with_extension(SUPERSEDED)).ok(),
@@ -88,7 +99,7 @@ impl Record {
         Some(self.owner?.identity)
     }
 
-    pub(super) fn address(&self) -> Option<Hex<8>> {
+    pub(super) fn address(&self) -> Option<AddressDigest> {
         self.address.or(self.owner.map(|it| it.address))
     }
 
@@ -112,6 +123,29 @@ impl Record {
     }
 }
 
+/// Finds a file of another state directory in the copy of that directory that `folder` is part of.
+fn local_copy(file: &Path, folder: &Path, sink_id: &str) -> Option<PathBuf> {
+    let name = file.file_name()?;
+    let is_released =
+        released_extension(file, sink_id).is_some() || *name == *format!("{sink_id}.ledger");
+    let in_folder = (file.parent()?.file_name() == folder.file_name()).then_some(folder);
+    let in_root = folder.parent().filter(|_| is_released);
+    let mut copies = in_folder
+        .into_iter()
+        .chain(in_root)
+        .map(|folder| folder.join(name));
+    copies.find(|copy| copy.exists() && absolute(copy) != absolute(file))
+}
+
+/// The extension of `SINK_ID-DIGEST.EXTENSION`, which is how releases without identities name files.
+pub(super) fn released_extension<'a>(file: &'a Path, sink_id: &str) -> Option<&'a str> {
+    let name = file.file_name()?.to_str()?.strip_prefix(sink_id)?;
+    let (digest, extension) = name.strip_prefix('-')?.split_once('.')?;
+    Hex::<8>::try_from(digest.to_owned())
+        .ok()
+        .and(Some(extension))
+}
+
 pub(super) fn files(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let files = fs::read_dir(folder).into_iter().flatten().flatten();
     files.map(|file| file.path())
@@ -127,7 +161,7 @@ pub(super) fn temporary_in(folder: &Path) -> io::Result<tempfile::NamedTempFile>
 }
 
 /// Replaces a file atomically and durably.
-pub(super) fn replace(path: &Path, mut content: impl Read) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, mut content: impl Read) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     let mut file = temporary_in(folder)?;
     io::copy(&mut content, &mut file)?;

@@ -1,7 +1,5 @@
-//! The files and keys that follow from a decision, and the copying of borrowed ones.
+//! The files and keys that follow from a decision.
 
-use std::fs::{self, File};
-use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::provenance::LocatedDeadLetters;
@@ -12,7 +10,6 @@ use super::decision::{Decision, Partitions, Verdict, decide};
 use super::facts::{Configured, Facts, Stored};
 use super::home::{Home, Location};
 use super::named::Partition;
-use super::record;
 
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
@@ -22,6 +19,8 @@ pub(super) struct Selection {
     pub(super) dead_letters: Option<Location>,
     /// What an older worker has rejected since the last claim.
     pub(super) stray_dead_letters: Option<PathBuf>,
+    /// The ids that an earlier run at this address has left in the table, as found before the claim.
+    pub(super) outdated_ids: Vec<String>,
 }
 
 impl Selection {
@@ -62,6 +61,7 @@ impl Selection {
             .then(|| home.released(false).dead_letters);
         Self {
             stray_dead_letters: stray.flatten(),
+            outdated_ids: Vec::new(),
             facts,
             decision,
             ledger,
@@ -78,8 +78,18 @@ impl Selection {
             || self.dead_letters.iter().any(|it| it.borrowed.is_some())
     }
 
+    pub(super) fn borrows_files(&self) -> bool {
+        self.locations().any(|file| file.borrowed.is_some())
+    }
+
     pub(super) fn is_borrowed(&self) -> bool {
-        self.borrows_dead_letters() || self.locations().any(|it| it.borrowed.is_some())
+        self.borrows_dead_letters() || self.borrows_files()
+    }
+
+    /// Whether the checkpoint already names this state, so that a command has nothing to record.
+    pub(super) fn is_settled(&self) -> bool {
+        let owner = self.facts.claimed().and_then(|claimed| claimed.owner);
+        owner == Some(self.decision.owner) && !self.is_borrowed()
     }
 
     /// Whether presumed dead letters may well be those of another copy or environment.
@@ -94,13 +104,11 @@ impl Selection {
     pub(super) fn is_certain(&self) -> bool {
         let (facts, sink) = (&self.facts, &self.facts.sink);
         let is_only = match &facts.records[..] {
-            // Another machine may use the same store.
-            [] => {
-                (facts.named_letters.as_ref()).is_none_or(|it| sink.is_served && it.file.is_some())
-            }
-            [only] => {
-                sink.is_served
-                    || (only.target == Some(sink.target) && only.credentials == sink.credentials)
+            [] => sink.is_served && sink.relative_address.is_none(),
+            [_] if sink.is_served => true,
+            // A record is only a hint about a store that another machine may use.
+            [only] if facts.named_letters.is_none() => {
+                only.target == Some(sink.target) && only.credentials == sink.credentials
             }
             _ => false,
         };
@@ -142,39 +150,4 @@ impl Location {
             borrowed: partitions.borrowed.map(|it| it.file(named)),
         }
     }
-}
-
-pub(super) fn take_dead_letters(
-    own: &Path,
-    borrowed: Option<PathBuf>,
-    stray: Option<PathBuf>,
-) -> io::Result<()> {
-    if let Some(borrowed) = borrowed.filter(|it| it.exists()) {
-        // They are from an earlier time at this address, or from a clone that was here.
-        if own.metadata().is_ok_and(|it| it.len() > 0) {
-            let replaced = own.with_added_extension("replaced");
-            fs::rename(own, &replaced)?;
-            tracing::warn!(
-                "the dead letters of an earlier run at this address are now in {}",
-                replaced.display()
-            );
-        }
-        record::replace(own, File::open(borrowed)?)?;
-    }
-    if let Some(stray) = stray {
-        let mut lines = if own.exists() {
-            fs::read(own)?
-        } else {
-            Vec::new()
-        };
-        lines.truncate(
-            lines
-                .iter()
-                .rposition(|it| *it == b'\n')
-                .map_or(0, |at| at + 1),
-        );
-        record::replace(own, lines.as_slice().chain(File::open(&stray)?))?;
-        fs::remove_file(stray)?;
-    }
-    Ok(())
 }

@@ -8,7 +8,6 @@ use mz_sink_config::Config;
 use mz_sink_core::verification::{Verdict, Verification};
 
 use super::State;
-use super::decision::decide;
 use super::home::Home;
 use super::record::{self, Record};
 use super::selection::{Selection, as_configured};
@@ -66,6 +65,6 @@ impl State {
         // Nothing says that a leased sink keeps the rows of different views apart.
         let shares_target = |it: &Record| it.location == Some(sink.location);
         (deletes && sink.is_leased && facts.neighbors.iter().any(shares_target))
-            || !decide(&facts).rivals.is_empty()
+            || !facts.possible_rivals().is_empty()
     }
 }

@@ -191,6 +191,16 @@ impl Deployer {
         let Err(cause) = outcome::started(&self.fleet, name, &sink).await else {
             return Ok((outcome::describe(&self.fleet, name, &sink), warnings));
         };
+        // A removed sink of this name has left state, and `resnapshot` needs a sink to act on.
+        if cause.advises_snapshot && previous.is_none() {
+            let text = format!(
+                "the sink was deployed, but has stopped: {}. To start it with a snapshot, run \
+                 `mz-wasm-sink resnapshot {name}` (which needs the operator or a recovery token), or \
+                 else run `mz-wasm-sink remove {name}`",
+                cause.problem.detail
+            );
+            return Err(Problem::conflict(&cause.problem.code, text));
+        }
         let undone = if previous.is_some() {
             "the previous version was restored"
         } else {

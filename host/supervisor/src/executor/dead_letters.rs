@@ -15,6 +15,8 @@ pub(crate) const NO_DEAD_LETTERS: &str = "there are no dead letters";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
+    /// Read, and report the other partitions of a table.
+    List,
     Read,
     Update,
 }
@@ -24,7 +26,7 @@ type Selected = (Option<Box<dyn LetterStore>>, Vec<Entry>);
 
 impl Executor {
     pub(super) async fn list(&mut self) -> Result<Vec<DeadLetterSummary>, Failure> {
-        let (store, entries) = self.select(Vec::new(), Access::Read).await?;
+        let (store, entries) = self.select(Vec::new(), Access::List).await?;
         if let Some(letters) = store.as_ref().map(|store| store.letters()) {
             self.notes.extend(letters.fragment.is_some().then(|| {
                 "ignoring the last line, which was only partly written; its row will be delivered \
@@ -115,7 +117,7 @@ impl Executor {
             Subject::Sink(sink) => sink,
             Subject::DeadLetterFile(path) => {
                 let file = match access {
-                    Access::Read => LetterFile::read(path),
+                    Access::List | Access::Read => LetterFile::read(path),
                     Access::Update => LetterFile::lock(path),
                 };
                 return Ok(Some(Box::new(file.map_err(file_failure)?)));
@@ -127,8 +129,17 @@ impl Executor {
         if config.dead_letter_store.is_none() && !dead_letters::configured_path(&config)?.exists() {
             return Ok(None);
         }
+        if access == Access::List {
+            for (key, count) in dead_letters::other_partitions(&config)? {
+                self.notes.push(format!(
+                    "ignoring {} of another copy or an earlier address of this sink; add \
+                     `--partition {key}` to select them",
+                    counted(count)
+                ));
+            }
+        }
         match access {
-            Access::Read => dead_letters::read(&config).map(Some),
+            Access::List | Access::Read => dead_letters::read(&config).map(Some),
             Access::Update => dead_letters::lock(&config).map(Some),
         }
     }

@@ -92,6 +92,10 @@ struct SinkArguments {
     endpoints: Endpoints,
     #[command(flatten)]
     server: ProcessArguments,
+    /// Use the dead letters under this key of the table, such as `ID@replaced`, instead of the sink's
+    /// own. `dlq list` names the other keys.
+    #[arg(long, value_name = "KEY")]
+    partition: Option<String>,
 }
 
 impl SinkArguments {
@@ -107,16 +111,23 @@ impl SinkArguments {
             scope,
             endpoints,
             server,
+            partition,
         } = self;
+        if partition.is_some() && (file.is_some() || server.is_explicit()) {
+            let problem = "--partition cannot be combined with --file, --server or --socket";
+            return Err(Failure::usage("arguments", problem)
+                .advise("pass the sink's configuration instead"));
+        }
         filters.sink_id = scope.sink_id_filter(named, endpoints, server);
-        let is_local = file.is_some() || endpoints.is_given();
+        let is_local = file.is_some() || partition.is_some() || endpoints.is_given();
         if let Some(sink) = scope.on_server(named, is_local, server)? {
             return Ok(Target::remote(sink, intent));
         }
         let mut target = match file {
             Some(file) => Target::dead_letter_file(file, intent),
             None => {
-                let found = scope.find_or_derive(named, endpoints)?;
+                let mut found = scope.find_or_derive(named, endpoints)?;
+                found.config.provenance.partition.clone_from(partition);
                 // The component may never be loaded, so a mistyped name or id would go unnoticed.
                 if let Some(name) = named.and_then(locate::as_name)
                     && Builtin::named(name).is_none()
@@ -130,6 +141,11 @@ impl SinkArguments {
         };
         if let Target::Local(executor) = &mut target {
             executor.other_sink_id.clone_from(&filters.sink_id);
+        } else if partition.is_some() {
+            return Err(Failure::usage(
+                "arguments",
+                "--partition needs a local sink",
+            ));
         }
         Ok(target)
     }

@@ -21,6 +21,9 @@ pub struct Arguments {
     /// Remove the checkpoint, but leave the rows in the target.
     #[arg(long)]
     keep_data: bool,
+    /// Clear the target of a leased sink, even if another sink may have written to it.
+    #[arg(long, conflicts_with = "keep_data")]
+    delete_data: bool,
     /// Skip the confirmation prompt.
     #[arg(long, short)]
     yes: bool,
@@ -49,14 +52,19 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         };
         let state = deployment.state()?;
         dead_letters::admit_removal(state, has_checkpoint)?;
-        let successor = state.successor().filter(|_| !arguments.keep_data);
-        if let Some(id) = &successor {
-            let id = one_line(id);
+        let doubt = (state
+            .successor()
+            .map(|id| format!("the sink {id} has written them since")))
+        .or_else(|| state.doubt_about_rows().filter(|_| !found.is_empty()))
+        .filter(|_| !(arguments.keep_data || arguments.delete_data));
+        if let Some(reason) = &doubt {
             output::print(&format!(
-                "the rows stay in the target, because the sink {id} has written them since\n"
+                "the rows stay in the target, because {}; to clear it anyway, run this command with \
+                 --delete-data\n",
+                one_line(reason)
             ))?;
         }
-        let keep_data = arguments.keep_data || successor.is_some();
+        let keep_data = arguments.keep_data || doubt.is_some();
         if !keep_data && has_checkpoint && found.is_empty() && state.is_leased() {
             output::print(
                 "the rows stay in the target, because this sink cannot remove them; empty it before \

@@ -405,6 +405,7 @@ impl Script {
                     Change::SnapshotAsked => "snapshot asked".into(),
                     Change::Added
                     | Change::Removed
+                    | Change::Respelled
                     | Change::Followed { .. }
                     | Change::Swapped { .. } => {
                         format!("{change:?}")

@@ -45,10 +45,10 @@ impl Writer {
         self.send(Box::new(in_flight), out)
     }
 
-    /// Whether the session itself records and compares the server's release, as for a subscription. For a
-    /// sink with state, the claim does that.
+    /// Whether the server's release is recorded and compared, as for a target with rows or a subscription.
+    /// A receiver of events is exempt, because a delete for the old spelling could remove a live row.
     pub(in crate::session) fn tracks_release(&self) -> bool {
-        self.claim.is_none() && self.spec.stores_rows()
+        !self.spec.sends_events() || (self.claim.is_none() && self.spec.stores_rows())
     }
 
     /// Continues from the stored checkpoint, and takes the next epoch with an empty write.
@@ -66,15 +66,16 @@ impl Writer {
             .as_ref()
             .map(Checkpoint::annotations)
             .unwrap_or_default();
+        let recorded = self.annotations.binding.and_then(|binding| binding.release);
+        let release = self.origin.release.or(recorded);
         if let Some(claim) = self.claim {
             self.annotations.owner = Some(claim.owner);
             self.annotations.binding = Some(claim.binding);
         }
         let has_spellings = |view: &View| spelling::is_in_identity(view, self.config.envelope);
         let views = self.views.as_deref().unwrap_or_default();
-        if self.tracks_release() && self.origin.release.is_some() && views.iter().any(has_spellings)
-        {
-            self.annotations.binding.get_or_insert_default().release = self.origin.release;
+        if self.tracks_release() && release.is_some() && views.iter().any(has_spellings) {
+            self.annotations.binding.get_or_insert_default().release = release;
         }
         // The claim records the current settings, which only a snapshot makes true of these views.
         for view in snapshots {

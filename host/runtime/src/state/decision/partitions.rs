@@ -108,13 +108,12 @@ impl Facts {
         };
         let binding = self.claimed().and_then(|it| it.binding);
         let recorded = store.partition_of(record).filter(|_| record.owner == known);
-        let current = match (recorded, known) {
-            (Some(recorded), _) if record.is_borrowed => Some(recorded),
-            (_, Some(known)) if binding.is_some_and(|it| it.has_own_partition) => {
-                Some(Partition::of(known))
-            }
-            (Some(recorded), _) => Some(recorded),
-            (None, _) => self.claimed().map(|_| Partition::FIRST),
+        let current = match known.zip(binding) {
+            // Only the record knows that a file has yet to be copied.
+            _ if recorded.is_some() && record.is_borrowed && store.file.is_some() => recorded,
+            Some((known, binding)) if binding.has_own_partition => Some(Partition::of(known)),
+            Some(_) => Some(Partition::FIRST),
+            None => recorded.or(self.claimed().map(|_| Partition::FIRST)),
         };
         let mut first_users = (self.records.iter())
             .filter(|it| !it.is_borrowed && store.partition_of(it) == Some(Partition::FIRST));

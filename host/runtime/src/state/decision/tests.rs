@@ -2,18 +2,18 @@
 
 use mz_sink_config::provenance::Overridden;
 use mz_sink_core::ledger::Manifest;
-use mz_sink_core::owner::Origin;
-use mz_sink_core::types::{Envelope, View};
+use mz_sink_core::owner::{Hex, Origin};
+use mz_sink_core::types::View;
 
 use super::*;
 use crate::state::facts::{Configured, NamedLetters};
 use crate::state::named::Partition;
 
-const HERE: Hex<8> = Hex([1; 8]);
-const OTHER: Hex<8> = Hex([2; 8]);
+const HERE: [u8; 8] = [1; 8];
+const OTHER: [u8; 8] = [2; 8];
 const OWNER: Owner = Owner {
     identity: Hex([1; 16]),
-    address: HERE,
+    address: Hex(HERE),
 };
 
 type Edit = fn(&mut Facts);
@@ -25,18 +25,21 @@ fn production() -> Facts {
             id: "s".into(),
             component: Some("search".into()),
             sends_events: false,
-            envelope: Envelope::Upsert,
+            has_typed_values: false,
+            relative_address: Some(Hex(HERE)),
+            has_one_database: true,
+            numbers: Some("101".into()),
             is_leased: false,
             keeps_ledger: true,
             is_served: false,
             has_store: false,
-            address: HERE,
-            target: HERE,
-            location: HERE,
-            server: HERE,
+            address: Hex(HERE),
+            target: Hex(HERE),
+            location: Hex(HERE),
+            server: Hex(HERE),
             credentials: Some(Hex([1; 2])),
-            receiver: Some(HERE),
-            query: Some(HERE),
+            receiver: Some(Hex(HERE)),
+            query: Some(Hex(HERE)),
             overrides: None,
             drawn: Hex([2; 16]),
         },
@@ -46,18 +49,20 @@ fn production() -> Facts {
             release: None,
         },
         views: vec!["t".into()],
-        has_respelled_keys: false,
+        keeps_owner: false,
+        changed_numbers: Vec::new(),
         checkpoint: Stored::Missing,
         unused_checkpoint: None,
         records: vec![Record {
             sink_id: "s".into(),
             owner: Some(OWNER),
-            address: Some(HERE),
-            target: Some(HERE),
-            location: Some(HERE),
+            address: Some(Hex(HERE)),
+            target: Some(Hex(HERE)),
+            location: Some(Hex(HERE)),
             environment: Some("production".into()),
-            server: Some(HERE),
+            server: Some(Hex(HERE)),
             credentials: Some(Hex([1; 2])),
+            numbers: Some("101".into()),
             component: "search".into(),
             views: Vec::from_iter(View::with_key("t", Vec::new(), &[])),
             ..Record::default()
@@ -114,11 +119,61 @@ fn other_key(facts: &mut Facts) {
 }
 
 fn other_target(facts: &mut Facts) {
-    (facts.sink.address, facts.sink.target) = (OTHER, OTHER);
+    (facts.sink.address, facts.sink.target) = (Hex(OTHER), Hex(OTHER));
+    facts.sink.relative_address = Some(Hex(OTHER));
+}
+
+/// The checkpoint is in the database of the other stores.
+fn one_database(facts: &mut Facts) {
+    (facts.sink.relative_address, facts.sink.has_store) = (Some(same_database()), true);
+    claim(facts);
+}
+
+fn port_forward(facts: &mut Facts) {
+    facts.sink.address = Hex(OTHER);
+}
+
+fn ledger_elsewhere(facts: &mut Facts) {
+    facts.sink.has_one_database = false;
+}
+
+fn command(facts: &mut Facts) {
+    facts.keeps_owner = true;
+}
+
+/// Release 87fa72b has moved the sink to the partition of another address.
+fn released_partition(facts: &mut Facts) {
+    let owner = Owner {
+        address: Hex(OTHER),
+        ..OWNER
+    };
+    let mut ledger = facts.ledgers[0].1.clone();
+    ledger.stamp = Some(facts.stamp(owner));
+    facts.ledgers.push((Partition::of(owner), ledger));
+    if let Stored::Found(claimed) = &mut facts.checkpoint {
+        claimed.owner = Some(owner);
+        claimed.binding = Some(Binding {
+            has_own_partition: true,
+            ..Binding::default()
+        });
+    }
+}
+
+fn record_of_other_partition(facts: &mut Facts) {
+    facts.records[0].partition = Partition::of(OWNER);
+}
+
+fn record_of_retired_sink(facts: &mut Facts) {
+    facts.records[0].owner.as_mut().unwrap().identity = Hex([3; 16]);
+}
+
+fn other_number(facts: &mut Facts) {
+    facts.sink.numbers = Some("202".into());
 }
 
 fn other_directory(facts: &mut Facts) {
-    facts.sink.address = OTHER;
+    facts.sink.relative_address = Some(Hex(OTHER));
+    facts.sink.address = Hex(OTHER);
 }
 
 fn other_component(facts: &mut Facts) {
@@ -130,7 +185,7 @@ fn other_schema(facts: &mut Facts) {
 }
 
 fn edited_query(facts: &mut Facts) {
-    facts.sink.query = Some(OTHER);
+    facts.sink.query = Some(Hex(OTHER));
 }
 
 fn served(facts: &mut Facts) {
@@ -159,13 +214,13 @@ fn events(facts: &mut Facts) {
 }
 
 fn edited_receiver(facts: &mut Facts) {
-    (facts.sink.receiver, facts.sink.target) = (Some(OTHER), OTHER);
+    (facts.sink.receiver, facts.sink.target) = (Some(Hex(OTHER)), Hex(OTHER));
 }
 
 fn by_flag(facts: &mut Facts) {
     facts.sink.overrides = Some(Overridden {
-        receiver: Some(HERE),
-        target: HERE,
+        receiver: Some(Hex(HERE)),
+        target: Hex(HERE),
         has_sink_id: false,
     });
 }
@@ -281,6 +336,19 @@ fn every_start_has_one_outcome() {
         ("a clone under a second serve", &[served, second_machine, other_target], COPY),
         ("an empty target under a second serve", &[served, flushed, second_machine, other_target], APART),
 
+        ("one database at another address", &[one_database, port_forward], SAME),
+        ("the same on another machine", &[one_database, port_forward, second_machine], SAME),
+        ("the same after an upgrade", &[one_database, released, port_forward], SAME),
+        ("the same without a checkpoint", &[one_database, port_forward, flushed, second_machine], SAME),
+        ("the same with a ledger elsewhere", &[one_database, port_forward, ledger_elsewhere], COPY),
+        ("another schema of that database", &[one_database, other_target], COPY),
+        ("another environment in that database", &[one_database, port_forward, staging], COPY),
+        ("a partition of a release", &[one_database, released_partition], "Continues own own"),
+        ("a command at another address", &[other_target, command], SAME),
+        ("a command that accepts an environment", &[staging, command], COPY),
+        ("a record of another partition", &[record_of_other_partition], SAME),
+        ("a record of a retired sink", &[flushed, record_of_retired_sink], SAME),
+
         ("a component with its own checkpoint", &[served, flushed, other_component], REPLACED),
         ("the same on another machine", &[served, flushed, other_component, second_machine], REPLACED),
         ("the same after an upgrade", &[served, released, flushed, other_component], REPLACED),
@@ -309,6 +377,8 @@ fn every_start_has_one_outcome() {
         ("a superseded leased sink", &[leased, rival, marked], SUPERSEDED),
         ("leased sinks of a release", &[leased, rival, released], SUPERSEDED),
         ("a successor that was retired", &[leased, marked], r#"Continues first first, Superseded("rival")"#),
+        ("another id with another number", &[leased, rival, other_number], SAME),
+        ("another id with another key", &[leased, rival, other_key], SAME),
         ("another id with another view", &[leased, rival, other_view], SAME),
     ];
     for (case, edits, expected) in cases {
@@ -350,23 +420,5 @@ fn a_conflict_leaves_the_commands_that_inspect_or_resolve_it() {
         let mut intents = vec![Read, Run, Repair, Steer, Remove];
         intents.retain(|it| !conflict.stops(*it));
         assert_eq!(intents, allowed, "{conflict:?}");
-    }
-}
-
-#[test]
-fn rows_from_an_unknown_release_are_replaced_if_the_server_may_print_other_keys() {
-    for (release, sends_events, is_leased, expected) in [
-        (26_023, false, false, false),
-        (26_040, false, false, true),
-        (26_040, true, false, false),
-        (26_040, false, true, false),
-    ] {
-        let mut facts = production();
-        facts.checkpoint = Stored::Found(Claimed::default());
-        facts.has_respelled_keys = true;
-        facts.origin.release = Some(release);
-        (facts.sink.sends_events, facts.sink.is_leased) = (sends_events, is_leased);
-        let case = format!("{release} {sends_events} {is_leased}");
-        assert_eq!(decide(&facts).may_respell, expected, "{case}");
     }
 }

@@ -13,8 +13,11 @@ const DROP: &str = "DROP MATERIALIZED VIEW public.orders";
 const QUERY: &str = "--query SELECT\tk,v\tFROM\torders --name orders";
 
 impl Site {
-    fn forget_records(&self) {
-        fs::remove_dir_all(self.world.file("user-state")).unwrap();
+    pub(super) fn forget_records(&self) {
+        let directory = self.world.file("user-state");
+        if directory.exists() {
+            fs::remove_dir_all(directory).unwrap();
+        }
     }
 
     /// The flags of a sink, with the view's name alone. The schema `green` has one of that name too.

@@ -14,6 +14,8 @@ mod guards;
 mod identity;
 mod keyed;
 mod ledger;
+mod machines;
+mod numbers;
 mod once;
 mod previous_rows;
 mod queries;

@@ -236,3 +236,34 @@ async fn postgres_keeps_its_rows_and_verifies_in_both_releases() {
         assert!(output.contains("2 rows are equal"), "{output}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn only_a_view_with_respelled_keys_gets_a_snapshot() {
+    for is_added in [true, false] {
+        let site = Site::with_spellings("text[]", ["{\"null\"}", "{a}", "{b}"]).await;
+        let database = postgres_server::database().await.unwrap();
+        let run = async |objects: &[&str]| {
+            let views = objects
+                .iter()
+                .map(|object| format!("{{ object = '{object}' }}"));
+            let config = format!(
+                "version = 2\nsink_id = 's'\ncomponent.file = 'postgres'\npostgres.main.url = '{}'\n\
+                 source = {{ envelope = 'diff', views = [{}] }}",
+                database.url(),
+                Vec::from_iter(views).join(", ")
+            );
+            std::fs::write(site.directory.join("mz-wasm-sink.toml"), config).unwrap();
+            site.command("run --once", 0).await
+        };
+        let both = ["data.blue", ORDERS];
+        for object in both {
+            site.control.set_retention(object, 3_600_000).unwrap();
+        }
+        site.control.set_new_spellings(is_added);
+        run(if is_added { &both[..1] } else { &both }).await;
+        site.control.set_new_spellings(true);
+        let output = run(&both).await;
+        assert!(output.contains(" rows=3 batches="), "{output}");
+    }
+}

@@ -15,7 +15,7 @@ impl Site {
         location.strip_prefix("file:").unwrap().into()
     }
 
-    async fn identity(&self) -> String {
+    pub(super) async fn identity(&self) -> String {
         self.status().await["state"]["identity"]
             .as_str()
             .unwrap()
@@ -30,7 +30,7 @@ impl Site {
     }
 
     /// Runs a Redis sink that has a ledger and one dead letter.
-    async fn with_redis(more: &str) -> (Self, redis_server::Server) {
+    pub(super) async fn with_redis(more: &str) -> (Self, redis_server::Server) {
         let site = Self::new().await;
         let redis = redis_server::Server::start(&[]).await.unwrap();
         let url = redis.url();
@@ -44,7 +44,7 @@ impl Site {
     }
 
     /// Asserts that the next run closes a gap with the ledger.
-    async fn resyncs_after_deleting(&self, key: u32) {
+    pub(super) async fn resyncs_after_deleting(&self, key: u32) {
         let generation = self.status().await["generation"].to_string();
         self.sql(&[&format!("DELETE FROM data.blue WHERE k = {key}")])
             .await;

@@ -487,3 +487,24 @@ async fn an_ungranted_url_is_refused_in_a_deployment_an_edit_and_a_rollback() {
     refused.assert(1, &["error[grants]", "cannot roll back", "may only reach"]);
     assert!(fixture.files() == before);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn another_component_under_the_name_of_a_removed_sink_starts_as_advised() {
+    let mut fixture = Fixture::start().await;
+    // The view is empty, so the webhook sends nothing to the store's URL.
+    fixture.change("store = 'acme-s0'", "");
+    fixture
+        .run(DEPLOY, "deploy webhook -c changed.toml --name s0")
+        .await
+        .prints("deployed");
+    fixture.run(DEPLOY, "remove s0").await.prints("removed");
+
+    let stopped = fixture.run(DEPLOY, "deploy s0.wasm -c s0.toml").await;
+    stopped.assert(1, &["error[component-changed]", "mz-wasm-sink resnapshot"]);
+    fixture
+        .run(RECOVERY, "resnapshot s0 --yes")
+        .await
+        .prints("snapshot");
+    fixture.delivers(1).await;
+}

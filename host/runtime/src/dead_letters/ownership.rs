@@ -1,0 +1,146 @@
+//! Reads and writes the stamp of a named store of dead letters, and copies dead letters for a sink that
+//! has moved. All functions except [`inspect`] block.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use mz_sink_checkpoints::{DeadLetterTable, DeadLetterTableError};
+use mz_sink_config::Config;
+use mz_sink_core::owner::Stamp;
+use mz_sink_core::session::SessionError;
+
+use super::store::{list, table_at};
+use crate::state::{record, unreachable_store};
+
+/// Calls `action` with one partition of the table. Returns `None` if the store is not a table.
+pub(crate) fn in_table<T>(
+    config: &Config,
+    key: &str,
+    action: impl FnOnce(&mut DeadLetterTable) -> Result<T, DeadLetterTableError>,
+) -> Result<Option<T>, SessionError> {
+    let mut table = table_at(config, key).map_err(|failure| unusable(failure.text()))?;
+    let result = table.as_mut().map(action).transpose();
+    result.map_err(|error| match error {
+        DeadLetterTableError::Unavailable(_) => unreachable_store("dead-letter", error.to_string()),
+        _ => unusable(error),
+    })
+}
+
+fn unusable(reason: impl ToString) -> SessionError {
+    SessionError::DeadLetterStore(reason.to_string())
+}
+
+/// `None` for a path that cannot hold dead letters.
+fn stamp_file(config: &Config) -> Option<PathBuf> {
+    let path = std::path::absolute(config.dead_letter.path.as_ref()?).ok()?;
+    let is_usable = path.is_file() || (!path.exists() && path.parent()?.is_dir());
+    is_usable.then(|| path.with_added_extension(format!("{}.owner", config.sink_id)))
+}
+
+/// Returns the [`stamp`], and with `finds_unclaimed` whether there are dead letters without one.
+pub(crate) async fn inspect(
+    config: &Config,
+    finds_unclaimed: bool,
+) -> Result<(Option<Stamp>, bool), SessionError> {
+    let config = config.clone();
+    let read = tokio::task::spawn_blocking(move || {
+        let stamp = stamp(&config)?;
+        let has_unclaimed = finds_unclaimed && stamp.is_none() && has_letters(&config)?;
+        Ok((stamp, has_unclaimed))
+    });
+    read.await.map_err(unusable)?
+}
+
+/// The owner of the dead letters that are stored under the plain sink id.
+pub(crate) fn stamp(config: &Config) -> Result<Option<Stamp>, SessionError> {
+    let (json, place) = match (
+        in_table(config, &config.sink_id, DeadLetterTable::stamp)?,
+        stamp_file(config),
+    ) {
+        (Some(Some(json)), _) => (Ok(json), "mz_wasm_sink_dead_letter_owners".into()),
+        (None, Some(file)) if file.exists() => {
+            (fs::read_to_string(&file), file.display().to_string())
+        }
+        _ => return Ok(None),
+    };
+    let stamp = json.and_then(|json| Ok(serde_json::from_str(&json)?));
+    stamp.map_err(|error| {
+        unusable(format!(
+            "the owner of the dead letters cannot be read from {place}: {error}; restore that entry, \
+             or delete it if no other sink with this id uses the store"
+        ))
+    })
+}
+
+/// Whether any dead letters are stored under the plain sink id.
+fn has_letters(config: &Config) -> Result<bool, SessionError> {
+    if let Some(letters) = in_table(config, &config.sink_id, DeadLetterTable::read)? {
+        return Ok(!letters.entries.is_empty());
+    }
+    let file = config
+        .dead_letter
+        .path
+        .as_deref()
+        .filter(|file| file.is_file());
+    let letters = list(config, file).map_err(|failure| unusable(failure.text()))?;
+    Ok(letters.is_some_and(|letters| !letters.is_empty()))
+}
+
+/// Replaces the stamp that was `found`.
+pub(crate) fn set_stamp(
+    config: &Config,
+    found: Option<&Stamp>,
+    stamp: &Stamp,
+) -> Result<(), SessionError> {
+    let encode = |stamp: &Stamp| serde_json::json!(stamp).to_string();
+    let (found, stamp) = (found.map(encode), encode(stamp));
+    let set = |table: &mut DeadLetterTable| table.set_stamp(found.as_deref(), &stamp);
+    match (in_table(config, &config.sink_id, set)?, stamp_file(config)) {
+        (None, Some(file)) => record::replace(&file, stamp.as_bytes()).map_err(unusable),
+        _ => Ok(()),
+    }
+}
+
+/// Frees the first partition. After a failure, the next sink only gets one of its own.
+pub(crate) fn remove_stamp(config: &Config) {
+    if let Ok(None) = in_table(config, &config.sink_id, DeadLetterTable::remove_stamp) {
+        drop(stamp_file(config).map(fs::remove_file));
+    }
+}
+
+/// Replaces the file `own` by a copy of `borrowed`, and moves the lines of `stray` to its end.
+pub(crate) fn take_file(
+    own: &Path,
+    borrowed: Option<PathBuf>,
+    stray: Option<PathBuf>,
+) -> io::Result<()> {
+    if let Some(borrowed) = borrowed.filter(|file| file.exists()) {
+        // They are from an earlier time at this address, or from a clone that was here.
+        if own.metadata().is_ok_and(|metadata| metadata.len() > 0) {
+            let replaced = own.with_added_extension("replaced");
+            fs::rename(own, &replaced)?;
+            tracing::warn!(
+                "the dead letters of an earlier run at this address are now in {}",
+                replaced.display()
+            );
+        }
+        record::replace(own, File::open(borrowed)?)?;
+    }
+    if let Some(stray) = stray {
+        let mut lines = if own.exists() {
+            fs::read(own)?
+        } else {
+            Vec::new()
+        };
+        lines.truncate(
+            lines
+                .iter()
+                .rposition(|byte| *byte == b'\n')
+                .map_or(0, |at| at + 1),
+        );
+        record::replace(own, lines.as_slice().chain(File::open(&stray)?))?;
+        fs::remove_file(stray)?;
+    }
+    Ok(())
+}
