@@ -54,6 +54,8 @@ pub fn test(share: &share::Share) -> Result<()> {
     }
     soak(&["redis", "--cycles", "20"])?;
     soak(&["lifecycle", "--seed", LIFECYCLE_SEEDS, "--shrink", "0"])?;
+    let seeds = if share.is_full { "200" } else { "4" };
+    soak(&["lifecycle", "--second-address", "--seeds", seeds])?;
     if share.is_full {
         for sink in ["sqs", "pubsub", "turbopuffer-tenants"] {
             soak(&["lifecycle", "--sink", sink, "--seed", LIFECYCLE_SEEDS])?;

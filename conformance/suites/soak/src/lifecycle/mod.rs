@@ -27,6 +27,7 @@ mod ownership;
 mod plan;
 mod row;
 mod scenario;
+mod second_address;
 mod serve;
 mod sink;
 mod source;
@@ -72,6 +73,10 @@ pub struct Options {
     /// changes, swaps and restarts.
     #[arg(long, value_name = "NUMBER", conflicts_with = "damage")]
     comparisons: Option<usize>,
+    /// Instead of the steps, run commands through a second, slower address of a webhook's state, during
+    /// traffic and with stores that sometimes fail.
+    #[arg(long, conflicts_with_all = ["damage", "comparisons", "sink", "steps", "list"])]
+    second_address: bool,
     /// Seeds that run at the same time.
     #[arg(long, default_value_t = 8)]
     jobs: usize,
@@ -137,6 +142,16 @@ async fn run_seed(plan: Plan, options: &Options) -> Option<u64> {
         is_verbose: options.verbose,
     };
     let (seed, started) = (plan.seed, Instant::now());
+    if options.second_address {
+        let error = second_address::play(seed, options.length, run)
+            .await
+            .err()?;
+        println!(
+            "FAILED seed {seed}\n{error:#}\nrepeat with: cargo xtask soak lifecycle --second-address --length {} --seed {seed} --verbose\n",
+            options.length
+        );
+        return Some(seed);
+    }
     let Err(failure) = (plan.sink.play)(&plan, run).await else {
         let (name, time) = (plan.sink.name, started.elapsed());
         println!("seed {seed} ({name}) passed in {time:.1?}");
