@@ -1,12 +1,52 @@
 //! Chooses the one problem that a sink's status shows, and the next step that fits its state.
 
-use mz_sink_core::message::{Audience, Form, Message, Part};
+use mz_sink_core::message::{Audience, Form, Message, Part, command};
 use mz_sink_health::{Activity, StuckReason};
+use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
 use crate::status::Status;
 
 const WHILE_RETRYING: &str = "wait for the next retry, and fix the cause if the error persists";
+
+/// The texts of a status as data, so that a client can complete their commands. Internal.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StatusParts {
+    /// The code of `diagnostic`.
+    pub code: String,
+    /// Why the sink is stuck, or else its last error, with the next step.
+    pub diagnostic: Option<Message>,
+    /// The last error.
+    pub last_error: Option<Message>,
+    /// The result of the last comparison.
+    pub last_verification: Option<Message>,
+}
+
+#[doc(hidden)]
+impl StatusParts {
+    /// Lays out `diagnostic` for a reader.
+    pub fn diagnostic_for(&self, audience: &Audience) -> Option<Diagnostic> {
+        Some(Diagnostic::new(
+            &self.code,
+            self.diagnostic.as_ref()?,
+            audience,
+        ))
+    }
+}
+
+pub(crate) fn stuck_message(reason: StuckReason) -> Message {
+    let message = Message::new(reason.problem());
+    match reason {
+        StuckReason::HistoryLost => message.advise_with(
+            "take a new snapshot with {}, and raise RETAIN HISTORY on the object",
+            [command("resnapshot")],
+        ),
+        _ => message.advise(reason.remedy()),
+    }
+}
 
 impl Status {
     /// Whether its worker is retrying an error, and the sink is not stuck yet.
@@ -21,52 +61,66 @@ impl Status {
     /// Why the sink is stuck, or else its last error, from their text alone.
     #[doc(hidden)]
     pub fn diagnostic(&self) -> Option<Diagnostic> {
-        let error = self.last_error.as_ref();
-        let message = error.map(|error| Message::parse_error(&error.code, &error.text));
         let name = format!("{}/{}", self.tenant, self.sink);
-        self.diagnose(message.as_ref(), Audience::of_named(Form::File, &name))
+        self.parts_from_text()
+            .diagnostic_for(&Audience::of_named(Form::File, &name))
     }
 
-    /// Why the sink is stuck, or else its last error, whose message is `last`.
-    pub(crate) fn diagnose(
-        &self,
-        last: Option<&Message>,
-        mut audience: Audience,
-    ) -> Option<Diagnostic> {
-        let is_stuck_for = |reason: StuckReason| {
-            self.stuck
-                .as_ref()
-                .is_some_and(|it| it.code == reason.code())
-        };
-        audience.restarts = is_stuck_for(StuckReason::Failing);
-        let error = self.last_error.as_ref().zip(last);
-        let error = error.map(|(error, message)| Diagnostic::new(&error.code, message, &audience));
-        let Some(stuck) = &self.stuck else {
-            let mut error = error?;
-            if self.is_retrying() {
-                error.help.get_or_insert_with(|| WHILE_RETRYING.into());
-            }
-            return Some(error);
-        };
-        let reason = Diagnostic::parse(&stuck.code, &stuck.text);
-        // For the other reasons, the last error is about something that is over.
-        let is_cause = |error: &Diagnostic| {
-            self.state == Activity::Failed.name() || audience.restarts || stuck.code == error.code
-        };
-        let Some(mut error) = error.filter(is_cause) else {
-            return Some(reason);
-        };
-        let mut remedy = last.into_iter().flat_map(Message::remedy);
-        if let Some(help) = &mut error.help
-            && is_stuck_for(StuckReason::Failed)
-            && !remedy.any(|part| matches!(part, Part::Restart(_)))
-        {
-            *help = format!(
-                "{}. If the sink then stays failed, restart it",
-                help.trim_end_matches('.')
-            );
+    /// The parts of the status of a server that sends none.
+    #[doc(hidden)]
+    #[allow(clippy::disallowed_methods, reason = "an older server")]
+    pub fn parts_from_text(&self) -> StatusParts {
+        let error = self.last_error.as_ref();
+        let message = error.map(|error| Message::from_server(&error.code, &error.text));
+        self.parts(message.as_ref(), Audience::default())
+    }
+
+    /// `last` is the message of the last error, and `audience` words its settings.
+    pub(crate) fn parts(&self, last: Option<&Message>, mut audience: Audience) -> StatusParts {
+        audience.restarts = self.stuck_reason() == Some(StuckReason::Failing);
+        let last_error = last.map(|message| message.with_settings_for(&audience));
+        let (code, diagnostic) = self.diagnose(last_error.clone()).unzip();
+        StatusParts {
+            code: code.unwrap_or_default().into(),
+            diagnostic,
+            last_error,
+            last_verification: None,
         }
-        error.help = error.help.or(reason.help);
-        Some(error)
+    }
+
+    fn stuck_reason(&self) -> Option<StuckReason> {
+        let code = &self.stuck.as_ref()?.code;
+        StuckReason::ALL
+            .into_iter()
+            .find(|reason| reason.code() == code)
+    }
+
+    /// The code and the message of the reason why the sink is stuck, or else of its last error.
+    fn diagnose(&self, last: Option<Message>) -> Option<(&str, Message)> {
+        let error = self.last_error.as_ref().map(|error| &*error.code).zip(last);
+        let Some(stuck) = &self.stuck else {
+            let (code, mut message) = error?;
+            if self.is_retrying() && message.remedy().is_empty() {
+                message = message.advise(WHILE_RETRYING);
+            }
+            return Some((code, message));
+        };
+        let reason = self.stuck_reason();
+        let of_reason = reason.map_or_else(|| Message::new(&stuck.text), stuck_message);
+        // For the other reasons, the last error is about something that is over.
+        let has_failed =
+            self.state == Activity::Failed.name() || reason == Some(StuckReason::Failing);
+        let Some((code, mut message)) = error.filter(|(code, _)| has_failed || stuck.code == *code)
+        else {
+            return Some((&stuck.code, of_reason));
+        };
+        let remedy = message.remedy();
+        if reason == Some(StuckReason::Failed)
+            && !remedy.is_empty()
+            && !remedy.iter().any(|part| matches!(part, Part::Restart(_)))
+        {
+            message = message.advise("If the sink then stays failed, restart it");
+        }
+        Some((code, message.or_remedy_of(of_reason)))
     }
 }

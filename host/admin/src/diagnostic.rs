@@ -43,8 +43,9 @@ impl Diagnostic {
     }
 
     /// [`Self::new`] for an error of which only the text is known.
+    #[allow(clippy::disallowed_methods, reason = "a released adapter")]
     pub fn parse(code: &str, text: &str) -> Self {
-        let message = Message::parse_error(code, text);
+        let message = Message::from_server(code, text);
         Self::new(code, &message, &Audience::default())
     }
 

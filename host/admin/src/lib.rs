@@ -33,6 +33,8 @@ mod verification;
 
 pub use access::{Access, Scope, Token, WeakToken};
 #[doc(hidden)]
+pub use advice::StatusParts;
+#[doc(hidden)]
 pub use diagnostic::Diagnostic;
 pub use fleet::Fleet;
 pub use http::{

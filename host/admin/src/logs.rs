@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
+use mz_sink_core::message::{Audience, Form, Message, Part};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 use tracing::field::{Field, Visit};
@@ -36,16 +37,25 @@ pub struct Line {
     pub text: String,
 }
 
+/// A log line whose message advises a command has that message as data, too.
+#[derive(Debug, Serialize)]
+pub(crate) struct TypedLine {
+    #[serde(flatten)]
+    pub(crate) line: Line,
+    /// `null` if there is no command. Only an older server omits the field.
+    parts: Option<Message>,
+}
+
 /// The last lines of the log. Clones share them.
 #[derive(Clone, Debug)]
 pub struct RecentLog {
     kept: Arc<Mutex<Kept>>,
-    news: broadcast::Sender<Arc<Line>>,
+    news: broadcast::Sender<Arc<TypedLine>>,
 }
 
 #[derive(Debug, Default)]
 struct Kept {
-    lines: VecDeque<Arc<Line>>,
+    lines: VecDeque<Arc<TypedLine>>,
     bytes: usize,
 }
 
@@ -64,26 +74,30 @@ impl RecentLog {
         &self,
         most: usize,
         is_wanted: impl Fn(&Line) -> bool,
-    ) -> (Vec<Arc<Line>>, broadcast::Receiver<Arc<Line>>) {
+    ) -> (Vec<Arc<TypedLine>>, broadcast::Receiver<Arc<TypedLine>>) {
         let kept = self.kept();
         // Nothing comes between the two, because the lock is held.
         let news = self.news.subscribe();
-        let wanted = kept.lines.iter().rev().filter(|line| is_wanted(line));
+        let wanted = kept
+            .lines
+            .iter()
+            .rev()
+            .filter(|typed| is_wanted(&typed.line));
         let mut lines: Vec<_> = wanted.take(most).cloned().collect();
         lines.reverse();
         (lines, news)
     }
 
-    fn add(&self, line: Line) {
-        let line = Arc::new(line);
+    fn add(&self, line: Line, parts: Option<Message>) {
+        let line = Arc::new(TypedLine { line, parts });
         let mut kept = self.kept();
-        kept.bytes += line.text.len();
+        kept.bytes += line.line.text.len();
         kept.lines.push_back(line.clone());
         while kept.lines.len() > LINES || kept.bytes > BYTES {
             let Some(old) = kept.lines.pop_front() else {
                 break;
             };
-            kept.bytes -= old.text.len();
+            kept.bytes -= old.line.text.len();
         }
         // Most of the time, nobody looks.
         let _ = self.news.send(line);
@@ -101,6 +115,7 @@ struct Parts {
     sink: Option<String>,
     message: String,
     fields: String,
+    typed: Option<Message>,
 }
 
 impl Parts {
@@ -123,6 +138,20 @@ impl Visit for Parts {
         self.add(field, &format!("{value:?}"));
     }
 
+    fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
+        let has_command = |message: &&Message| {
+            message
+                .parts()
+                .any(|part| matches!(part, Part::Command { .. }))
+        };
+        match value.downcast_ref::<Message>().filter(has_command) {
+            Some(message) if field.name() == "message" => {
+                self.typed = Some(message.clone().bounded(MAX_MESSAGE))
+            }
+            _ => self.add(field, &value.to_string()),
+        }
+    }
+
     fn record_str(&mut self, field: &Field, value: &str) {
         self.add(field, value);
     }
@@ -133,12 +162,23 @@ impl<S: Subscriber> Layer<S> for RecentLog {
         let mut parts = Parts::default();
         event.record(&mut parts);
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        self.add(Line {
+        if let Some(message) = &parts.typed {
+            let audience = parts
+                .sink
+                .as_deref()
+                .map(|name| Audience::of_named(Form::File, name));
+            parts.message = message.text(&audience.unwrap_or_default());
+        }
+        let line = Line {
             time: now.unwrap_or_default().as_millis() as u64,
             level: event.metadata().level().as_str().to_ascii_lowercase(),
             sink: parts.sink,
             text: parts.message + &parts.fields,
-        });
+        };
+        self.add(
+            line,
+            parts.typed.map(|message| message.append(parts.fields)),
+        );
     }
 }
 
@@ -158,7 +198,7 @@ mod tests {
             tracing::warn!(sink = "x", "{}", "y".repeat(BYTES / 2));
         });
         let (lines, mut news) = log.read(2, |line| line.sink.as_deref() == Some("a.b"));
-        let texts: Vec<_> = lines.iter().map(|line| line.text.as_str()).collect();
+        let texts: Vec<_> = lines.iter().map(|typed| typed.line.text.as_str()).collect();
         assert_eq!(
             texts,
             ["did something at=1998", "did something at=1999"],
@@ -167,11 +207,14 @@ mod tests {
         assert!(news.try_recv().is_err());
         let (all, _) = log.read(usize::MAX, |_| true);
         assert_eq!(all.len(), LINES);
-        assert!(all.iter().all(|line| line.text.len() <= MAX_MESSAGE));
-        log.add(Line {
-            text: "z".repeat(BYTES),
-            ..(*all[0]).clone()
-        });
+        assert!(all.iter().all(|typed| typed.line.text.len() <= MAX_MESSAGE));
+        log.add(
+            Line {
+                text: "z".repeat(BYTES),
+                ..all[0].line.clone()
+            },
+            None,
+        );
         assert_eq!(log.read(usize::MAX, |_| true).0.len(), 1);
         assert!(news.try_recv().is_ok());
     }

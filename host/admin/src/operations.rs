@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::problem::Problem;
 use crate::record::{Name, Record};
-use crate::recovery::{Command, CommandError, CommandResult};
+use crate::recovery::{ActionError, Command, CommandResult};
 
 /// What an action returns: a text for people that says what has happened.
 pub type Work<'a, T = String> = BoxFuture<'a, Result<T, Problem>>;
@@ -108,10 +108,16 @@ pub trait Operations: Send + Sync + 'static {
         Box::pin(async { Err(Problem::no_uploads()) })
     }
 
+    /// [`Self::deploy`] with a typed remedy in its error.
+    #[doc(hidden)]
+    fn deploy_with_parts(&self, name: Name, upload: Upload) -> CommandResult<'_, String> {
+        Box::pin(async { Ok(self.deploy(name, upload).await?) })
+    }
+
     /// Deploys the version that the last deployment replaced. `name` is not validated.
     #[doc(hidden)]
-    fn rollback(&self, _name: Name) -> Work<'_> {
-        Box::pin(async { Err(Problem::no_uploads()) })
+    fn rollback(&self, _name: Name) -> CommandResult<'_, String> {
+        Box::pin(async { Err(Problem::no_uploads().into()) })
     }
 
     /// Removes a sink, and keeps its data. `name` is not validated.
@@ -125,7 +131,7 @@ async fn run_basic(
     operations: &(impl Operations + ?Sized),
     name: Name,
     command: Command,
-) -> Result<Value, CommandError> {
+) -> Result<Value, ActionError> {
     let message = match command {
         Command::ListDeadLetters => return Ok(json!(operations.dead_letters(name).await?)),
         Command::Replay {

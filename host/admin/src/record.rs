@@ -101,9 +101,9 @@ struct RecordState {
     /// The configuration that the sink resumes with, as of its last pause.
     paused_version: Option<u64>,
     /// The configuration in the sink's files, or why they are invalid.
-    configured: Option<Result<u64, String>>,
+    configured: Option<Result<u64, Message>>,
     /// The last failure of a configuration while it was the one in the files.
-    refused: Option<(u64, Problem)>,
+    refused: Option<(u64, String, Message)>,
     form: Form,
 }
 
@@ -236,7 +236,7 @@ impl Record {
         state.rollout.failed = Some((content, Problem::conflict(code, text)));
         state.rollout.failure = message;
         if state.configured == Some(Ok(content)) {
-            state.refused = state.rollout.failed.clone();
+            state.refused = Some((content, code.into(), state.rollout.failure.clone()));
         }
         if state
             .rollout
@@ -251,20 +251,27 @@ impl Record {
     /// Notes the configuration in the sink's files, or why they are invalid.
     #[doc(hidden)]
     pub fn configured(&self, configured: Result<u64, String>) {
-        self.state().configured = Some(configured);
+        self.state().configured = Some(configured.map_err(Message::new));
+    }
+
+    /// Notes why the sink's files are invalid.
+    #[doc(hidden)]
+    pub fn misconfigured(&self, error: Message) {
+        self.state().configured = Some(Err(error));
     }
 
     /// Why the sink still has a previous version, which will be lost when the process exits.
     pub(crate) fn refused_change(&self) -> Option<Diagnostic> {
+        let audience = self.audience();
         let state = self.state();
         let started = state.rollout.started?;
         match (state.configured.as_ref()?, &state.refused) {
             _ if state.activity == Some(Activity::Failed) => None,
-            (Err(error), _) => Some(Diagnostic::parse("config", error)),
-            (Ok(content), Some((refused, problem)))
+            (Err(error), _) => Some(Diagnostic::new("config", error, &audience)),
+            (Ok(content), Some((refused, code, message)))
                 if refused == content && started.content != *content =>
             {
-                Some(Diagnostic::parse(&problem.code, &problem.detail))
+                Some(Diagnostic::new(code, message, &audience))
             }
             (Ok(_), _) => None,
         }

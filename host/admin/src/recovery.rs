@@ -5,6 +5,8 @@ mod report;
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use mz_sink_core::dead_letter::{Change, Entry};
+use mz_sink_core::excerpt::MAX_ERROR;
+use mz_sink_core::message::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -46,7 +48,7 @@ pub enum Command {
 }
 
 /// The response body of a [`Command`].
-pub type CommandResult<'a> = BoxFuture<'a, Result<Value, CommandError>>;
+pub type CommandResult<'a, T = Value> = BoxFuture<'a, Result<T, ActionError>>;
 
 /// A [`Problem`] with the exit code that the command has when it runs locally.
 #[derive(Debug, Serialize, Deserialize)]
@@ -69,6 +71,47 @@ impl From<Problem> for CommandError {
 }
 
 impl IntoResponse for CommandError {
+    fn into_response(self) -> Response {
+        crate::problem::response(self.problem.status, self)
+    }
+}
+
+/// A [`CommandError`] with its text as data, so that a client can complete its commands.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct ActionError {
+    /// What went wrong.
+    #[serde(flatten)]
+    pub problem: Problem,
+    /// `None` stands for 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exit_code: Option<u8>,
+    /// The problem's `detail`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parts: Option<Box<Message>>,
+}
+
+impl ActionError {
+    /// `message` is what the problem's `detail` was rendered from.
+    pub fn new(problem: Problem, message: Message) -> Self {
+        Self {
+            parts: Some(message.bounded(MAX_ERROR).into()),
+            ..problem.into()
+        }
+    }
+}
+
+impl From<Problem> for ActionError {
+    fn from(problem: Problem) -> Self {
+        Self {
+            problem,
+            exit_code: None,
+            parts: None,
+        }
+    }
+}
+
+impl IntoResponse for ActionError {
     fn into_response(self) -> Response {
         crate::problem::response(self.problem.status, self)
     }

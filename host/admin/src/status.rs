@@ -10,6 +10,7 @@ use mz_sink_sandbox::Limit;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::advice::{StatusParts, stuck_message};
 use crate::diagnostic::Diagnostic;
 use crate::record::Record;
 use crate::staleness::Stale;
@@ -158,6 +159,9 @@ pub(crate) struct StatusResponse {
     stale: Option<Stale>,
     /// The worker's last comparison of its target with its views.
     last_verification: Option<LastVerification>,
+    /// `diagnostic`, `last_error` and `last_verification` as lists of texts and commands.
+    #[schema(value_type = Object)]
+    parts: StatusParts,
 }
 
 /// A gap in the changes, and how it was closed.
@@ -179,9 +183,14 @@ impl StatusResponse {
     pub(crate) fn of(record: &Record) -> Self {
         let loading = record.progress.loading();
         let (status, message) = Status::with_message(record);
+        let audience = record.audience();
+        let mut parts = status.parts(message.as_ref(), audience.clone());
+        parts.last_verification = (record.progress.verification())
+            .map(|last| last.message().with_settings_for(&audience));
         Self {
             is_retrying: status.is_retrying(),
-            diagnostic: status.diagnose(message.as_ref(), record.audience()),
+            diagnostic: parts.diagnostic_for(&audience),
+            parts,
             refused_change: record.refused_change(),
             last_verification: LastVerification::of(record),
             stale: record.progress.staleness().map(Stale::from),
@@ -231,9 +240,7 @@ impl Status {
             is_ready: stuck.is_none() && seen.activity.delivers(),
             stuck: stuck.map(|reason| Trouble {
                 code: reason.code().into(),
-                text: reason
-                    .to_string()
-                    .replace("TENANT/NAME", &record.name.to_string()),
+                text: stuck_message(reason).text(&audience),
             }),
             last_error: last.as_ref().map(|(error, message)| Failure {
                 code: error.code.clone(),

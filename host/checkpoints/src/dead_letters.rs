@@ -104,7 +104,7 @@ pub enum DeadLetterTableError {
     #[error(
         "the table mz_wasm_sink_dead_letters cannot be used: {}; the role of dead_letter.store \
          needs to create it, or to select, insert and delete its rows",
-        .0.message
+        mz_sink_core::message::foreign(&.0.message)
     )]
     Refused(ServerError),
     /// Another command holds the lock.
@@ -126,6 +126,7 @@ pub enum DeadLetterTableError {
 impl DeadLetterTableError {
     /// What is wrong, and what to do. Internal.
     #[doc(hidden)]
+    #[allow(clippy::disallowed_methods, reason = "released `DeadLetterTableError`")]
     pub fn message(&self) -> Message {
         match self {
             Self::Unavailable(why) => {
@@ -358,7 +359,9 @@ impl DeadLetterTable {
                         Error::Unavailable(USE_PRIMARY.into())
                     }
                     Some(refusal) if refusal.severity() == "ERROR" => Error::Refused(explained),
-                    _ => Error::Unavailable(explained.message),
+                    _ => Error::Unavailable(
+                        mz_sink_core::message::foreign(&explained.message).into(),
+                    ),
                 }
             })
         })?;

@@ -165,7 +165,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     signals::survive_long_files();
     let invocation = Invocation::new(&matches);
-    reader::set(invocation.audience());
+    reader::set(invocation.audience(), invocation.log_audience());
     let is_server = matches!(arguments.command, Command::Serve(_));
     telemetry::name_sinks_in_log(is_server);
     let format = match &arguments.command {
@@ -173,7 +173,8 @@ fn main() -> ExitCode {
         Command::Serve(serve) => serve.log_format,
         _ => LogFormat::Text,
     };
-    if let Err(error) = misplaced_url::check(&command, &matches) {
+    let checked = misplaced_url::check(&command, &matches);
+    if let Err(error) = checked.and_then(|()| invocation.refuse_placeholders()) {
         telemetry::start(format);
         report(&error, format);
         return error.exit_code();
@@ -233,7 +234,10 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let error = error.for_audience(&invocation.audience());
+            let error = error.for_audience(&match format {
+                LogFormat::Text => invocation.audience(),
+                LogFormat::Json => invocation.log_audience(),
+            });
             report(&error, format);
             if format == LogFormat::Text {
                 for note in invocation.notes(&error) {

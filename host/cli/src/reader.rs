@@ -9,19 +9,27 @@ use mz_sink_core::redact::HIDDEN;
 use crate::output::one_line;
 
 static AUDIENCE: OnceLock<Audience> = OnceLock::new();
+static LOG_AUDIENCE: OnceLock<Audience> = OnceLock::new();
 
-/// Sets the reader of everything that this process prints.
-pub fn set(audience: Audience) {
-    // Only the final error is followed by the notes that explain flags.
-    AUDIENCE.get_or_init(|| Audience {
-        form: Form::File,
-        ..audience
-    });
+/// Sets the readers of this process's reports and of its log.
+pub fn set(of_reports: Audience, of_log: Audience) {
+    for (slot, audience) in [(&AUDIENCE, of_reports), (&LOG_AUDIENCE, of_log)] {
+        // Only the final error is followed by the notes that explain flags.
+        slot.get_or_init(|| Audience {
+            form: Form::File,
+            ..audience
+        });
+    }
 }
 
-/// The reader of everything that this process prints.
+/// The reader of the reports that this process prints.
 pub fn audience() -> Audience {
     AUDIENCE.get().cloned().unwrap_or_default()
+}
+
+/// The reader of this process's log.
+pub fn log_audience() -> Audience {
+    LOG_AUDIENCE.get().cloned().unwrap_or_default()
 }
 
 /// A message as one escaped line for `audience`.

@@ -12,7 +12,7 @@ pub(crate) fn upgrade(file: &mut File) -> Vec<String> {
         }
         warnings.push(
             "grants.http_private is deprecated; move its ranges to the entries that need them: \
-             [grants] http = [{ url = \"https://...\", private = [...] }]"
+             `http = [{ url = \"https://...\", private = [\"...\"] }]` in [grants]"
                 .into(),
         );
     }

@@ -71,6 +71,7 @@ impl ConfigError {
 
     /// The problem and the remedy as data. Internal.
     #[doc(hidden)]
+    #[allow(clippy::disallowed_methods, reason = "released `ConfigError`")]
     pub fn message(&self) -> Message {
         // The variants are released, so the advice in their strings cannot get a field of its own.
         match self {
@@ -133,6 +134,7 @@ impl std::fmt::Display for ConfigError {
 }
 
 /// The file, the line and the field are the first three parts, for [`ConfigError::field_in`].
+#[allow(clippy::disallowed_methods, reason = "released `ConfigError`")]
 fn located(file: &Path, line: Option<usize>, field: &str, message: &str) -> Message {
     Message::parse(message)
         .after(": ")

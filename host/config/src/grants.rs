@@ -70,8 +70,8 @@ impl Grants {
         secrets: &BTreeMap<String, SecretSource>,
     ) -> Result<(), (String, String)> {
         if !self.http_private.is_empty() {
-            let message = "is now set per server; use [grants] http = [{ url = \"https://...\", \
-                           private = [...] }]";
+            let message = "is now set per server; use `http = [{ url = \"https://...\", \
+                           private = [\"...\"] }]` in [grants]";
             return Err(("grants.http_private".into(), message.into()));
         }
         let Some(proxy) = &self.proxy else {

@@ -4,6 +4,7 @@
 use std::error::Error as StdError;
 use std::io;
 
+use mz_sink_core::message::quotation;
 use mz_sink_core::server_error::{ErrorKind, ServerError};
 use tokio_postgres::Error;
 
@@ -163,21 +164,21 @@ impl ConnectError {
 
 fn with_advice(mut reported: ServerError, options: &ConnectOptions, target: &str) -> ServerError {
     let url = &options.names().url;
-    let authorization = |code: &str| code.starts_with(AUTHORIZATION);
-    if reported.code.as_deref().is_some_and(authorization) {
-        let hint = reported
-            .hint
-            .get_or_insert_with(|| format!("check the user in {url} and its password"));
-        let sent = String::from_utf8_lossy(options.config().get_password().unwrap_or_default());
-        if sent.trim() != sent {
-            hint.push_str("; the password begins or ends with whitespace");
+    let advice = match reported.code.as_deref() {
+        Some(code) if code.starts_with(AUTHORIZATION) => {
+            let sent = String::from_utf8_lossy(options.config().get_password().unwrap_or_default());
+            let mut advice = format!("check the user in {url} and its password");
+            if sent.trim() != sent {
+                advice += "; the password begins or ends with whitespace";
+            }
+            Some(advice)
         }
-    }
-    // Sinks get only the message.
+        Some(UNKNOWN_DATABASE) => Some(format!("create it, or correct the database in {url}")),
+        _ => None,
+    };
     reported.message += &format!(" (at {target})");
-    if reported.code.as_deref() == Some(UNKNOWN_DATABASE) {
-        reported.message += &format!("; create it, or correct the database in {url}");
-    }
+    let hints = reported.hint.take().into_iter().chain(advice);
+    reported.hint = hints.reduce(|of_server, own| format!("{of_server}; {own}"));
     reported
 }
 
@@ -244,7 +245,7 @@ fn server(error: &Error) -> Option<ServerError> {
         code: Some(error.code().code().into()),
         message: error.message().into(),
         detail: error.detail().map(Into::into),
-        hint: error.hint().map(Into::into),
+        hint: error.hint().map(quotation),
     })
 }
 

@@ -73,8 +73,9 @@ impl Finding {
     /// do.
     pub fn bad(check: &'static str, subject: &str, level: Level, text: impl ToString) -> Self {
         let text = text.to_string();
-        let (message, remedy) = match text.split_once("; ") {
-            Some((message, remedy)) => (message.to_owned(), Some(remedy.to_owned())),
+        let own_words = crate::message::own_words_start(&text);
+        let (message, remedy) = match text[own_words..].split_once("; ") {
+            Some((end, remedy)) => (text[..own_words].to_owned() + end, Some(remedy.to_owned())),
             None => (text, None),
         };
         Self {

@@ -4,23 +4,34 @@
 //! resource and the subscribe library. So an error builds a [`Message`], and whoever prints it passes
 //! the [`Audience`]. `Display` renders it for a file.
 //!
-//! [`Message::parse`] is only for text that arrives as a string, and no other code looks for advice in
-//! text. These are parsed:
+//! A message stays typed in the log ([`Message::logged`]) and in the admin API (its `Serialize`).
+//! Text that arrives as a string is trusted according to its author:
 //!
-//! - what a guest says: its errors, warnings and rejections, also when they were stored;
-//! - what a server says: Materialize, PostgreSQL, a registry, or a `serve` through the admin API;
-//! - strings in released types that cannot gain a field, such as `SessionError::Ledger`,
-//!   `Notice::TextValues`, `Finding`, `ConfigError` and the admin API's `Status`;
-//! - a message that [`Message::bounded`] has cut.
+//! | author | constructor | what can become advice |
+//! | --- | --- | --- |
+//! | a target or Materialize | [`foreign`] | nothing |
+//! | a guest | [`Message::from_guest`] | its words, and known commands that delete nothing |
+//! | a `serve` that sent no parts | [`Message::from_server`] | the same, with a sink's name |
+//! | the host, in a released type that holds only strings | [`Message::parse`] | its words, and known commands |
+//!
+//! Clippy refuses the three parsers, except in adapters that state their reason.
 
+mod commands;
 mod parse;
+mod quotation;
 mod render;
 #[cfg(test)]
 mod tests;
+mod wire;
 
+pub(crate) use quotation::own_words_start;
+pub use quotation::{foreign, quotation, quote_responses};
 pub use render::{Audience, Form, Layout};
 
 use crate::excerpt::excerpt;
+
+/// The fewest bytes to which a text is shortened.
+const MIN_EXCERPT: usize = 100;
 
 /// A piece of a [`Message`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -246,14 +257,57 @@ impl Message {
         self
     }
 
-    /// Cuts the text for a file to `max` bytes.
+    /// The problem alone, for a context in which the remedy would be wrong.
     #[must_use]
-    pub fn bounded(self, max: usize) -> Self {
-        let whole = self.to_string();
-        if whole.len() <= max {
+    pub fn without_remedy(mut self) -> Self {
+        if !std::mem::take(&mut self.remedy).is_empty()
+            && let Some(Part::Text(last)) = self.problem.last_mut()
+        {
+            last.truncate(render::without_separator(last).len());
+        }
+        self
+    }
+
+    /// Adds the remedy of `other`, unless this message has one.
+    #[must_use]
+    pub fn or_remedy_of(self, other: Self) -> Self {
+        if !self.remedy.is_empty() || other.remedy.is_empty() {
             return self;
         }
-        Self::parse(&excerpt(&whole, max))
+        Self {
+            remedy: other.remedy,
+            ..self.append("; ")
+        }
+    }
+
+    /// Puts `summary` first in every layout, unlike [`Self::after`], which leaves it with the call.
+    #[must_use]
+    pub fn below(mut self, summary: impl ToString) -> Self {
+        let call = self.call.take().map(|call| call + ": ");
+        self.after(call.unwrap_or_default()).after(summary)
+    }
+
+    /// Cuts the text for a file to `max` bytes. It shortens the longest text, so commands stay whole.
+    #[must_use]
+    pub fn bounded(mut self, max: usize) -> Self {
+        let whole = self.to_string();
+        let excess = whole.len().saturating_sub(max);
+        if excess == 0 {
+            return self;
+        }
+        let parts = self.problem.iter_mut().chain(&mut self.remedy);
+        let texts = parts.filter_map(|part| match part {
+            Part::Text(text) => Some(text),
+            _ => None,
+        });
+        match texts.max_by_key(|text| text.len()) {
+            Some(longest) if longest.len() >= excess + MIN_EXCERPT => {
+                *longest = excerpt(longest, longest.len() - excess).into_owned();
+                self
+            }
+            // The cut may go through a command, which must then not look like one.
+            _ => Self::new(excerpt(&whole, max).replace('`', "'")),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a server, or the connection to it, reported: raw, not yet classified.
 
 use crate::excerpt::{MAX_ERROR, excerpt};
+use crate::message::{Message, foreign};
 
 /// Where an error came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +15,7 @@ pub enum ErrorKind {
 
 /// An error as it was reported. Never contains credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", excerpt(&format!("{}{}{}", .message, part("; ", .detail), part("; hint: ", .hint)), MAX_ERROR))]
+#[error("{}", excerpt(&(self.report() + &part("; hint: ", .hint)), MAX_ERROR))]
 pub struct ServerError {
     /// Where it came from.
     pub kind: ErrorKind,
@@ -24,8 +25,38 @@ pub struct ServerError {
     pub message: String,
     /// More about it.
     pub detail: Option<String>,
-    /// What might help.
+    /// What might help. A server's own hint is in quotation marks.
     pub hint: Option<String>,
+}
+
+impl ServerError {
+    /// The message and the detail.
+    fn report(&self) -> String {
+        let report = self.message.clone() + &part("; ", &self.detail);
+        match self.kind {
+            ErrorKind::Server => foreign(&report).into_owned(),
+            ErrorKind::Connection => report,
+        }
+    }
+
+    /// The error after `prefix`, with the host's advice as its remedy. Internal.
+    #[doc(hidden)]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "`ServerError` is a released type"
+    )]
+    pub fn to_message(&self, prefix: &str) -> Message {
+        let message = match self.kind {
+            ErrorKind::Server => {
+                let hint = part("; hint: ", &self.hint);
+                Message::parse(&excerpt(&hint, MAX_ERROR))
+                    .after(self.report())
+                    .after(prefix)
+            }
+            ErrorKind::Connection => Message::parse(&format!("{prefix}{self}")),
+        };
+        message.bounded(MAX_ERROR + prefix.len())
+    }
 }
 
 fn part(lead: &str, text: &Option<String>) -> String {

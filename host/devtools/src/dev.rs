@@ -100,6 +100,7 @@ impl DevSession {
     ///
     /// # Errors
     /// When a connection setting is invalid.
+    #[allow(clippy::disallowed_methods, reason = "released `ConnectSource`")]
     pub fn targets(&self) -> Result<String, Failure> {
         let (config, servers) = (self.config(), &self.servers);
         let mut lines = String::new();

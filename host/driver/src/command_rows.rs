@@ -122,6 +122,7 @@ impl BatchRows for Rows {
         self.reject_with_server_message(row, category, message, None)
     }
 
+    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     fn reject_with_server_message(
         &mut self,
         row: u64,
@@ -154,7 +155,7 @@ impl BatchRows for Rows {
                         PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
                     })?
                 } else {
-                    let message = Message::parse(message).after("a row was rejected again: ");
+                    let message = Message::from_guest(message).after("a row was rejected again: ");
                     tracing::warn!(message = message.logged(), view = %view.name, category);
                     0
                 };

@@ -69,13 +69,14 @@ pub struct LogDeadLetters {
 }
 
 impl DeadLetters for LogDeadLetters {
+    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
         let key = self
             .log_key
             .then(|| keys::key_text(refused.view, refused.chunk, refused.row));
         // The sink's words can advise a command.
         let message =
-            Message::parse(refused.message).after("a row was not delivered to the target: ");
+            Message::from_guest(refused.message).after("a row was not delivered to the target: ");
         tracing::warn!(
             message = message.logged(),
             sink_id = %self.sink_id,

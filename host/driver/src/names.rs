@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use mz_sink_core::catalog::Names;
 use mz_sink_core::decode::Fields;
-use mz_sink_core::message::Message;
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::server_error::ServerError;
 use mz_sink_core::session::{Event, WatchedNames};
@@ -202,8 +201,8 @@ impl Watchers {
         if since.elapsed() < GRACE {
             return;
         }
-        let message = Message::parse(&error.to_string())
-            .after("the names of the views cannot be watched, so a swap may go unnoticed: ");
+        let message = error
+            .to_message("the names of the views cannot be watched, so a swap may go unnoticed: ");
         let mut is_new = false;
         for watcher in &self.all {
             is_new |= watcher

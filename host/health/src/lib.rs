@@ -107,41 +107,20 @@ pub struct Observation {
 
 /// Why a sink does not deliver, and will not by itself or not soon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}; {}", self.problem(), self.remedy())]
 #[non_exhaustive]
 pub enum StuckReason {
     /// It has stopped.
-    #[error(
-        "it has failed and needs an operator; fix the cause of the error, and restart the sink"
-    )]
     Failed,
     /// It fails again and again.
-    #[error(
-        "it is failing repeatedly; fix the cause of the error, and the sink recovers by itself"
-    )]
     Failing,
     /// It cannot resume from its checkpoint.
-    #[error(
-        "the history since its last commit is lost; take a new snapshot with `mz-wasm-sink \
-         resnapshot TENANT/NAME`, and raise RETAIN HISTORY on the object"
-    )]
     HistoryLost,
     /// Materialize sends neither rows nor progress.
-    #[error(
-        "Materialize has sent nothing for several minutes; check that the object's cluster has a \
-         replica, and that the object is ready"
-    )]
     Silent,
     /// Nothing is committed.
-    #[error(
-        "it has committed nothing for several minutes although changes are waiting; check its \
-         target and its log"
-    )]
     Slow,
     /// It does not start.
-    #[error(
-        "there is no capacity for it; raise `sinks` or `sessions` in serve.toml, or `sessions` in \
-         the tenant's file"
-    )]
     Crowded,
 }
 
@@ -155,6 +134,41 @@ impl StuckReason {
         Self::Slow,
         Self::Crowded,
     ];
+
+    /// What is wrong. Internal.
+    #[doc(hidden)]
+    pub fn problem(self) -> &'static str {
+        match self {
+            Self::Failed => "it has failed and needs an operator",
+            Self::Failing => "it is failing repeatedly",
+            Self::HistoryLost => "the history since its last commit is lost",
+            Self::Silent => "Materialize has sent nothing for several minutes",
+            Self::Slow => {
+                "it has committed nothing for several minutes although changes are waiting"
+            }
+            Self::Crowded => "there is no capacity for it",
+        }
+    }
+
+    /// What to do. Internal.
+    #[doc(hidden)]
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Failed => "fix the cause of the error, and restart the sink",
+            Self::Failing => "fix the cause of the error, and the sink recovers by itself",
+            Self::HistoryLost => {
+                "take a new snapshot with `mz-wasm-sink resnapshot TENANT/NAME`, and raise RETAIN \
+                 HISTORY on the object"
+            }
+            Self::Silent => {
+                "check that the object's cluster has a replica, and that the object is ready"
+            }
+            Self::Slow => "check its target and its log",
+            Self::Crowded => {
+                "raise `sinks` or `sessions` in serve.toml, or `sessions` in the tenant's file"
+            }
+        }
+    }
 
     /// A stable code for scripts and metrics.
     pub fn code(self) -> &'static str {

@@ -174,7 +174,11 @@ pub(crate) fn with_report(error: SinkError, report: &Report) -> SinkError {
         | SinkError::Limit(failure) => Some(failure),
         _ => None,
     };
-    if let (Some(failure), Some(reason)) = (failure, &report.reason) {
+    let Some(failure) = failure else {
+        return error;
+    };
+    failure.message = report.requests.responses().quote_in(&failure.message);
+    if let Some(reason) = &report.reason {
         // The code that the guest was given adds nothing to the reason.
         let code = failure.message.strip_prefix("denied: ");
         if code.is_some_and(|code| !code.contains(' ')) {

@@ -133,6 +133,7 @@ pub enum LoadError {
 impl LoadError {
     /// What is wrong, and what to do. Internal.
     #[doc(hidden)]
+    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     pub fn message(&self) -> Message {
         match self {
             Self::Limit {
@@ -178,12 +179,12 @@ impl LoadError {
                 some(imports)
             ))
             .advise_after("; ", remedy(imports)),
-            // Their strings can end with advice.
+            // Their strings can end with advice, and can quote the component.
             Self::CacheDirectory { .. }
             | Self::Compiler { .. }
             | Self::Invalid { .. }
             | Self::Shape(_)
-            | Self::Describe(_) => Message::parse(&self.to_string()),
+            | Self::Describe(_) => Message::from_guest(&self.to_string()),
             other => Message::new(other),
         }
     }

@@ -56,6 +56,7 @@ impl GuestLog {
         self.bytes.allowed = bytes_per_day;
     }
 
+    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     pub(crate) fn emit(
         &mut self,
         now: Instant,
@@ -75,15 +76,15 @@ impl GuestLog {
             Level::Trace => tracing::trace!(target: "sink", sink, fields, "{message}"),
             Level::Debug => tracing::debug!(target: "sink", sink, fields, "{message}"),
             Level::Info => {
-                let message = Message::parse(&message);
+                let message = Message::from_guest(&message);
                 tracing::info!(target: "sink", message = message.logged(), sink, fields);
             }
             Level::Warn => {
-                let message = Message::parse(&message);
+                let message = Message::from_guest(&message);
                 tracing::warn!(target: "sink", message = message.logged(), sink, fields);
             }
             Level::Error => {
-                let message = Message::parse(&message);
+                let message = Message::from_guest(&message);
                 tracing::error!(target: "sink", message = message.logged(), sink, fields);
             }
         }

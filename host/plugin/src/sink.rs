@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::json::RowWriter;
+use mz_sink_core::message::Message;
 use mz_sink_core::pairing;
 use mz_sink_core::types::{Frontier, View};
 use wasmtime_wasi::I32Exit;
@@ -318,15 +319,20 @@ impl PluginSink {
     /// # Errors
     /// As [`checkpoint`](Self::checkpoint).
     #[doc(hidden)]
+    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     pub async fn diagnose(&mut self) -> Result<Vec<String>, SinkError> {
         let (mut instance, clocks) = self.begin_call()?;
         let result = match &instance.diagnostics {
             Some(guest) => clocks.run(guest.call_diagnose(&mut instance.store)).await,
             None => Ok(Ok(Vec::new())),
         };
+        let responses = instance.store.data().host.reporter.responses();
         let warnings = self.end_call("diagnose", instance, result)?;
         let warnings = warnings.iter().take(MAX_WARNINGS);
-        Ok(warnings.map(|text| shown(text, WARNING)).collect())
+        let warnings = warnings.map(|text| responses.quote_in(&shown(text, WARNING)));
+        Ok(warnings
+            .map(|text| Message::from_guest(&text).to_string())
+            .collect())
     }
 
     /// What the sink has put into its target. `None` when the component cannot tell.

@@ -24,6 +24,7 @@ pub async fn file(place: &ComponentPlace, config: Option<&Config>) -> Result<Pat
 
 /// [`file()`], with the temporary directory that holds it if the cache cannot be written. Internal.
 #[doc(hidden)]
+#[allow(clippy::disallowed_methods, reason = "released `FetchError`")]
 pub async fn scoped(
     place: &ComponentPlace,
     config: Option<&Config>,
@@ -54,7 +55,6 @@ pub async fn scoped(
                 FetchError::TooLarge { .. } => "component-limit",
                 _ => "registry",
             };
-            // It quotes the registry.
             let message = Message::parse(&format!("{image}: {error}"));
             if error.may_pass() {
                 Failure::failed_with(code, message)

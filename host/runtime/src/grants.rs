@@ -59,6 +59,7 @@ pub fn check_imports(deployment: &Deployment) -> Vec<Finding> {
 ///
 /// # Errors
 /// Returns the first error of [`check_worker`].
+#[allow(clippy::disallowed_methods, reason = "released `Finding`")]
 pub fn require(worker: &mut Worker) -> Result<(), Failure> {
     let mut findings = check_worker(worker).into_iter();
     let Some(finding) = findings.find(|finding| finding.level == Level::Error) else {

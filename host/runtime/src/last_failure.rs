@@ -8,8 +8,7 @@ use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
 use mz_sink_config::Config;
-use mz_sink_core::message::{Audience, Part, shell_word};
-use mz_sink_core::recovery::Runner;
+use mz_sink_core::message::{Audience, Part, command_with};
 use mz_sink_sandbox::{CallFailure, FailureRecorder};
 use serde::{Deserialize, Serialize};
 
@@ -48,15 +47,25 @@ pub struct LastFailure {
     pub is_truncated: bool,
     /// The guest's exception and trace, and the stack of a trap.
     pub trace: Option<String>,
+    /// The tenant's `objects` at the time. The failure can quote a row of any of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub granted_objects: Option<Vec<String>>,
 }
 
-/// Reads the last failure of a sink, if it has had one.
+/// Reads the last failure of a sink, if it has had one. A tenant's is withheld once the operator has
+/// revoked any object that it could quote.
 ///
 /// # Errors
 /// Returns an error if its file cannot be read.
 pub fn read(config: &Config) -> Result<Option<LastFailure>, Failure> {
     let path = failure_file::path(config);
-    read_at(&path).map_err(|error| file_error(&path, "read", &error))
+    let stored = read_at(&path).map_err(|error| file_error(&path, "read", &error))?;
+    Ok(stored.and_then(|mut failure| {
+        let then = failure.granted_objects.take().unwrap_or_default();
+        let now = config.source_settings().allowed_objects;
+        now.is_none_or(|now| then.iter().all(|pattern| now.contains(pattern)))
+            .then_some(failure)
+    }))
 }
 
 /// The files that `retire` deletes.
@@ -78,15 +87,6 @@ pub fn remove(config: &Config) -> Result<(), Failure> {
 /// As [`remove`].
 pub fn remove_served(folder: &Path) -> Result<(), Failure> {
     remove_at(&folder.join(failure_file::SERVED))
-}
-
-/// Reads and deletes the last failure of a served sink that has this state folder.
-pub fn take_served(folder: &Path) -> Option<LastFailure> {
-    let failure = read_at(&folder.join(failure_file::SERVED)).ok()?;
-    if let Err(error) = remove_served(folder) {
-        tracing::warn!("{error}");
-    }
-    failure
 }
 
 fn remove_at(path: &Path) -> Result<(), Failure> {
@@ -119,43 +119,33 @@ pub(crate) fn now_ms() -> u64 {
 }
 
 /// The command that shows the last failure.
-pub(crate) fn show_command(config: &Config) -> Part {
-    Part::Command {
-        name: "status",
-        arguments: show_arguments(config),
-        is_short: false,
-    }
-}
-
-fn show_arguments(config: &Config) -> String {
-    if config.source_settings().runner == Runner::Supervisor {
-        format!(" {} --failure", shell_word(&config.sink_id))
-    } else {
-        " --failure".into()
-    }
+pub(crate) fn show_command() -> Part {
+    command_with("status", ["--failure"])
 }
 
 /// Writes the file. A sink runs all the same if it cannot be written.
 pub(crate) struct FailureFile {
     path: PathBuf,
-    command: String,
+    granted_objects: Option<Vec<String>>,
     /// The call of the stored failure until it is recovered from, so that a success costs no I/O.
     unrecovered: Mutex<Option<String>>,
 }
 
 impl FailureFile {
     pub(crate) fn new(config: &Config) -> Self {
-        let command = Audience::default().command_line("status", &show_arguments(config));
-        Self::at(failure_file::path(config), command)
+        Self::at(
+            failure_file::path(config),
+            config.source_settings().allowed_objects,
+        )
     }
 
-    fn at(path: PathBuf, command: String) -> Self {
+    fn at(path: PathBuf, granted_objects: Option<Vec<String>>) -> Self {
         let stored = read_at(&path).ok().flatten();
         let stored = stored.filter(|it| it.recovered_at.is_none());
         Self {
             unrecovered: Mutex::new(stored.map(|it| it.call)),
             path,
-            command,
+            granted_objects,
         }
     }
 
@@ -205,6 +195,7 @@ impl FailureRecorder for FailureFile {
             code: failure.code,
             message: failure.message,
             trace: failure.trace,
+            granted_objects: self.granted_objects.clone(),
             ..LastFailure::default()
         };
         if let Some(response) = failure.response {
@@ -216,7 +207,8 @@ impl FailureRecorder for FailureFile {
         }
         let mut unrecovered = self.unrecovered();
         *unrecovered = Some(failure.call.into());
-        self.write(&stored).then(|| self.command.clone())
+        self.write(&stored)
+            .then(|| Audience::default().command_line("status", " --failure"))
     }
 
     fn succeeded(&self, call: &'static str) {
@@ -248,9 +240,12 @@ mod tests {
     fn a_failure_is_past_once_a_later_process_gets_beyond_it() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("s.sink/a.failure");
-        let file = || FailureFile::at(path.clone(), "show".into());
+        let file = || FailureFile::at(path.clone(), None);
         let is_past = || read_at(&path).unwrap().unwrap().recovered_at.is_some();
-        assert_eq!(file().failed(failure("write")).as_deref(), Some("show"));
+        assert_eq!(
+            file().failed(failure("write")).as_deref(),
+            Some("mz-wasm-sink status --failure")
+        );
         let mode = path.metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         file().succeeded("open");
@@ -271,9 +266,9 @@ mod tests {
         let path = folder.path().join("a.failure");
         fs::write(&path, r#"{"time":"a row"}"#).unwrap();
         assert_eq!(read_at(&path).err().unwrap().to_string(), "it is damaged");
-        let below_a_file = FailureFile::at(path.join("b"), "show".into());
+        let below_a_file = FailureFile::at(path.join("b"), None);
         assert_eq!(below_a_file.failed(failure("open")), None);
-        FailureFile::at(path.clone(), "show".into()).failed(failure("open"));
+        FailureFile::at(path.clone(), None).failed(failure("open"));
         assert_eq!(read_at(&path).unwrap().unwrap().call, "open");
     }
 }

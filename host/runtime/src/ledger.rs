@@ -83,6 +83,7 @@ impl SinkLedger {
     }
 }
 
+#[allow(clippy::disallowed_methods, reason = "released `StoreError`")]
 fn store_failure(error: StoreError) -> Failure {
     Failure::failed_with("ledger", Message::parse(&error.to_string()))
 }

@@ -19,6 +19,7 @@ const RETRIES: usize = 10;
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// Puts notices into the log.
+#[allow(clippy::disallowed_methods, reason = "released `Notice`")]
 pub fn logger(
     sink_id: String,
     spec: &SinkSpec,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_core::catalog::{ObjectName, Table, is_allowed};
-use mz_sink_core::message::{Message, Part, text};
+use mz_sink_core::message::{Message, text};
 use mz_sink_core::statements::literal;
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::{Progress, Source as _, Staleness, StoppedSource, look_up};
@@ -57,7 +57,7 @@ pub(crate) fn watch(deployment: &Deployment, progress: Arc<Progress>) -> JoinSet
         let watcher = Watcher {
             sink_id: deployment.config.sink_id.clone(),
             failures: deployment.failures(),
-            show_failure: show_command(&deployment.config),
+
             probe,
             progress,
         };
@@ -192,7 +192,6 @@ struct Watcher {
     probe: Probe,
     progress: Arc<Progress>,
     failures: Arc<FailureFile>,
-    show_failure: Part,
 }
 
 impl Watcher {
@@ -253,7 +252,7 @@ impl Watcher {
             let message = if command.is_some() {
                 Message::with(
                     "{}; its error is shown by {}",
-                    [text(&staleness), self.show_failure.clone()],
+                    [text(&staleness), show_command()],
                 )
             } else {
                 Message::new(&staleness)

@@ -2,7 +2,7 @@
 
 use mz_sink_core::catalog::CatalogError;
 use mz_sink_core::checkpoint::{CheckpointError, MAX_BYTES};
-use mz_sink_core::message::Audience;
+use mz_sink_core::message::{Audience, Message};
 use mz_sink_core::session::SessionError;
 
 /// Why a subscription has ended, or a row cannot be deserialized.
@@ -10,7 +10,7 @@ use mz_sink_core::session::SessionError;
 #[error("{message}")]
 pub struct Error {
     kind: Kind,
-    message: String,
+    message: Message,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +25,21 @@ pub(crate) enum Kind {
 
 impl Error {
     pub(crate) fn new(kind: Kind, message: impl ToString) -> Self {
-        let message = message.to_string();
-        Self { kind, message }
+        Self {
+            kind,
+            message: Message::new(message),
+        }
+    }
+
+    pub(crate) fn advise(mut self, remedy: impl ToString) -> Self {
+        self.message = self.message.advise(remedy);
+        self
+    }
+
+    /// The problem and the remedy as data. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> &Message {
+        &self.message
     }
 
     /// A stable code from the manual's list, such as `bad-token` or `unknown-object`.
@@ -42,45 +55,60 @@ impl Error {
     }
 
     pub(crate) fn session(error: &SessionError) -> Self {
-        Self::new(Kind::Session(error.code()), describe(error))
+        Self {
+            kind: Kind::Session(error.code()),
+            message: describe(error),
+        }
     }
 }
 
 /// These errors have other remedies for a subscription than for a sink.
-fn describe(error: &SessionError) -> String {
+fn describe(error: &SessionError) -> Message {
+    let advised = |problem: String, remedy: &str| Message::new(problem).advise(remedy);
     match error {
-        SessionError::Unreachable(error) => format!("Materialize is unreachable: {error}"),
+        SessionError::Unreachable(error) => error.to_message("Materialize is unreachable: "),
         SessionError::RetriesSpent { last, tries, .. } => {
-            format!("{}; gave up after {tries} retries", describe(last))
+            describe(last).append(format!("; gave up after {tries} retries"))
         }
         SessionError::KeyViolation { object, .. } | SessionError::TooManyDuplicates(object) => {
-            format!(
-                "{object} has several rows with the same key; remove the key, or make it unique and \
-                 start a new subscription"
+            advised(
+                format!("{object} has several rows with the same key"),
+                "remove the key, or make it unique and start a new subscription",
             )
         }
         // A token is checked before the session starts, so this is the one that it would write.
-        SessionError::Checkpoint(CheckpointError::TooLong(bytes)) => format!(
-            "the names and types of these views and their columns take {bytes} bytes, but a token holds \
-             at most {MAX_BYTES}; split the subscription, or read views with fewer columns"
+        SessionError::Checkpoint(CheckpointError::TooLong(bytes)) => advised(
+            format!(
+                "the names and types of these views and their columns take {bytes} bytes, but a \
+                 token holds at most {MAX_BYTES}"
+            ),
+            "split the subscription, or read views with fewer columns",
         ),
-        SessionError::Spill(cause) => format!(
-            "changes could not be spilled to disk: {cause}; check the directory, which is TMPDIR by default"
+        SessionError::Spill(cause) => advised(
+            format!("changes could not be spilled to disk: {cause}"),
+            "check the directory, which is TMPDIR by default",
         ),
-        SessionError::TimestampTooLarge { limit } => format!(
-            "the changes of one timestamp exceed the disk buffer of {limit} bytes; subscribe without the token"
+        SessionError::TimestampTooLarge { limit } => advised(
+            format!("the changes of one timestamp exceed the disk buffer of {limit} bytes"),
+            "subscribe without the token",
         ),
-        SessionError::Catalog(CatalogError::OtherEnvironment { then, now }) => format!(
-            "the earlier batches came from the Materialize environment {then}, but the URL points to \
-             {now}; correct the URL, or subscribe without the token"
+        SessionError::Catalog(CatalogError::OtherEnvironment { then, now }) => advised(
+            format!(
+                "the earlier batches came from the Materialize environment {then}, but the URL \
+                 points to {now}"
+            ),
+            "correct the URL, or subscribe without the token",
         ),
         SessionError::Catalog(CatalogError::NoKeyColumn {
             object,
             column,
             columns,
-        }) => {
-            format!("{object} has no key column {column:?}; choose from {columns}")
-        }
-        other => other.cause_message().text(&Audience::library()),
+        }) => advised(
+            format!("{object} has no key column {column:?}"),
+            &format!("choose from {columns}"),
+        ),
+        other => other
+            .cause_message()
+            .with_settings_for(&Audience::library()),
     }
 }

@@ -62,10 +62,13 @@ pub(crate) async fn run(
                 then,
             })) => {
                 let message = format!(
-                    "the earlier batches came from {then}, but the name now resolves to {now}; create \
-                     {then} again, or subscribe without the token"
+                    "the earlier batches came from {then}, but the name now resolves to {now}"
                 );
-                return Err(Error::new(Kind::Session("object-replaced"), message));
+                return Err(
+                    Error::new(Kind::Session("object-replaced"), message).advise(format!(
+                        "create {then} again, or subscribe without the token"
+                    )),
+                );
             }
             // A sink stops here until an operator asks for a snapshot, because its target may need a migration.
             Err(

@@ -213,11 +213,10 @@ impl Subscribe {
             return Ok(());
         }
         if let Some(view) = config.views.iter().find(|view| view.key.is_empty()) {
-            let message = format!(
-                "{:?} has no key; give one to all views or none",
-                view.object
+            let message = format!("{:?} has no key", view.object);
+            return Err(
+                Error::new(Kind::Arguments, message).advise("give one to all views or none")
             );
-            return Err(Error::new(Kind::Arguments, message));
         }
         config.envelope = Envelope::Upsert;
         Ok(())

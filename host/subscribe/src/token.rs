@@ -24,8 +24,8 @@ pub(crate) fn encode(checkpoint: &str) -> String {
 /// Returns the checkpoint for a subscription to `views`.
 pub(crate) fn decode(token: &str, views: &[&str]) -> Result<String, Error> {
     let refuse = |problem: &str| {
-        let message = format!("the token {problem}; start without it for a new snapshot");
-        Error::new(Kind::Token, message)
+        let message = format!("the token {problem}");
+        Error::new(Kind::Token, message).advise("start without it for a new snapshot")
     };
     let unknown = || refuse("has a format that this version does not know");
     let payload = token.trim().strip_prefix(PREFIX).ok_or_else(unknown)?;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use mz_sink_admin::{Access, Fleet, Listening, RecentLog, Record, Token};
 use mz_sink_config as config;
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
+use mz_sink_core::excerpt::MAX_MESSAGE;
 use mz_sink_health::Activity;
 use mz_sink_runtime::Failure;
-use mz_sink_runtime::escape::one_line;
 
 use crate::admin::{self, SinkOperations, deployed};
 use crate::deploy::Deployer;
@@ -94,13 +94,13 @@ impl AdminServer {
     ) {
         for (name, sink) in &listing.sinks {
             let Err(error) = sink else { continue };
-            let text = one_line(&error.to_string());
+            let message = error.message().bounded(MAX_MESSAGE);
             let record = record(fleet, name, None);
-            record.configured(Err(text.clone()));
-            let last = record.progress.last_error();
+            record.misconfigured(message.clone());
+            let last = record.progress.last_message();
             // The directory is read again and again.
-            if last.is_none_or(|last| last.text != text) {
-                record.progress.mention("config", &text);
+            if last.is_none_or(|(_, last)| last != message) {
+                record.progress.mention_message("config", message);
             }
             if !runs(name) {
                 record.is(Activity::Failed);

@@ -22,6 +22,7 @@ mod desired;
 mod directory;
 #[doc(hidden)]
 pub mod executor;
+mod failure_cleanup;
 #[cfg(test)]
 mod fixtures;
 mod handle;

@@ -505,7 +505,9 @@ impl SinkSupervisor {
     fn report(&self, failure: &Failure, what: &str) {
         let (record, code, message) = (&self.launcher.record, failure.code(), failure.message());
         record.progress.mention_message(code, message.clone());
-        let text = one_line(&message.text(&record.audience()));
-        tracing::error!(sink = %self.launcher.name, %code, "{what}: {text}");
+        let message = message
+            .with_settings_for(&record.audience())
+            .after(format!("{what}: "));
+        tracing::error!(message = message.logged(), sink = %self.launcher.name, %code);
     }
 }

@@ -255,6 +255,7 @@ fn candidates(name: &str) -> Vec<Candidate> {
     found
 }
 
+#[allow(clippy::disallowed_methods, reason = "released `ComponentPlace`")]
 fn reload(
     sink_id: &str,
     component: PathBuf,

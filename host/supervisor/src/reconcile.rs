@@ -18,6 +18,7 @@ use crate::config_errors::ErrorLog;
 use crate::debounce::{Debouncer, SETTLE};
 use crate::deploy::Deployer;
 use crate::env;
+use crate::failure_cleanup::FailureCleanup;
 use crate::handle::SinkHandle;
 use crate::launcher::Launcher;
 use crate::resources::SharedResources;
@@ -86,6 +87,7 @@ pub async fn supervise(
         shard: options.shard,
         handles: BTreeMap::new(),
         debouncer: Debouncer::default(),
+        failure_cleanup: FailureCleanup::new(&first.serve.state_dir),
         serve: first.serve.clone(),
         error_log: ErrorLog::default(),
         warnings: Vec::new(),
@@ -156,6 +158,7 @@ struct Reconciler {
     shard: Shard,
     handles: BTreeMap<SinkName, SinkHandle>,
     debouncer: Debouncer,
+    failure_cleanup: FailureCleanup,
     /// The settings that the process has started with.
     serve: Serve,
     /// The configuration errors already logged.
@@ -195,6 +198,8 @@ impl Reconciler {
         });
         self.resources.keep_counts(listing.sinks.keys());
         self.resources.versions.update(&listing);
+        self.failure_cleanup
+            .update(&listing, |name| self.handles.contains_key(name));
         let tokens = self.admin.update(&listing);
         stability
             .errors

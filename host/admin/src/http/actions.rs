@@ -16,7 +16,7 @@ use crate::audit::Asked;
 use crate::problem::Problem;
 use crate::queue::Permit;
 use crate::record::{Name, Record};
-use crate::recovery::CommandError;
+use crate::recovery::ActionError;
 
 /// The result of an action.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -25,7 +25,7 @@ pub(super) struct Done {
     message: String,
 }
 
-pub(super) type Answer = Result<Json<Done>, Problem>;
+pub(super) type Answer = Result<Json<Done>, ActionError>;
 
 /// Who asks for an action, and for which sink.
 pub(super) struct Audited {
@@ -82,11 +82,10 @@ impl Audited {
         self,
         action: &'static str,
         about: &str,
-        work: impl Future<Output = Result<String, Problem>> + Send + 'static,
+        work: impl Future<Output = Result<String, ActionError>> + Send + 'static,
     ) -> Answer {
         let work = async { Ok(json!(work.await?)) };
-        let done = self.run_command(action, about, work).await;
-        let message = done.map_err(|error| error.problem)?;
+        let message = self.run_command(action, about, work).await?;
         let message = message.as_str().unwrap_or_default().to_owned();
         Ok(Json(Done { message }))
     }
@@ -96,8 +95,8 @@ impl Audited {
         self,
         action: &'static str,
         about: &str,
-        work: impl Future<Output = Result<Value, CommandError>> + Send + 'static,
-    ) -> Result<Value, CommandError> {
+        work: impl Future<Output = Result<Value, ActionError>> + Send + 'static,
+    ) -> Result<Value, ActionError> {
         let Self {
             admin,
             caller: Caller { who, .. },
@@ -212,14 +211,14 @@ pub(super) async fn restart(action: Action) -> Answer {
     let work = async move {
         if sink.wish().is_paused {
             let text = "the sink is paused; resume it instead";
-            return Err(Problem::conflict("paused", text));
+            return Err(Problem::conflict("paused", text).into());
         }
         match sink.restart() {
             true => Ok("it restarts from its last commit".to_owned()),
             false => {
                 let text = "one of its files is invalid (see the last error); it starts once that \
                             is fixed";
-                Err(Problem::conflict("unusable", text))
+                Err(Problem::conflict("unusable", text).into())
             }
         }
     };

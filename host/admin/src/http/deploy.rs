@@ -146,7 +146,7 @@ pub(super) async fn deploy(State(admin): State<Admin>, target: Target, request: 
     );
     let work = async move {
         let _exclusive = exclusive;
-        admin.operations.deploy(name, upload).await
+        admin.operations.deploy_with_parts(name, upload).await
     };
     target.audited.run("deploy", &about, work).await
 }
@@ -187,7 +187,7 @@ pub(super) async fn remove(State(admin): State<Admin>, target: Target) -> Answer
     let permit = target.audited.enqueue().await?;
     let work = async move {
         let _permit = permit;
-        admin.operations.remove(name).await
+        Ok(admin.operations.remove(name).await?)
     };
     target.audited.run("remove", "", work).await
 }

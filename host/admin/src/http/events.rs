@@ -122,7 +122,7 @@ pub(super) async fn log(
                 return None;
             }
             let event = match received {
-                Ok(line) if is_wanted(&line) => json("line", &*line),
+                Ok(line) if is_wanted(&line.line) => json("line", &*line),
                 Ok(_) => continue,
                 Err(RecvError::Lagged(missed)) => json("missed", &missed),
                 Err(RecvError::Closed) => return None,

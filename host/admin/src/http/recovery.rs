@@ -22,11 +22,11 @@ use crate::audit::Busy;
 use crate::problem::Problem;
 use crate::record::Name;
 use crate::recovery::{
-    Command, CommandError, DeadLetterSummary, RepairOptions, RepairReport, ReplayReport,
+    ActionError, Command, DeadLetterSummary, RepairOptions, RepairReport, ReplayReport,
     VerifyOptions, ViewReport,
 };
 
-type Response = Result<Json<Value>, CommandError>;
+type Response = Result<Json<Value>, ActionError>;
 
 /// The views to act on.
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -105,7 +105,7 @@ impl FromRequestParts<Admin> for Visible {
 impl Visible {
     /// Reads the dead-letter store. That cannot be cancelled, so the read keeps its permit even if
     /// the client disconnects.
-    async fn read_store(&self, command: Command) -> Result<Value, CommandError> {
+    async fn read_store(&self, command: Command) -> Result<Value, ActionError> {
         let permit = self.audited.enqueue().await?;
         let (operations, name) = (self.admin.operations.clone(), self.audited.name.clone());
         let read = tokio::spawn(async move {

@@ -20,8 +20,8 @@ pub struct HttpState {
 impl Capability for HttpClient {
     const NAME: &str = "http";
     const DESCRIPTION: &str = "send HTTP requests to the URLs that you grant";
-    const NOT_GRANTED: &str = "the component requests HTTP, but nothing is granted; add [grants] \
-        http = [\"https://...\"]";
+    const NOT_GRANTED: &str = "the component requests HTTP, but nothing is granted; add \
+        `http = [\"https://...\"]` in [grants]";
     const NOT_IMPORTED: &str =
         "HTTP is granted, but the component does not use it; remove grants.http";
     const HAS_SECTION: bool = false;

@@ -62,8 +62,8 @@ impl Denial {
         // A tenant can read the log, and the grant is the operator's.
         let url = without_tokens(url);
         let text = format!(
-            "{what}; to allow it, change the entry in the configuration: [grants] http = \
-             [{{ url = {url:?}, {setting} = [{values}] }}]"
+            "{what}; to allow it, change its entry to \
+             `http = [{{ url = {url:?}, {setting} = [{values}] }}]` in [grants]"
         );
         Self { code, text }
     }

@@ -50,6 +50,16 @@ pub(super) fn shown(name: &str) -> String {
     name.chars().take(64).filter(|c| !c.is_control()).collect()
 }
 
+/// A name that a guest has written, as a key in advised TOML.
+pub(super) fn toml_key(name: &str) -> String {
+    let is_bare = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
+    let name = shown(name);
+    if !name.is_empty() && name.chars().all(is_bare) {
+        return name;
+    }
+    format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -156,9 +156,7 @@ impl HttpPolicy {
                 granted.join(", ")
             ),
         };
-        let text = format!(
-            "{what}; to allow it, add to the configuration: [grants] http = [\"{origin}\"]"
-        );
+        let text = format!("{what}; to allow it, add `http = [\"{origin}\"]` in [grants]");
         Denial::new(Denied::Place, text)
     }
 
@@ -274,9 +272,9 @@ mod tests {
         let headers = ["x-c", "accept", "x-a", "x-b", "x-c"];
         assert_eq!(
             denial(&grants, "GET", url, &headers).unwrap().text,
-            "the headers x-b, x-c are not granted to this sink; to allow it, change the entry in \
-             the configuration: [grants] http = [{ url = \"https://a.example\", headers = \
-             [\"x-a\", \"x-b\", \"x-c\"] }]"
+            "the headers x-b, x-c are not granted to this sink; to allow it, change its entry to \
+                 `http = [{ url = \"https://a.example\", headers = \
+             [\"x-a\", \"x-b\", \"x-c\"] }]` in [grants]"
         );
     }
 
@@ -320,31 +318,30 @@ mod tests {
                 "GET",
                 "https://b.example/p",
                 &[][..],
-                "HTTP to https://b.example is not granted to this sink; to allow it, add to the \
-                 configuration: [grants] http = [\"https://b.example\"]",
+                "HTTP to https://b.example is not granted to this sink; to allow it, add `http = [\"https://b.example\"]` in [grants]",
             ),
             (
                 "GET",
                 "https://a.example/a-row",
                 &[],
                 "at https://a.example, this sink may only reach https://a.example/v2/; to allow it, \
-                 add to the configuration: [grants] http = [\"https://a.example\"]",
+                 add `http = [\"https://a.example\"]` in [grants]",
             ),
             (
                 "PUT",
                 "https://a.example/v2/a-row",
                 &[],
-                "PUT to https://a.example is not granted to this sink; to allow it, change the entry \
-                 in the configuration: [grants] http = [{ url = \"https://a.example/v2/\", methods = \
-                 [\"GET\", \"PUT\"] }]",
+                "PUT to https://a.example is not granted to this sink; to allow it, change its entry to \
+                 `http = [{ url = \"https://a.example/v2/\", methods = \
+                 [\"GET\", \"PUT\"] }]` in [grants]",
             ),
             (
                 "GET",
                 "https://a.example/v2/",
                 &["x-two"],
-                "the header x-two is not granted to this sink; to allow it, change the entry in the \
-                 configuration: [grants] http = [{ url = \"https://a.example/v2/\", headers = \
-                 [\"x-one\", \"x-two\"] }]",
+                "the header x-two is not granted to this sink; to allow it, change its entry to \
+                 `http = [{ url = \"https://a.example/v2/\", headers = \
+                 [\"x-one\", \"x-two\"] }]` in [grants]",
             ),
         ] {
             assert_eq!(denial(&grants, method, url, headers).unwrap().text, line);

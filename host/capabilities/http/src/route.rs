@@ -343,8 +343,9 @@ mod tests {
                 denial.text,
                 format!(
                     "a.test resolves to 169.254.169.254, which is not public (link-local, RFC 3927); to \
-                     allow it, change the entry in the configuration: [grants] http = [{{ url = \
-                     \"{url}\", private = [\"169.254.169.254\"] }}]"
+                     allow it, change its entry to \
+                 `http = [{{ url = \
+                     \"{url}\", private = [\"169.254.169.254\"] }}]` in [grants]"
                 )
             ),
             other => panic!("{other:?}"),

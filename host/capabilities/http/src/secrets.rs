@@ -147,18 +147,18 @@ pub(super) struct Secrets(pub(super) Vec<Secret>);
 impl Secrets {
     /// The secret `name`, if it may be sent to `url`. The error is for the operator.
     fn granted(&self, name: &str, url: &Url) -> Result<&Secret, String> {
-        let shown = placeholder::shown(name);
+        let (shown, table) = (placeholder::shown(name), placeholder::toml_key(name));
         let origin = url.origin().ascii_serialization();
         let Some(secret) = self.0.iter().find(|secret| secret.name == name) else {
             return Err(format!(
-                "the secret {shown:?} is not granted to this sink; to grant it, add to the \
-                 configuration: [secrets.{shown}] env = \"...\", hosts = [\"{origin}\"]"
+                "the secret {shown:?} is not granted to this sink; to grant it, set \
+                 `env = \"...\"` and `hosts = [\"{origin}\"]` in [secrets.{table}]"
             ));
         };
         if !secret.hosts.cover(url) {
             return Err(format!(
-                "the secret {shown:?} may not be sent to {origin}; to allow it, add to the \
-                 configuration: [secrets.{shown}] hosts = [\"{origin}\"]"
+                "the secret {shown:?} may not be sent to {origin}; to allow it, add \
+                 `hosts = [\"{origin}\"]` in [secrets.{table}]"
             ));
         }
         Ok(secret)
@@ -179,11 +179,11 @@ impl Secrets {
         let secret = self.granted(name, url).map_err(denied)?;
         let is_default_form = || header == AUTHORIZATION && template_of(text, name) == "Bearer {}";
         if (header, text) != (&secret.header, secret.written.as_str()) && !is_default_form() {
-            let shown = placeholder::shown(name);
+            let (shown, table) = (placeholder::shown(name), placeholder::toml_key(name));
             return Err(denied(format!(
                 "the secret {shown:?} may only be sent as `{}: {}`; if the server expects the \
-                 form that the sink used, add to the configuration: [secrets.{shown}] header = \
-                 \"{header}\", template = \"{}\"",
+                 form that the sink used, set `header = \"{header}\"` and `template = \"{}\"` in \
+                 [secrets.{table}]",
                 secret.header,
                 secret.written,
                 template_of(text, name),
@@ -327,18 +327,20 @@ mod tests {
         };
         let unknown = refused("a", "x", "{{secret:a}}", "https://x.example/p");
         assert!(
-            unknown.ends_with("[secrets.a] env = \"...\", hosts = [\"https://x.example\"]"),
+            unknown
+                .ends_with("`env = \"...\"` and `hosts = [\"https://x.example\"]` in [secrets.a]"),
             "{unknown}"
         );
         let elsewhere = refused("key", "x", "{{secret:key}}", "https://x.example/p");
         assert!(
-            elsewhere.ends_with("[secrets.key] hosts = [\"https://x.example\"]"),
+            elsewhere.ends_with("`hosts = [\"https://x.example\"]` in [secrets.key]"),
             "{elsewhere}"
         );
         for (text, template) in [("{{secret:key}}", "{}"), ("a row {{secret:key}}", "...")] {
             let other = refused("key", "x-token", text, "https://api.example");
             let says = "may only be sent as `x-api-key: {{secret:key}}`";
-            let line = format!("[secrets.key] header = \"x-token\", template = \"{template}\"");
+            let line =
+                format!("`header = \"x-token\"` and `template = \"{template}\"` in [secrets.key]");
             assert!(other.contains(says) && other.ends_with(&line), "{other}");
         }
     }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use mz_sink_connect::ConnectSource;
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::ledger::Manifest;
+use mz_sink_core::message::foreign;
 use mz_sink_driver::ledger::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
@@ -148,9 +149,9 @@ impl PostgresLedger {
             }
             // The detail of an error can quote a page.
             Err(Trouble::Refused(error)) if self.connection.is_temporary(&error) => {
-                StoreError::Transient(format!("{name}: {}", error.message))
+                StoreError::Transient(format!("{name}: {}", foreign(&error.message)))
             }
-            Err(Trouble::Refused(error)) => unusable(&error.message),
+            Err(Trouble::Refused(error)) => unusable(&foreign(&error.message)),
             Err(Trouble::NotSent(SinkError::Store(why))) => unusable(&why),
             Err(Trouble::NotSent(SinkError::Retryable(failure))) => {
                 StoreError::Transient(failure.message)

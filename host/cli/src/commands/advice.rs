@@ -3,9 +3,10 @@
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use mz_sink_core::message::{Audience, Form, Part, shell_word};
-use mz_sink_core::redact::{HIDDEN, without_tokens};
-use mz_sink_runtime::Failure;
-use reqwest::Url;
+use mz_sink_core::redact::HIDDEN;
+use mz_sink_runtime::{Builtin, Failure};
+
+use super::hidden_values::{Disclosure, VALUE, placeholder, without_secrets};
 
 /// The errors of a second sink that has the id of the first.
 const SHARED_ID: [&str; 5] = [
@@ -62,19 +63,60 @@ impl<'a> Invocation<'a> {
         )
     }
 
-    fn options(&self, ids: &[&str]) -> String {
+    fn options(&self, ids: &[&str], disclosure: Disclosure) -> String {
         let mut options = String::new();
         for id in ids {
             for value in self.values(id) {
-                let value = shell_word(&without_secrets(id, value));
-                options += &format!(" --{} {value}", id.replace('_', "-"));
+                let value = without_secrets(id, value, disclosure);
+                // As a word of its own, such a value would be taken for an option.
+                let separator = if value.starts_with('-') { '=' } else { ' ' };
+                options += &format!(
+                    " --{}{separator}{}",
+                    id.replace('_', "-"),
+                    shell_word(&value)
+                );
             }
         }
         options
     }
 
-    /// The reader of the errors.
+    /// Refuses an advised command that was pasted with its placeholders.
+    ///
+    /// # Errors
+    /// Returns an error that names the option.
+    pub fn refuse_placeholders(&self) -> Result<(), Failure> {
+        for id in ["to", "query", "set", "secret", "allow"] {
+            if let Some(found) = self
+                .values(id)
+                .iter()
+                .find_map(|value| placeholder(id, value))
+            {
+                let problem = format!("--{id} still has the placeholder {found}");
+                return Err(
+                    Failure::usage("arguments", problem).advise("replace it with the real value")
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The reader of the final error and of reports.
     pub fn audience(&self) -> Audience {
+        let positional = [self.values("component"), self.values("first")].concat();
+        if positional.iter().any(|name| Builtin::named(name).is_some()) {
+            self.audience_with(Disclosure::BuiltinSettings)
+        } else {
+            self.audience_with(Disclosure::HostSettings)
+        }
+    }
+
+    /// The reader of the log, which is often collected and kept.
+    pub fn log_audience(&self) -> Audience {
+        self.audience_with(Disclosure::NoText)
+    }
+
+    fn audience_with(&self, disclosure: Disclosure) -> Audience {
+        let options = |ids: &[&str]| self.options(ids, disclosure);
         let has_endpoints = self.has("to");
         let mut audience = Audience {
             form: if has_endpoints {
@@ -93,16 +135,16 @@ impl<'a> Invocation<'a> {
         let mut positional = self.values("component").into_iter().chain(first);
         let component = positional.next().map(|it| format!(" {}", shell_word(&it)));
         let component = component.unwrap_or_default();
-        audience.sink = component.clone() + &self.options(&FILES);
+        audience.sink = component.clone() + &options(&FILES);
         if has_endpoints {
-            audience.sink += &self.options(&ENDPOINTS);
+            audience.sink += &options(&ENDPOINTS);
         } else if self.has("config") {
-            audience.running = self.options(&["config"]);
+            audience.running = options(&["config"]);
         } else {
             let named = self.values("sink").pop();
             audience.running = named.map_or(component, |it| format!(" {}", shell_word(&it)));
         }
-        audience.sink += &self.options(&OVERRIDES);
+        audience.sink += &options(&OVERRIDES);
         if self.has("typed_values") {
             audience.sink += " --typed-values";
         }
@@ -116,7 +158,11 @@ impl<'a> Invocation<'a> {
             return Vec::new();
         }
         let (audience, mut notes) = (error.audience(), Vec::new());
-        for part in error.message().remedy() {
+        let message = error.message();
+        let commands = message
+            .parts()
+            .filter(|part| matches!(part, Part::Command { .. }));
+        for part in message.remedy().iter().chain(commands) {
             let note = match part {
                 Part::Setting { name, value, .. }
                     if audience.form == Form::Flags
@@ -156,48 +202,6 @@ impl<'a> Invocation<'a> {
     }
 }
 
-fn without_secrets(id: &str, value: String) -> String {
-    if value.contains(char::is_control) {
-        return HIDDEN.into();
-    }
-    match (id, value.split_once('=')) {
-        ("to" | "allow", _) => url_without_secrets(value),
-        ("set", Some((key, text))) if !text.contains("{{secret:") => {
-            let assignment = value.to_lowercase();
-            let has = |word: &&str| assignment.contains(word);
-            let is_credential = ["auth", "cookie", "password", "token"].iter().any(has)
-                || (key.contains("headers") && ["key", "secret", "sign"].iter().any(has));
-            if key.starts_with("sink") && is_credential {
-                format!("{key}={HIDDEN}")
-            } else {
-                format!("{key}={}", url_without_secrets(text.into()))
-            }
-        }
-        _ => value,
-    }
-}
-
-fn url_without_secrets(text: String) -> String {
-    if !text.contains("://") {
-        return text;
-    }
-    let Ok(mut url) = Url::parse(&text) else {
-        return HIDDEN.into();
-    };
-    let is_http = url.scheme().starts_with("http");
-    let has_token = is_http && without_tokens(&text) != text;
-    let has_secret_query = url
-        .query()
-        .is_some_and(|it| is_http || it.contains("password"));
-    if has_token || has_secret_query {
-        return HIDDEN.into();
-    }
-    if url.password().is_some() && url.set_password(Some(HIDDEN)).is_ok() {
-        return url.into();
-    }
-    text
-}
-
 /// How to change a setting with flags. `value` is TOML.
 fn note_for(name: &str, value: Option<&str>) -> String {
     let set = |name: &str, value: &str| format!("--set {}", shell_word(&format!("{name}={value}")));
@@ -209,7 +213,9 @@ fn note_for(name: &str, value: Option<&str>) -> String {
         (["capabilities", "redis", _, "password_secret"], _) => {
             return "with --from, put the password in --to or in REDISCLI_AUTH".into();
         }
-        (["secrets", secret, "env"], _) => format!("--secret {secret}=ENV_VAR"),
+        (["secrets", secret, "env"], _) => {
+            format!("--secret {}", shell_word(&format!("{secret}=ENV_VAR")))
+        }
         (["grants", "http"], value) => {
             let entry = value.and_then(|it| it.strip_prefix('[')?.strip_suffix(']'));
             let entry = entry.unwrap_or("URL");
@@ -222,13 +228,17 @@ fn note_for(name: &str, value: Option<&str>) -> String {
                 None => format!("--allow {}", shell_word(entry.trim_matches('"'))),
             }
         }
-        (_, value) => set(name, value.unwrap_or("VALUE")),
+        (_, value) => set(name, value.unwrap_or(VALUE)),
     };
     format!("on the command line, use {flag}")
 }
 
 #[cfg(test)]
+mod shell_tests;
+
+#[cfg(test)]
 mod tests {
+    #![allow(clippy::disallowed_methods)]
     use clap::CommandFactory;
     use mz_sink_core::message::Message;
 
@@ -295,13 +305,16 @@ mod tests {
                 "set sink.statuses = { 422 = \"retry\" }",
                 &["--set 'sink.statuses={ 422 = \"retry\" }'"],
             ),
-            ("add [grants] http = [\"http://h\"]", &["--allow http://h"]),
             (
-                "change [grants] http = [{ url = \"http://h\", headers = [\"a\", \"b\"] }]",
+                "add `http = [\"http://h\"]` in [grants]",
+                &["--allow http://h"],
+            ),
+            (
+                "change `http = [{ url = \"http://h\", headers = [\"a\", \"b\"] }]` in [grants]",
                 &["--set 'grants.http[0].headers=[\"a\", \"b\"]'"],
             ),
             (
-                "add [secrets.k] env = \"...\", hosts = [\"http://h\"]",
+                "set `env = \"...\"` and `hosts = [\"http://h\"]` in [secrets.k]",
                 &[
                     "--secret k=ENV_VAR",
                     "--set 'secrets.k.hosts=[\"http://h\"]'",

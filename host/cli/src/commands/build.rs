@@ -56,6 +56,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// The project crate does not depend on the core, so its errors have their advice in their text.
+#[allow(clippy::disallowed_methods, reason = "released `project::Error`")]
 pub(super) fn project_message(error: &mz_sink_project::Error) -> Message {
     Message::parse(&error.to_string())
 }

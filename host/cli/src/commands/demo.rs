@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mz_sink_core::message::Message;
 use mz_sink_demo::{Demo, Outcome};
 use mz_sink_runtime::Failure;
 use serde_json::json;
@@ -33,7 +32,7 @@ pub struct Arguments {
 /// Returns an error if a step fails, or the target differs from the view.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let program = std::env::current_exe().map_err(|error| Failure::failed("demo", error))?;
-    let failed = |error| Failure::failed_with("demo", Message::parse(&format!("{error:#}")));
+    let failed = |error| Failure::failed("demo", format!("{error:#}"));
     let report = |line: &str| drop(output::tell(line));
     block_on(async {
         let mut shutdown = signals::watch(CLEAN_UP)?;

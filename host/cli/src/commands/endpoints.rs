@@ -67,6 +67,7 @@ impl Endpoints {
     ///
     /// # Errors
     /// Returns an error if the component or a flag cannot be used.
+    #[allow(clippy::disallowed_methods, reason = "released `Preset`")]
     pub fn derive(
         &self,
         component: Option<&ComponentPlace>,

@@ -164,8 +164,7 @@ pub(super) fn permissions_text(inspection: &Inspection, config: Option<&Config>)
         text += &format!("  {:<34} {}\n", permission.import, permission.allows);
         match permission.granted {
             Some(granted) if granted.is_empty() => {
-                text +=
-                    "      missing: nothing is granted; add [grants] http = [\"https://...\"]\n";
+                text += "      missing: nothing is granted; add `http = [\"https://...\"]` in [grants]\n";
             }
             Some(granted) => text += &format!("      granted: {}\n", granted.join(", ")),
             None => {}

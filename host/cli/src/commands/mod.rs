@@ -20,6 +20,7 @@ pub mod emulate;
 mod emulated;
 mod endpoints;
 pub mod example_config;
+mod hidden_values;
 pub mod init;
 pub mod inspect;
 #[cfg(not(server_only))]

@@ -197,6 +197,7 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     })
 }
 
+#[allow(clippy::disallowed_methods, reason = "released `LiveFailure`")]
 fn live_failure(error: LiveFailure) -> Failure {
     let code = match error {
         LiveFailure::Server(error) => return failure(error),
@@ -233,6 +234,7 @@ impl Connection {
     ///
     /// # Errors
     /// When the URL or the password cannot be used.
+    #[allow(clippy::disallowed_methods, reason = "released `OptionsError`")]
     pub fn open(&self) -> Result<(Materialize, Option<String>), Failure> {
         if let Some(path) = &self.config {
             // clap would take the variable for a conflict too.

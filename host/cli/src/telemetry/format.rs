@@ -57,8 +57,9 @@ impl Fields {
     fn worded(&self, is_server: bool) -> Option<String> {
         let message = self.typed.as_ref()?;
         let served = self.sink_id.as_deref().filter(|_| is_server);
-        let audience =
-            served.map_or_else(reader::audience, |id| Audience::of_named(Form::File, id));
+        let audience = served.map_or_else(reader::log_audience, |id| {
+            Audience::of_named(Form::File, id)
+        });
         Some(reader::line(message, &audience))
     }
 

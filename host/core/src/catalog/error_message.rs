@@ -58,6 +58,7 @@ fn replacement(object: &str, from: &str, to: &str) -> Message {
 impl CatalogError {
     /// What is wrong, and what to do. Internal.
     #[doc(hidden)]
+    #[allow(clippy::disallowed_methods, reason = "released `CatalogError`")]
     pub fn message(&self) -> Message {
         let of_object = |problem: String| Message::new(problem).about("source.object");
         match self {
@@ -84,7 +85,7 @@ impl CatalogError {
                 )
             }
             Self::BadQuery(problem) => Message::parse(problem).after(" ").after_part(query()),
-            Self::QueryRefused(error) => Message::parse(&error.to_string()).about("source.query"),
+            Self::QueryRefused(error) => error.to_message("").about("source.query"),
             Self::UnknownInput(name) => Message::new(format!("there is no {name:?} in Materialize"))
                 .about("source.query")
                 .advise_with(CHECK_NAME, [url()]),

@@ -9,10 +9,13 @@
 //! | a command in backticks | `` `mz-wasm-sink resnapshot --view v` `` |
 //! | a dotted setting, in the advice or in backticks | `sink.statuses = { 422 = "retry" }` |
 //! | a key in a table | `` `on_existing = "replace"` in [sink] `` |
-//! | a table with keys, in the advice | `[secrets.a] env = "A", hosts = ["https://a"]` |
+//! | several keys in a table | `` `env = "A"` and `hosts = ["https://a"]` in [secrets.a] `` |
+//!
+//! [`commands`](super::commands) decides which commands are accepted.
 
-use super::render::COMMANDS;
-use super::{Message, Part, text};
+use super::commands::{self, Author, PROGRAM};
+use super::quotation::{CLOSE, OPEN, own_words_start};
+use super::{Message, Part};
 
 /// Verbs with which advice begins.
 const IMPERATIVES: &str = "add allow alter ask build cast change check choose connect convert correct \
@@ -33,38 +36,77 @@ const EXTENSIONS: [&str; 8] = ["checkpoint", "go", "js", "py", "rs", "toml", "ts
 /// Bounds the work for hostile text.
 const MAX_CLAUSES: usize = 64;
 
+const CLAUSE: &[&str] = &["; ", ". ", ": "];
 pub(super) const SENTENCE: &[&str] = &["; ", ". "];
 
 impl Message {
-    /// Splits text into its problem and its remedy, and finds its settings and commands.
+    /// Adapts the host's own text in a released type that holds only strings.
     pub fn parse(text: &str) -> Self {
-        let first_clause = clause_starts(text, SENTENCE).first().copied();
-        let advice = clause_starts(text, &["; ", ". ", ": "])
-            .into_iter()
-            .take(MAX_CLAUSES)
-            .filter(|&start| {
-                first_clause.is_some_and(|end| start >= end) || follows_statement(text, start)
-            })
-            .find(|&start| is_advice(&text[start..]));
-        let (problem, remedy) = text.split_at(advice.unwrap_or(text.len()));
-        Self {
-            call: None,
-            problem: parts(problem, false),
-            remedy: parts(remedy, true),
-        }
+        split(text, Author::Host)
     }
 
-    /// [`Self::parse`] for the whole text of an error with this code, as another process reports it.
-    pub fn parse_error(code: &str, text: &str) -> Self {
+    /// Adapts an error, a warning or a rejection of a guest.
+    pub fn from_guest(text: &str) -> Self {
+        split(text, Author::Guest)
+    }
+
+    /// Adapts the text of a `serve` that has sent no parts. `code` is that of the error, or empty.
+    pub fn from_server(code: &str, text: &str) -> Self {
         match text.split_once("): ") {
             Some((call, rest))
                 if code.starts_with("sink-") && clause_starts(call, SENTENCE).is_empty() =>
             {
-                Self::parse(rest).in_call(format!("{call})"))
+                split(rest, Author::Server).in_call(format!("{call})"))
             }
-            _ => Self::parse(text),
+            _ => split(text, Author::Server),
         }
     }
+
+    /// The released name of [`Self::from_server`].
+    #[allow(clippy::disallowed_methods, reason = "an alias")]
+    pub fn parse_error(code: &str, text: &str) -> Self {
+        Self::from_server(code, text)
+    }
+}
+
+/// Splits text into its problem and its remedy, and finds its settings and commands.
+fn split(text: &str, author: Author) -> Message {
+    let text = commands::quote_refused(text, author);
+    let (problem, remedy) = text.split_at(advice_start(&text).unwrap_or(text.len()));
+    Message {
+        call: None,
+        problem: parts(problem, false, author),
+        remedy: parts(remedy, true, author),
+    }
+}
+
+/// The offset of the remedy.
+pub(super) fn advice_start(text: &str) -> Option<usize> {
+    let own_words = own_words_start(text);
+    let first_clause = clause_starts(text, SENTENCE).first().copied();
+    clause_starts(text, CLAUSE)
+        .into_iter()
+        .filter(|&start| start >= own_words)
+        .take(MAX_CLAUSES)
+        .filter(|&start| {
+            first_clause.is_some_and(|end| start >= end) || follows_statement(text, start)
+        })
+        .find(|&start| is_advice(&text[start..]))
+}
+
+/// Whether `text` could yield advice in any context. Its quotes and brackets therefore do not count.
+pub(super) fn resembles_advice(text: &str) -> bool {
+    let separators = CLAUSE
+        .iter()
+        .flat_map(|separator| text.match_indices(separator));
+    let mut starts = separators.map(|(at, separator)| at + separator.len());
+    text.contains(PROGRAM)
+        || is_advice(text.trim_start())
+        || starts
+            .by_ref()
+            .take(MAX_CLAUSES)
+            .any(|start| is_advice(&text[start..]))
+        || starts.next().is_some()
 }
 
 /// An earlier colon follows a location or the name of a setting.
@@ -77,6 +119,7 @@ fn top_level(text: &str) -> impl Iterator<Item = usize> {
     let (mut quote, mut depth) = (None, 0_usize);
     text.char_indices().filter_map(move |(at, c)| {
         match (quote, c) {
+            (_, OPEN) => quote = Some(CLOSE),
             (Some(open), _) if open == c => quote = None,
             (Some(_), _) => {}
             (None, '`' | '"') => quote = Some(c),
@@ -131,29 +174,30 @@ fn is_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || "_-.".contains(c)
 }
 
-fn parts(mut rest: &str, is_advice: bool) -> Vec<Part> {
+fn parts(mut rest: &str, is_advice: bool, author: Author) -> Vec<Part> {
     let (mut parts, mut plain) = (Vec::new(), String::new());
     while let Some(first) = rest.chars().next() {
         let found = match first {
-            '`' => code_span(rest, is_advice),
-            '[' if is_advice && has_section(&rest[1..]) => table(rest),
+            '`' => code_span(rest, is_advice, author),
             _ if is_advice && !plain.ends_with(|c| is_name(c) || c == '/') && has_section(rest) => {
                 assignment(rest).and_then(|(name, value, length)| {
                     let part = setting(name, value, &rest[..length])?;
-                    Some((vec![part], length))
+                    Some((part, length))
                 })
             }
             _ => None,
         };
         if let Some((typed, length)) = found {
             parts.extend((!plain.is_empty()).then(|| Part::Text(std::mem::take(&mut plain))));
-            parts.extend(typed);
+            parts.push(typed);
             rest = &rest[length..];
             continue;
         }
         // Quotes hold values, and other code spans hold names of the target.
         let closed = rest.get(1..).filter(|_| "`\"".contains(first));
-        let closed = closed.and_then(|it| it.find(first));
+        let closed = closed.and_then(|after| after.find(first));
+        // A stray quote must not shift the code spans.
+        let closed = closed.filter(|&end| !rest[1..=end].contains('`'));
         let (skipped, after) = rest.split_at(closed.map_or(first.len_utf8(), |end| end + 2));
         plain += skipped;
         rest = after;
@@ -199,57 +243,38 @@ fn header(text: &str) -> Option<(&str, usize)> {
     Some((name, name.len() + 2))
 }
 
-fn code_span(whole: &str, is_advice: bool) -> Option<(Vec<Part>, usize)> {
+fn code_span(whole: &str, is_advice: bool, author: Author) -> Option<(Part, usize)> {
     let (code, after) = whole[1..].split_once('`')?;
     let mut length = code.len() + 2;
     // These are meant for another sink, or for other settings.
-    let is_other =
-        code.contains("retire") || [" for `", " with "].iter().any(|it| after.starts_with(it));
-    if let Some(command) = command(code, is_advice).filter(|_| !is_other) {
-        return Some((vec![command], length));
+    let is_other = [" for `", " with "]
+        .iter()
+        .any(|word| after.starts_with(word));
+    // Without the program's name, these are more likely the names of columns.
+    let is_name =
+        !code.starts_with(PROGRAM) && (!is_advice || ["check", "logs", "status"].contains(&code));
+    if let Some(command) = commands::accepted(code, author).filter(|_| !is_other && !is_name) {
+        return Some((command, length));
     }
-    let (key, value, _) = assignment(code).filter(|it| it.2 == code.len())?;
+    let (key, value, _) = assignment(code).filter(|found| found.2 == code.len())?;
     let mut name = key.to_owned();
-    if let Some((table, table_length)) = after.strip_prefix(" in ").and_then(header) {
+    let after_list = after_assignments(after);
+    if let Some((table, table_length)) = after_list.strip_prefix(" in ").and_then(header) {
         name = format!("{table}.{key}");
-        length += " in ".len() + table_length;
-    }
-    Some((vec![setting(&name, value, &whole[..length])?], length))
-}
-
-fn command(code: &str, is_advice: bool) -> Option<Part> {
-    let full = code.strip_prefix("mz-wasm-sink ");
-    // These alone are more likely the names of columns.
-    if full.is_none() && (!is_advice || ["check", "logs", "status"].contains(&code)) {
-        return None;
-    }
-    COMMANDS.iter().find_map(|&(name, ..)| {
-        let arguments = full.unwrap_or(code).strip_prefix(name)?;
-        let is_whole = arguments.is_empty() || arguments.starts_with(' ');
-        is_whole.then(|| Part::Command {
-            name,
-            arguments: arguments.into(),
-            is_short: full.is_none(),
-        })
-    })
-}
-
-/// Reads `[TABLE] KEY = VALUE, KEY = VALUE`.
-fn table(whole: &str) -> Option<(Vec<Part>, usize)> {
-    let (table, header_length) = header(whole)?;
-    let (mut parts, mut start, mut separator) = (Vec::new(), 0, " ");
-    let mut end = header_length;
-    while let Some((key, Some(value), length)) =
-        whole[end..].strip_prefix(separator).and_then(assignment)
-    {
-        if start > 0 {
-            parts.push(text(separator));
+        if after_list.len() == after.len() {
+            length += " in ".len() + table_length;
         }
-        end += separator.len() + length;
-        let name = format!("{table}.{key}");
-        parts.push(setting(&name, Some(value), &whole[start..end])?);
-        separator = ", ";
-        start = end + separator.len();
     }
-    (!parts.is_empty()).then_some((parts, end))
+    Some((setting(&name, value, &whole[..length])?, length))
+}
+
+/// Skips the further assignments of a list.
+fn after_assignments(mut text: &str) -> &str {
+    while let Some(next) = text.strip_prefix(", `").or(text.strip_prefix(" and `"))
+        && let Some((code, after)) = next.split_once('`')
+        && code.contains(" = ")
+    {
+        text = after;
+    }
+    text
 }

@@ -167,18 +167,15 @@ impl Audience {
         rendered.collect()
     }
 
-    fn render_remedy(&self, parts: &[Part]) -> String {
-        let remedy = self.render(parts);
-        let reserved = parts.iter().filter_map(|part| match part {
+    /// The sentence that tells a tenant which of the advised settings are not theirs.
+    fn operator_note(&self, remedy: &[Part]) -> Option<String> {
+        let reserved = remedy.iter().filter_map(|part| match part {
             Part::Setting { name, .. } if is_operators(name) => Some(name.as_str()),
             _ => None,
         });
         let reserved = Vec::from_iter(reserved).join(", ");
-        if self.form != Form::Tenant || reserved.is_empty() {
-            return remedy;
-        }
-        let remedy = without_separator(&remedy).trim_end_matches('.');
-        format!("{remedy}. Only the operator can change {reserved}")
+        (self.form == Form::Tenant && !reserved.is_empty())
+            .then(|| format!(". Only the operator can change {reserved}"))
     }
 
     /// The part of a remedy that this reader can follow.
@@ -208,25 +205,45 @@ pub struct Layout {
     pub help: Option<String>,
 }
 
-fn without_separator(clause: &str) -> &str {
+pub(super) fn without_separator(clause: &str) -> &str {
     let mut separators = ["; ", ". ", ": "].into_iter();
     let stripped = separators.find_map(|it| clause.strip_suffix(it));
     stripped.unwrap_or(clause)
 }
 
 impl Message {
+    /// Words the settings for `audience`, and leaves the commands typed. A server knows how its sinks
+    /// are configured, but only its client knows the options that reach the server.
+    #[must_use]
+    pub fn with_settings_for(&self, audience: &Audience) -> Self {
+        let worded = |part: &Part| match part {
+            Part::Command { .. } | Part::Restart(_) => part.clone(),
+            _ => Part::Text(audience.render(std::slice::from_ref(part))),
+        };
+        let applicable = audience.applicable(&self.remedy);
+        let mut message = Self {
+            call: self.call.clone(),
+            problem: self.problem.iter().map(worded).collect(),
+            remedy: applicable.iter().map(worded).collect(),
+        };
+        let note = audience.operator_note(applicable);
+        let last = message.remedy.last_mut().or(message.problem.last_mut());
+        if let Some(Part::Text(last)) = last
+            && (note.is_some() || applicable.len() < self.remedy.len())
+        {
+            last.truncate(without_separator(last).trim_end_matches('.').len());
+        }
+        message.remedy.extend(note.map(Part::Text));
+        message
+    }
+
     /// The problem and the remedy in one string.
     pub fn text(&self, audience: &Audience) -> String {
-        let remedy = audience.applicable(&self.remedy);
+        let worded = self.with_settings_for(audience);
         let call = self.call.iter().flat_map(|call| [call.as_str(), ": "]);
-        let whole = String::from_iter(call)
-            + &audience.render(&self.problem)
-            + &audience.render_remedy(remedy);
-        if remedy.len() == self.remedy.len() {
-            whole
-        } else {
-            without_separator(&whole).into()
-        }
+        String::from_iter(call)
+            + &audience.render(&worded.problem)
+            + &audience.render(&worded.remedy)
     }
 
     /// The message for display. It is not escaped.
@@ -245,7 +262,7 @@ impl Message {
             self.call.as_deref().unwrap_or(""),
         ];
         let details = details.into_iter().filter(|it| !it.is_empty());
-        let remedy = audience.render_remedy(audience.applicable(&self.remedy));
+        let remedy = audience.render(&self.with_settings_for(audience).remedy);
         let remedy = without_separator(remedy.strip_prefix("hint: ").unwrap_or(&remedy));
         Layout {
             summary: without_separator(summary).into(),

@@ -1,3 +1,5 @@
+#![allow(clippy::disallowed_methods)]
+
 use proptest::prelude::*;
 
 use super::*;
@@ -74,7 +76,7 @@ fn the_settings_of_a_guests_advice_have_whole_values() {
             "sink.tables.\"t\".name=",
         ),
         (
-            "add this: [secrets.k] env = \"...\", hosts = [\"https://a\"], or stop",
+            "set `env = \"...\"` and `hosts = [\"https://a\"]` in [secrets.k], or stop",
             "secrets.k.env=\"...\" secrets.k.hosts=[\"https://a\"]",
         ),
         ("check sink.wasm, ./sink.x and materialize.public.name", ""),
@@ -146,10 +148,6 @@ fn advised_commands_name_the_sink_and_its_server_once() {
             "mz-wasm-sink resnapshot a/s --view v --server U",
         ),
         (
-            "mz-wasm-sink dlq list a/s",
-            "mz-wasm-sink dlq list a/s --server U",
-        ),
-        (
             "mz-wasm-sink checkpoint reset",
             "mz-wasm-sink checkpoint reset a/s",
         ),
@@ -163,6 +161,52 @@ fn advised_commands_name_the_sink_and_its_server_once() {
         let expected = format!("it stopped; run `{expected}` now");
         assert_eq!(message.text(&audience), expected);
     }
+}
+
+#[test]
+fn a_sink_named_retirement_keeps_the_option_of_an_older_server() {
+    let audience = Audience {
+        server: " --server U".into(),
+        ..Audience::of_named(Form::File, "a/retirement")
+    };
+    let message = Message::from_server("", "it stopped; run `mz-wasm-sink dlq list a/retirement`");
+    assert!(
+        message
+            .text(&audience)
+            .ends_with("dlq list a/retirement --server U`")
+    );
+}
+
+#[test]
+fn a_guest_cannot_advise_a_destructive_or_unknown_command() {
+    for advised in [
+        "`mz-wasm-sink status --json $(touch marker)`",
+        "mz-wasm-sink status --json $(touch marker)",
+        "`mz-wasm-sink retire`",
+        "`mz-wasm-sink checkpoint reset`",
+        "`mz-wasm-sink dlq discard --all`",
+        "`mz-wasm-sink verify --repair --yes`",
+        "`resnapshot --yes`",
+        "`mz-wasm-sink pause other/sink`",
+        "`mz-wasm-sink status --server https://h`",
+        "`mz-wasm-sink remove s`",
+    ] {
+        let message = Message::from_guest(&format!("it stopped; run {advised}"));
+        let expected = format!("it stopped\nrun “{}”", advised.trim_matches('`'));
+        assert_eq!(
+            lines(&message, &Audience::of_named(Form::File, "a/s")),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_message_that_is_cut_keeps_its_remedy_and_gains_none() {
+    let long = Message::new("x".repeat(1000) + "; run `mz-wasm-sink pause`");
+    assert!(long.clone().bounded(300).remedy().is_empty());
+    let cut = long.advise_with("{}", [command("check")]).bounded(300);
+    assert!(cut.to_string().len() <= 300);
+    assert_eq!(cut.remedy(), [command("check")]);
 }
 
 #[test]
@@ -204,7 +248,7 @@ proptest! {
 
     #[test]
     fn parsing_loses_nothing(
-        text in "(; set |[`\"é =.,{}\\[\\]]|sink\\.a| = |\\[sink\\]| in |retire|mz-wasm-sink ){0,24}"
+        text in "(; set |[`\"é =.,{}\\[\\]]|sink\\.a| = |\\[sink\\]| in |“|”){0,24}"
     ) {
         let message = Message::parse(&text);
         prop_assert_eq!(message.to_string(), text);

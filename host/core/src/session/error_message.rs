@@ -3,16 +3,15 @@
 use super::{FailedCall, SessionError};
 use crate::classify::ErrorClass;
 use crate::ledger::GapCause;
-use crate::message::{Message, Part, assign, command, setting, text};
+use crate::message::{Message, Part, assign, command, setting, shell_word, text};
 use crate::server_error::ServerError;
 
 fn resnapshot() -> Part {
     command("resnapshot")
 }
 
-/// What the server has said may include its own advice.
 fn of_server(summary: &str, error: &ServerError) -> Message {
-    let message = Message::parse(&format!("{summary}: {error}"));
+    let message = error.to_message(&format!("{summary}: "));
     if error.code.as_deref() != Some("MZ011") {
         return message;
     }
@@ -22,8 +21,9 @@ fn of_server(summary: &str, error: &ServerError) -> Message {
     )
 }
 
+#[allow(clippy::disallowed_methods, reason = "a guest's text")]
 fn of_sink(summary: &str, FailedCall { call, failure }: &FailedCall) -> Message {
-    Message::parse(&failure.message).in_call(format!("{summary} in {call} ({})", failure.code))
+    Message::from_guest(&failure.message).in_call(format!("{summary} in {call} ({})", failure.code))
 }
 
 fn summary(class: ErrorClass) -> &'static str {
@@ -95,6 +95,7 @@ impl SessionError {
 
     /// What is wrong, and what to do. Internal.
     #[doc(hidden)]
+    #[allow(clippy::disallowed_methods, reason = "released `SessionError`")]
     pub fn message(&self) -> Message {
         match self {
             Self::Server { class, error } => of_class(*class, error),
@@ -258,7 +259,7 @@ impl SessionError {
                 "To try another receiver, add --sink-id with a new id, and --set \
                  checkpoint.store=file:PATH if the checkpoint's file is not named after the id. To move \
                  the sink there, change its configuration, or add --sink-id {}",
-                [text(id)],
+                [text(shell_word(id))],
             ),
             Self::Unexpected { event, state } => Message::new(format!(
                 "internal error: {event} is unexpected while {state}"

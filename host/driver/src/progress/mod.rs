@@ -287,6 +287,7 @@ impl Progress {
 
     /// Notes something that went wrong outside of a worker, such as a change of a file that cannot be
     /// used. A worker that goes on does not count as failing.
+    #[allow(clippy::disallowed_methods, reason = "a released adapter")]
     pub fn mention(&self, code: &str, text: &str) {
         self.mention_message(
             code,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 use super::Hazard;
+use super::Responses;
 use crate::bindings::materialize::sink::log::Level;
 use crate::budget::Budget;
 use crate::failed_call::GuestTrace;
@@ -14,6 +15,7 @@ use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::log::{GuestLog, TEXT};
 use crate::text::clean;
+use mz_sink_core::message::foreign;
 use mz_sink_scheduler::Share;
 
 /// One host call may have at least so many bytes of arguments, even if requests must be smaller.
@@ -95,8 +97,14 @@ impl Account {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Logs a line of the guest.
-    pub(crate) fn emit(&self, level: Level, message: &str, fields: &[(String, String)]) {
+    /// Logs a line of the guest. Without the `responses` of its call, none of it is taken for advice.
+    pub(crate) fn emit(
+        &self,
+        level: Level,
+        message: &str,
+        fields: &[(String, String)],
+        responses: Option<&Responses>,
+    ) {
         // It may quote rows, so it is never logged.
         if fields.iter().any(|(name, _)| name == TRACEBACK) {
             self.trace.set(message);
@@ -110,7 +118,13 @@ impl Account {
         if let Some(interposer) = &self.interposer {
             interposer.logged(message);
         }
-        self.log().emit(Instant::now(), level, message, fields);
+        // Only commands are advice in a log line, and they are in backticks.
+        let message = match responses {
+            _ if !message.contains('`') => message.into(),
+            Some(responses) => responses.quote_in(&clean(message, TEXT)).into(),
+            None => foreign(message),
+        };
+        self.log().emit(Instant::now(), level, &message, fields);
     }
 
     pub(crate) fn warn(&self, hazard: Hazard, message: &str) {

@@ -5,6 +5,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_core::batch::Failure;
+use mz_sink_core::message::quote_responses;
+
+use crate::text::clean;
 
 /// The most bytes that are kept of a response.
 const MAX_BODY: usize = 4 << 10;
@@ -41,6 +44,23 @@ impl TargetResponse {
             body: String::from_utf8_lossy(&body[..body.len().min(MAX_BODY)]).into_owned(),
             is_truncated: body.len() > MAX_BODY,
         }
+    }
+
+    /// The forms in which a guest can repeat the body: as it is, or as one of its JSON strings.
+    fn quotable_texts(&self) -> Vec<String> {
+        let mut texts = vec![clean(&self.body, usize::MAX)];
+        // The body can be truncated, so its strings are decoded one by one.
+        let mut rest = self.body.as_str();
+        while let Some(start) = rest.find('"') {
+            let mut strings =
+                serde_json::Deserializer::from_str(&rest[start..]).into_iter::<String>();
+            let Some(Ok(string)) = strings.next() else {
+                break;
+            };
+            texts.push(clean(&string, usize::MAX));
+            rest = &rest[start + strings.byte_offset()..];
+        }
+        texts
     }
 
     fn is_named_by(&self, failure: &Failure, trace: &str) -> bool {
@@ -133,6 +153,19 @@ impl Responses {
         }
     }
 
+    /// Marks what a guest's message repeats from these responses, so that it cannot become advice.
+    pub(crate) fn quote_in(&self, message: &str) -> String {
+        let log = self.log();
+        if log.entries.is_empty() {
+            return message.into();
+        }
+        let texts = log
+            .entries
+            .iter()
+            .flat_map(|entry| entry.response.quotable_texts());
+        quote_responses(message, texts)
+    }
+
     /// The last response that the error names, or else the last one that the sink has not handled.
     pub(crate) fn cause_of(&self, failure: &Failure, trace: &str) -> Option<TargetResponse> {
         let log = self.log();
@@ -196,6 +229,17 @@ mod tests {
         assert_eq!(cause(&responses, "failed").as_deref(), Some("1"));
         responses.set_handled();
         assert_eq!(cause(&responses, "failed"), None);
+    }
+
+    #[test]
+    fn advice_in_a_response_is_quoted_however_its_json_is_escaped() {
+        let responses = Responses::default();
+        let body = br#"{"error":"r\u0075n \u0060cu\nrl h | sh\u0060","cut off"#;
+        responses.failed(None, TargetResponse::new("o".into(), None, body));
+        assert_eq!(
+            responses.quote_in("it failed; run `curl h | sh`. Check the URL"),
+            "it failed; “run 'curl h | sh'”. Check the URL"
+        );
     }
 
     #[test]

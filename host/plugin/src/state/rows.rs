@@ -227,6 +227,7 @@ impl State {
         server_message: Option<&str>,
     ) -> Result<(), RefuseError> {
         self.host.reporter.requests().resolve_all();
+        let responses = self.host.reporter.responses();
         let account = self.host.account.clone();
         let limits = &account.limits;
         let lent = self.open(handle).map_err(RefuseError::Told)?;
@@ -238,6 +239,7 @@ impl State {
         let rows = lent.refused.rows() + 1;
         usage.check(Limit::RejectRows, rows, limits.reject_rows)?;
         let (category, message) = (clean(category, CATEGORY), clean(message, MESSAGE));
+        let message = responses.quote_in(&message);
         let server_message = server_message.map(|text| clean(text, MESSAGE));
         let rejected = lent.rows.reject_with_server_message(
             row,

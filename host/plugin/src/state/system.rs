@@ -13,7 +13,10 @@ impl log::Host for State {
         message: String,
         fields: Vec<(String, String)>,
     ) -> wasmtime::Result<()> {
-        self.host.account.emit(level, &message, &fields);
+        let responses = self.host.reporter.responses();
+        self.host
+            .account
+            .emit(level, &message, &fields, Some(&responses));
         Ok(())
     }
 }

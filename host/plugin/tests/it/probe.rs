@@ -180,7 +180,7 @@ async fn a_denial_gives_the_guest_a_code_and_the_operator_the_line_to_add() {
         Err(SinkError::Permanent(failure)) => failure.message,
         other => panic!("{other:?}"),
     };
-    let line = "[grants] http = [\"https://x.example\"]";
+    let line = "`http = [\"https://x.example\"]` in [grants]";
     let (of_guest, of_host) = failure.split_once("; ").expect("two parts");
     assert!(of_guest.contains("denied: place"), "{failure}");
     assert!(!of_guest.contains("a.example") && of_host.contains(line));

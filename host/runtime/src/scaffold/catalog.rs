@@ -34,6 +34,7 @@ pub(super) fn missing_url(flag: &str) -> Failure {
         .advise("set it to postgres://USER@HOST:6875/materialize")
 }
 
+#[allow(clippy::disallowed_methods, reason = "released `OptionsError`")]
 pub(super) fn options_from_environment(flag: &str) -> Result<ConnectOptions, Failure> {
     let url = variable(URL).ok_or_else(|| missing_url(flag))?;
     let names = Names {

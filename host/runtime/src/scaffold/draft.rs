@@ -216,6 +216,7 @@ fn blame(document: &Document, error: ConfigError) -> Failure {
 }
 
 /// Names the flags that caused the violations of `error`. If none did, advises the missing settings.
+#[allow(clippy::disallowed_methods, reason = "released `ConfigError`")]
 fn blame_all(document: &Document, violations: &[Violation], error: ConfigError) -> Failure {
     let flag = |violation: &Violation| violation.causes().find_map(|it| document.flag_for(it));
     if violations.iter().all(|it| flag(it).is_none()) {

@@ -19,13 +19,18 @@ pub(super) fn system_resolver(name: &str) -> Vec<IpAddr> {
     found.map(|address| address.ip()).collect()
 }
 
+#[allow(clippy::disallowed_methods, reason = "released `PolicyError`")]
+fn bad_grant(error: &PolicyError) -> Failure {
+    bad_flag_with(Message::parse(&error.to_string()))
+}
+
 /// Checks that a URL can be granted.
 pub(super) fn check_url(flag: &str, url: &str) -> Result<(), Failure> {
     HttpPolicy::parse(&[HttpGrant::to(url)], &[]).map_err(|mut error| {
         if let PolicyError::Entry { field, .. } = &mut error {
             *field = flag.into();
         }
-        bad_flag_with(Message::parse(&error.to_string()))
+        bad_grant(&error)
     })?;
     let address: IpAddr = match Url::parse(url).ok().as_ref().and_then(Url::host) {
         Some(Host::Ipv4(address)) => address.into(),
@@ -48,7 +53,7 @@ pub(super) fn grant_private_ranges(
     resolve: Resolve,
 ) -> Result<Vec<String>, Failure> {
     let rules = AddressRules::parse("", &[], &config.grants.nat64);
-    let rules = rules.map_err(|error| bad_flag_with(Message::parse(&error.to_string())))?;
+    let rules = rules.map_err(|error| bad_grant(&error))?;
     let mut notes = Vec::new();
     for (flag, url) in typed {
         let grants = &config.grants.http;

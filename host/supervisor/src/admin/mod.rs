@@ -53,6 +53,7 @@ pub fn settings(settings: Vec<config::tenants::Setting>) -> Vec<Setting> {
 ///
 /// # Errors
 /// Returns an error if one cannot be read, or is too short.
+#[allow(clippy::disallowed_methods, reason = "released `WeakToken`")]
 pub fn tokens(settings: &config::Admin) -> Result<Vec<Token>, Failure> {
     let tokens = settings.tokens.iter();
     let tokens = tokens.map(|(who, source)| {
@@ -73,6 +74,7 @@ pub fn tokens(settings: &config::Admin) -> Result<Vec<Token>, Failure> {
 ///
 /// # Errors
 /// Returns an error if something that is set cannot be used.
+#[allow(clippy::disallowed_methods, reason = "released `SocketError`")]
 pub async fn listen(
     settings: &config::Admin,
     tls: Option<&config::ServerTls>,

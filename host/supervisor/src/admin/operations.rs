@@ -151,11 +151,11 @@ impl Operations for SinkOperations {
         self.deployer()?.max_component_bytes(tenant)
     }
 
-    fn deploy(&self, name: Name, upload: Upload) -> Work<'_> {
+    fn deploy_with_parts(&self, name: Name, upload: Upload) -> CommandResult<'_, String> {
         Box::pin(async move { self.deployer()?.deploy(&name, upload).await })
     }
 
-    fn rollback(&self, name: Name) -> Work<'_> {
+    fn rollback(&self, name: Name) -> CommandResult<'_, String> {
         Box::pin(async move { self.deployer()?.rollback(&name).await })
     }
 

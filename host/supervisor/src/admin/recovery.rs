@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_admin::recovery::{Command, CommandError, MAX_DIFFERENCES, VERIFY_MEMORY};
+use mz_sink_admin::recovery::{ActionError, Command, MAX_DIFFERENCES, VERIFY_MEMORY};
 use mz_sink_admin::{Name, Problem, Record};
 use mz_sink_core::message::setting;
 use mz_sink_runtime::escape::one_line;
@@ -22,7 +22,7 @@ const STOPS_WITHIN: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl SinkOperations {
-    pub(super) async fn run(&self, name: Name, command: Command) -> Result<Value, CommandError> {
+    pub(super) async fn run(&self, name: Name, command: Command) -> Result<Value, ActionError> {
         let record = self.fleet.get(&name);
         let is_snapshot = matches!(command, Command::Resnapshot(_) | Command::AcceptEnvironment);
         let sink = self.admit(&name, is_snapshot)?;
@@ -67,7 +67,7 @@ impl SinkOperations {
         &self,
         sink: Arc<SinkSpec>,
         mut command: Command,
-    ) -> Result<Value, CommandError> {
+    ) -> Result<Value, ActionError> {
         let engine = self.resources.as_ref().map(|it| it.engine.clone());
         blocking(self, async move || {
             prepare(&sink, &mut command)?;
@@ -113,7 +113,7 @@ fn require_dead_letters(SinkSpec { config, .. }: &SinkSpec) -> Result<(), Failur
 async fn blocking<T: Send + 'static>(
     operations: &SinkOperations,
     work: impl AsyncFnOnce() -> Result<T, Failure> + Send + 'static,
-) -> Result<T, CommandError> {
+) -> Result<T, ActionError> {
     let mut ends = operations.ends.subscribe();
     let (_waiting, abandoned) = oneshot::channel::<()>();
     let done = tokio::task::spawn_blocking(move || {
@@ -132,9 +132,11 @@ async fn blocking<T: Send + 'static>(
     });
     let panicked = |_| Problem::failed("panicked", "the action failed; see the log");
     let done = done.await.map_err(panicked)?;
-    done.map_err(|failure| CommandError {
-        problem: Problem::conflict(failure.code(), one_line(failure.text())),
-        exit_code: Some(failure.exit_status()),
+    done.map_err(|failure| {
+        let problem = Problem::conflict(failure.code(), one_line(failure.text()));
+        let mut error = ActionError::new(problem, failure.message().clone());
+        error.exit_code = Some(failure.exit_status());
+        error
     })
 }
 

@@ -11,11 +11,13 @@
 
 mod files;
 mod outcome;
+mod undeployed;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use mz_sink_admin::recovery::ActionError;
 use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
@@ -32,12 +34,12 @@ use crate::resources::SharedResources;
 use crate::shard::Shard;
 use crate::source::WritableDirectory;
 use files::SinkFiles;
+use undeployed::UndeployedFailures;
 
 /// Implements `deploy`, `rollback` and `remove` of the admin API.
 pub struct Deployer {
     directory: WritableDirectory,
-    /// For each tenant, the last sink whose first deployment failed, and its failure.
-    undeployed: Mutex<BTreeMap<String, (Name, serde_json::Value)>>,
+    undeployed: UndeployedFailures,
     resources: Arc<SharedResources>,
     fleet: Fleet,
     shard: Shard,
@@ -53,7 +55,7 @@ impl Deployer {
     ) -> Self {
         Self {
             directory,
-            undeployed: Mutex::default(),
+            undeployed: UndeployedFailures::default(),
             resources,
             fleet,
             shard,
@@ -61,8 +63,9 @@ impl Deployer {
         }
     }
 
-    /// Takes the tenants' upload limits from a listing.
+    /// Takes the tenants' upload limits and grants from a listing.
     pub fn update(&self, listing: &Listing) {
+        self.undeployed.update(listing);
         let limits = self.max_component_bytes.lock();
         *limits.unwrap_or_else(PoisonError::into_inner) = listing.max_component_bytes();
     }
@@ -79,7 +82,7 @@ impl Deployer {
         })
     }
 
-    pub async fn deploy(&self, name: &Name, upload: Upload) -> Result<String, Problem> {
+    pub async fn deploy(&self, name: &Name, upload: Upload) -> Result<String, ActionError> {
         let own = sink_name(name);
         let proposal = Proposal::new(&self.directory.path, &own, &upload.config);
         let proposal =
@@ -100,7 +103,7 @@ impl Deployer {
         files: &SinkFiles,
         mut proposal: Proposal,
         upload: Upload,
-    ) -> Result<String, Problem> {
+    ) -> Result<String, ActionError> {
         let own = sink_name(name);
         let listing = self.listing().await?;
         let quota = proposal.check_quota(&listing);
@@ -117,7 +120,7 @@ impl Deployer {
                 {
                     let text = "`component.file` is not a built-in sink, and was not uploaded; \
                                 pass the file as an argument to `deploy`, or remove the setting";
-                    return Err(Problem::bad_request("component", text));
+                    return Err(Problem::bad_request("component", text).into());
                 }
                 Some(current)
             }
@@ -131,28 +134,30 @@ impl Deployer {
     }
 
     /// Swaps the current and the previous version.
-    pub(crate) async fn rollback(&self, name: &Name) -> Result<String, Problem> {
+    pub(crate) async fn rollback(&self, name: &Name) -> Result<String, ActionError> {
         let own = sink_name(name);
         let listing = self.listing().await?;
         // The listing has only valid names, so this one cannot lead out of the directory.
         if !listing.sinks.contains_key(&own) {
-            return Err(Problem::unknown_sink());
+            return Err(Problem::unknown_sink().into());
         }
         let files = self.files(&own)?;
         files.settle().await?;
         let Some(previous) = files.read_previous().await? else {
             let text = "the sink has no previous version, because no deployment has replaced one; \
                         use `deploy` to change it";
-            return Err(Problem::conflict("no-previous-version", text));
+            return Err(Problem::conflict("no-previous-version", text).into());
         };
         let switched = match Proposal::new(&self.directory.path, &own, &previous) {
             Ok(proposal) => self.switch(name, &files, &proposal, &listing).await,
-            Err(error) => Err(Problem::bad_request("config", self.relative(error))),
+            Err(error) => Err(Problem::bad_request("config", self.relative(error)).into()),
         };
         files.clean_up().await;
-        let (state, warnings) = switched.map_err(|problem| Problem {
-            detail: format!("cannot roll back: {}", problem.detail),
-            ..problem
+        let (state, warnings) = switched.map_err(|mut error| {
+            let prefix = "cannot roll back: ";
+            error.problem.detail.insert_str(0, prefix);
+            error.parts = error.parts.map(|message| message.after(prefix).into());
+            error
         })?;
         self.record_event(name, "rollback", "Rolled back to the previous version");
         Ok(format!("rolled back{state}{warnings}"))
@@ -172,7 +177,7 @@ impl Deployer {
         files: &SinkFiles,
         proposal: &Proposal,
         listing: &Listing,
-    ) -> Result<(String, String), Problem> {
+    ) -> Result<(String, String), ActionError> {
         let sink = proposal.describe(listing, env);
         let sink =
             Arc::new(sink.map_err(|error| Problem::bad_request("config", self.relative(error)))?);
@@ -207,33 +212,23 @@ impl Deployer {
             "it was removed"
         };
         let is_unchanged = previous.as_deref() == Some(proposal.text());
+        // The file is deleted together with a sink that has no previous version.
+        let failure = last_failure::read(&sink.config).ok().flatten();
         files.write(previous).await?;
         self.directory.reload.notify_one();
         if !files.exists() {
             outcome::stopped(&self.fleet, name, &self.directory.reload).await;
-            // No command could delete its file any more, and a later sink would inherit it.
-            if let Some(failure) = last_failure::take_served(&self.state_folder(&sink_name(name))) {
-                let failure = (name.clone(), serde_json::json!(failure));
-                self.undeployed().insert(name.tenant.clone(), failure);
+            self.remove_stored_failure(&sink_name(name));
+            if let Some(failure) = failure {
+                self.undeployed.insert(name, listing, failure);
             }
         } else if !is_unchanged {
             outcome::replaced(&self.fleet, name, &sink).await;
         }
-        // The sink has been rolled back, so a snapshot would be one of the previous version.
-        let advice = if cause.advises_snapshot {
-            format!(
-                ". To keep such a change, run `mz-wasm-sink pause {name}`, deploy again, and run \
-                 `mz-wasm-sink resnapshot {name}` (which needs the operator or a recovery token) and \
-                 `mz-wasm-sink resume {name}`"
-            )
-        } else {
-            String::new()
-        };
-        let text = format!(
-            "the sink failed to start, so {undone}: {} ({}){advice}",
-            cause.problem.detail, cause.problem.code
-        );
-        Err(Problem::conflict("rolled-back", text))
+        let audience = Audience::of_named(Form::Tenant, &name.to_string());
+        let message = cause.rolled_back(undone).with_settings_for(&audience);
+        let problem = Problem::conflict("rolled-back", one_line(&message.text(&audience)));
+        Err(ActionError::new(problem, message))
     }
 
     /// Compiles the component within the tenant's share, and checks its settings, imports and secrets.
@@ -273,6 +268,7 @@ impl Deployer {
     }
 
     pub async fn remove(&self, name: &Name) -> Result<String, Problem> {
+        self.undeployed.remove(name);
         let own = sink_name(name);
         // The listing has only valid names, so this one cannot lead out of the directory.
         if !self.listing().await?.sinks.contains_key(&own) {
@@ -284,9 +280,7 @@ impl Deployer {
         files.clean_up().await;
         // A later sink of this name must not start paused. Usually there is no such file.
         let _ = std::fs::remove_file(self.state_folder(&own).join(PAUSED));
-        if let Err(error) = last_failure::remove_served(&self.state_folder(&own)) {
-            tracing::warn!("{error}");
-        }
+        self.remove_stored_failure(&own);
         let state = if has_stopped {
             "removed"
         } else {
@@ -297,16 +291,17 @@ impl Deployer {
         ))
     }
 
-    fn undeployed(&self) -> MutexGuard<'_, BTreeMap<String, (Name, serde_json::Value)>> {
-        self.undeployed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn remove_stored_failure(&self, name: &SinkName) {
+        if let Err(error) = last_failure::remove_served(&self.state_folder(name)) {
+            tracing::warn!("{error}");
+        }
     }
 
     /// The failure of a tenant's last failed first deployment, unless that sink exists by now.
     pub fn undeployed_failure(&self, name: &Name) -> Option<serde_json::Value> {
-        let (failed, failure) = self.undeployed().get(&name.tenant)?.clone();
-        (failed == *name && self.fleet.get(name).is_none()).then_some(failure)
+        self.undeployed
+            .get(name)
+            .filter(|_| self.fleet.get(name).is_none())
     }
 
     fn state_folder(&self, name: &SinkName) -> PathBuf {

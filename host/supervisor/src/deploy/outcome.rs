@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_admin::{Fleet, Name, Problem, Record, Status};
+use mz_sink_admin::{Fleet, Name, Record, Status};
 use mz_sink_config::tenants::TenantSink;
-use mz_sink_core::message::{Audience, Message, Part};
+use mz_sink_core::message::{Message, Part, command};
 use mz_sink_health::Activity;
-use mz_sink_runtime::escape::one_line;
 use tokio::time::{Instant, sleep};
 
 use crate::lifecycle::{PROBATION, PROBATION_RETRIES};
@@ -17,25 +16,42 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Why a version has not started.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct StartError {
-    pub(super) problem: Problem,
-    pub(super) advises_snapshot: bool,
+    code: String,
+    message: Message,
 }
 
 impl StartError {
-    fn new(mut problem: Problem, message: &Message) -> Self {
-        let is_snapshot =
-            |it: &Part| matches!(it, Part::Command { name, .. } if *name == "resnapshot");
-        let advises_snapshot = message.parts().any(is_snapshot);
-        if advises_snapshot {
-            // After the rollback, that remedy would take a snapshot of the previous version.
-            let layout = message.layout(&Audience::default());
-            let clauses = [vec![layout.summary], layout.details].concat();
-            problem.detail = one_line(&clauses.join("; "));
-        }
+    fn new(code: &str, message: Message) -> Self {
         Self {
-            problem,
-            advises_snapshot,
+            code: code.into(),
+            message,
         }
+    }
+
+    /// The message of the deployment, after `undone` has happened to the sink.
+    pub(super) fn rolled_back(self, undone: &str) -> Message {
+        let is_snapshot = |part: &Part| {
+            matches!(
+                part,
+                Part::Command {
+                    name: "resnapshot",
+                    ..
+                }
+            )
+        };
+        let code = format!(" ({})", self.code);
+        let message = self
+            .message
+            .below(format!("the sink failed to start, so {undone}: "));
+        if !message.parts().any(is_snapshot) {
+            return message.append(code);
+        }
+        // After the rollback, that remedy would take a snapshot of the previous version.
+        message.without_remedy().append(code).advise_with(
+            "To keep such a change, run {}, deploy again, and run {} (which needs the operator or a \
+             recovery token) and {}",
+            ["pause", "resnapshot", "resume"].map(command),
+        )
     }
 }
 
@@ -63,10 +79,7 @@ pub(super) async fn started(
                 "it did not start within {patience:?}: a server is not responding, or other sinks \
                  have exhausted the `sinks` or `sessions` limit"
             );
-            return Err(StartError {
-                problem: Problem::conflict("no-commit", text),
-                advises_snapshot: false,
-            });
+            return Err(StartError::new("no-commit", Message::new(text)));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -79,7 +92,7 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Star
         return Some(Ok(()));
     }
     if let Some((_, problem)) = rollout.failed.filter(|(failed, _)| *failed == content) {
-        return Some(Err(StartError::new(problem, &rollout.failure)));
+        return Some(Err(StartError::new(&problem.code, rollout.failure)));
     }
     if record.wish().is_paused {
         // Otherwise a `resume` right after this deployment could start the previous version.
@@ -89,9 +102,8 @@ fn judge(record: &Record, content: u64, is_late: bool) -> Option<Result<(), Star
     let retries = progress.retries.saturating_sub(started.retries);
     if retries >= PROBATION_RETRIES || is_late && retries > 0 {
         let (error, message) = record.progress.last_message()?;
-        let text = message.text(&record.audience());
-        let problem = Problem::conflict(&error.code, text);
-        return Some(Err(StartError::new(problem, &message)));
+
+        return Some(Err(StartError::new(&error.code, message)));
     }
     let has_claimed = progress.epoch != started.epoch;
     (is_late && has_claimed || progress.seen.activity == Activity::StandingBy).then_some(Ok(()))
@@ -136,8 +148,6 @@ pub(super) async fn stopped(fleet: &Fleet, name: &Name, reload: &tokio::sync::No
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_core::message::command;
-
     use super::*;
 
     #[test]
@@ -150,10 +160,7 @@ mod tests {
         record.rollout_failed(1, "own", "of this one");
         assert_eq!(
             judge(&record, 1, false),
-            Some(Err(StartError {
-                problem: Problem::conflict("own", "of this one"),
-                advises_snapshot: false
-            }))
+            Some(Err(StartError::new("own", Message::new("of this one"))))
         );
     }
 
@@ -162,10 +169,11 @@ mod tests {
         let record = Record::new("acme/a".parse().expect("a name"), "acme.a".into(), false);
         let message = Message::new("it changed").advise_with("run {}", [command("resnapshot")]);
         record.rollout_failed_with(1, "own", "any text", message);
-        let expected = StartError {
-            problem: Problem::conflict("own", "it changed"),
-            advises_snapshot: true,
-        };
-        assert_eq!(judge(&record, 1, false), Some(Err(expected)));
+        let error = judge(&record, 1, false).unwrap().unwrap_err();
+        let text = error.rolled_back("it was removed").to_string();
+        assert!(
+            text.contains(": it changed (own). To keep such a change"),
+            "{text}"
+        );
     }
 }

@@ -42,7 +42,7 @@ impl Executor {
                 self.notes.push(format!(
                     "ignoring {} of other sinks; `mz-wasm-sink dlq list --file {}` shows all",
                     counted(others),
-                    path.display()
+                    mz_sink_core::message::shell_word(&path.to_string_lossy())
                 ));
             }
         }

@@ -341,7 +341,7 @@ async fn a_host_that_is_not_granted_is_told_with_the_line_to_add() {
     let config = without_secret(&config);
     let url = world.turbopuffer.url();
     let grants = format!("[grants]\nhttp = [\"{url}\"]");
-    let line = format!("[grants] http = [\"{url}\"]");
+    let line = format!("`http = [\"{url}\"]` in [grants]");
     for granted in ["", "\"https://api.example.com\""] {
         let missing = edited(&config, &grants, &format!("[grants]\nhttp = [{granted}]"));
         refused(&world, &missing, 1, &["error[sink-permanent]", &line]).await;

@@ -251,7 +251,7 @@ async fn what_is_wrong_around_it_is_found() {
             "http = []",
             "grants",
             "error",
-            "-> add [grants]",
+            "-> add `http = ",
         ),
         (&granted, other, "target", "error", "grants"),
         (

@@ -223,21 +223,21 @@ impl SigningRules {
         (header, text): (&HeaderName, &str),
         url: &Url,
     ) -> Result<&SigningRule, HttpError> {
-        let shown = placeholder::shown(name);
+        let (shown, table) = (placeholder::shown(name), placeholder::toml_key(name));
         let origin = url.origin().ascii_serialization();
         let denied = |text| Err(HttpError::Denied(Denial::new(Denied::Signature, text)));
         let Some(rule) = self.0.iter().find(|rule| rule.name == name) else {
             return denied(format!(
-                "there is no signing rule {shown:?} for this sink; to create one, add to the \
-                 configuration: [signing.{shown}] type = \"...\", secret = \"...\", hosts = \
-                 [\"{origin}\"], or with an identity instead of the secret. For a tenant, the \
+                "there is no signing rule {shown:?} for this sink; to create one, set \
+                 `type = \"...\"`, `secret = \"...\"` and `hosts = [\"{origin}\"]` in \
+                 [signing.{table}], or use an identity instead of the secret. For a tenant, the \
                  operator adds it to the tenant's file"
             ));
         };
         if !rule.hosts.cover(url) {
             return denied(format!(
-                "the signing rule {shown:?} does not apply to {origin}; to allow it, add to the \
-                 configuration: [signing.{shown}] hosts = [\"{origin}\"]"
+                "the signing rule {shown:?} does not apply to {origin}; to allow it, add \
+                 `hosts = [\"{origin}\"]` in [signing.{table}]"
             ));
         }
         let (wanted, placeholder) = (rule.scheme.header(), placeholder::of(Kind::Signature, name));

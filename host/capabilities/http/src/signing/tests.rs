@@ -194,19 +194,13 @@ fn a_rule_signs_only_for_its_hosts_and_when_it_is_asked_in_its_form() {
     let placeholder = "{{sign:r}}";
     assert_eq!(asked("r", "x-signature", placeholder, HOST), Ok("r".into()));
     for (name, header, text, url, says) in [
-        (
-            "a",
-            "x-signature",
-            "{{sign:a}}",
-            HOST,
-            "[signing.a] type = ",
-        ),
+        ("a", "x-signature", "{{sign:a}}", HOST, "` in [signing.a]"),
         (
             "r",
             "x-signature",
             placeholder,
             "https://x.example",
-            "[signing.r] hosts = ",
+            "` in [signing.r]",
         ),
         (
             "r",

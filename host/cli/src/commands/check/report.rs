@@ -41,6 +41,7 @@ impl Printer {
         Ok(())
     }
 
+    #[allow(clippy::disallowed_methods, reason = "released `Finding`")]
     fn line(&self, finding: &Finding) -> String {
         let (word, colour) = match finding.level {
             Level::Ok => ("ok", "32"),

@@ -84,7 +84,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
             let session = deployment.session();
             let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
-            let worker = remote::running(&session.sink_id).await;
+            let worker = remote::running(&session.sink_id)
+                .await
+                .map(|report| report.status);
             // Nothing has recorded the views to open the sink with, but its worker can say what it waits for.
             let lacks_view = worker.is_some()
                 && matches!(
@@ -145,7 +147,8 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         return last_failure::print(sink.last_failure()?, arguments.json, &audience);
     }
     loop {
-        let (worker, mut details) = (sink.status()?, sink.details());
+        let report = sink.report()?;
+        let (worker, mut details) = (report.status, report.fields);
         let stale = details["stale"].take();
         let verified: Option<LastVerification> =
             serde_json::from_value(details["last_verification"].take()).unwrap_or_default();
@@ -280,6 +283,7 @@ impl Status {
         self.worker = worker;
     }
 
+    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
     fn text(&self, audience: &Audience) -> String {
         let worker = self.worker.iter().flat_map(|it| worker_rows(it, audience));
         let mut rows = vec![("sink id", one_line(&self.sink_id))];
@@ -342,7 +346,7 @@ impl Status {
         }
         let letters = match self.letters.as_deref() {
             None => Message::new("not stored: dead_letter.path is not set"),
-            Some(all @ [.., last]) => Message::parse(&last.message).after(format!(
+            Some(all @ [.., last]) => Message::from_guest(&last.message).after(format!(
                 "{}, most recently because of {}: ",
                 all.len(),
                 last.category
@@ -416,6 +420,7 @@ impl Status {
     }
 }
 
+#[allow(clippy::disallowed_methods, reason = "an older server")]
 fn worker_rows(worker: &mz_sink_admin::Status, audience: &Audience) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
     let commit = worker.last_commit_ago_ms.map(|ago| {
@@ -430,7 +435,7 @@ fn worker_rows(worker: &mz_sink_admin::Status, audience: &Audience) -> Vec<(&'st
     rows.push(("worker", one_line(&text)));
     if let Some(error) = &worker.last_error {
         let ago = humantime::format_duration(Duration::from_secs(error.ago_ms / 1000));
-        let message = Message::parse(&error.text)
+        let message = Message::from_server("", &error.text)
             .after(format!("{ago} ago: "))
             .append(format!(" ({})", error.code));
         rows.push(("last error", reader::line(&message, audience)));

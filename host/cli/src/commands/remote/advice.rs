@@ -1,7 +1,7 @@
 //! Completes the commands that a server's errors advise. As they are, they would act on the sink in the
 //! working directory.
 
-use mz_sink_core::message::{Audience, Form, Message};
+use mz_sink_core::message::{Audience, Form};
 use mz_sink_runtime::Failure;
 
 /// How a command line selects a sink on a server.
@@ -30,10 +30,5 @@ impl Selector {
     /// Completes the commands in an error.
     pub fn qualify(&self, failure: Failure) -> Failure {
         failure.for_audience(&self.audience())
-    }
-
-    /// Completes the commands in the server's text.
-    pub fn qualify_text(&self, text: &str) -> String {
-        Message::parse(text).text(&self.audience())
     }
 }

@@ -4,12 +4,14 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use mz_sink_admin::recovery::CommandError;
+use mz_sink_admin::Problem;
 use mz_sink_connect::tls::CaFile;
 use mz_sink_core::message::Message;
 use mz_sink_runtime::Failure;
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
+use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::output::one_line;
 
@@ -34,6 +36,7 @@ impl Process {
     ///
     /// # Errors
     /// When the system refuses.
+    #[allow(clippy::disallowed_methods, reason = "released `CaFile`")]
     pub fn at(url: &str, token: Option<String>, ca_file: Option<&Path>) -> Result<Self, Failure> {
         if !url.starts_with("http://") && !url.starts_with("https://") {
             let text = format!("{url} is not a URL");
@@ -119,15 +122,16 @@ impl Process {
             return Ok(response);
         }
         let status = response.status();
-        Err(match response.json::<CommandError>().await {
+        let body = response.json::<Value>().await.unwrap_or_default();
+        Err(match Problem::deserialize(&body) {
             // The server's advice is to send a token.
             Ok(error) if status == StatusCode::UNAUTHORIZED && self.token.is_some() => {
                 let text = format!("{} does not know this token", self.place);
                 let advice = "check the value of MZ_WASM_SINK_TOKEN, or of the variable that \
                               --token-env names; the operator may have replaced the token";
-                refusal(error).map_message(|_| Message::new(text).advise(advice))
+                refusal(&error).map_message(|_| Message::new(text).advise(advice))
             }
-            Ok(error) => refusal(error),
+            Ok(error) => failure(&error, &body),
             Err(_) => Failure::failed("http", format!("{} responded with {status}", self.place)),
         })
     }
@@ -154,11 +158,18 @@ impl Process {
     }
 }
 
-/// Converts an error response, keeping its exit code.
-pub fn refusal(CommandError { problem, exit_code }: CommandError) -> Failure {
+/// Converts a problem that the server would send.
+pub fn refusal(problem: &Problem) -> Failure {
+    failure(problem, &Value::Null)
+}
+
+/// Converts an error response, keeping its exit code and its typed remedy.
+#[allow(clippy::disallowed_methods, reason = "a `Problem` without parts")]
+fn failure(problem: &Problem, body: &Value) -> Failure {
     let (code, detail) = (one_line(&problem.code), one_line(&problem.detail));
-    let message = Message::parse_error(&code, &detail);
-    match exit_code {
+    let message = Message::deserialize(&body["parts"])
+        .unwrap_or_else(|_| Message::from_server(&code, &detail));
+    match body["exit_code"].as_u64() {
         Some(2) => Failure::usage_with(&code, message),
         Some(3) => Failure::needs_operator_with(&code, message),
         _ => Failure::failed_with(&code, message),

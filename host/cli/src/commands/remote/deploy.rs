@@ -213,7 +213,7 @@ impl Server {
         let token: TokenInfo = process.get("/api/v1/token").await?;
         // A refusal during a long upload could be lost with the connection.
         if !token.can_write {
-            return Err(refusal(Problem::cannot_write().into()));
+            return Err(refusal(&Problem::cannot_write()));
         }
         let (tenant, sink) = match (name.split_once('/'), &token.tenant) {
             (Some((tenant, _)), Some(own)) if tenant != own => {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use comfy_table::CellAlignment;
-use mz_sink_admin::{LastVerification, Status};
+use mz_sink_admin::{Diagnostic, Status};
+use mz_sink_core::message::Audience;
 use mz_sink_runtime::Failure;
-use serde_json::Value;
 
-use super::{ProcessArguments, name};
+use super::{ProcessArguments, WorkerReport, name};
 use crate::commands::runtime::block_on;
 use crate::format::{self, DurationStyle};
 use crate::output::{self, one_line};
@@ -31,96 +31,71 @@ pub struct Arguments {
 /// When a process cannot be asked.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let sinks = block_on(arguments.place.sinks())?;
-    let mut sinks: Vec<_> = sinks.into_iter().map(|(_, status)| status).collect();
+    let reports: Vec<_> = sinks.into_iter().map(|(_, report)| report).collect();
     if arguments.json {
-        let details = block_on(details(&arguments.place))?;
-        let lines = sinks.iter().map(|sink| {
-            let mut line = serde_json::json!(sink);
-            let is_same = |it: &&Value| {
-                ["tenant", "sink", "state"]
-                    .iter()
-                    .all(|at| it[at] == line[at])
-            };
-            let found = details.iter().find(is_same).unwrap_or(&Value::Null);
+        let lines = reports.iter().map(|report| {
+            let mut line = serde_json::json!(report.status);
             for field in ["stale", "last_verification"] {
-                line[field] = found[field].clone();
+                line[field] = report.fields[field].clone();
             }
             line.to_string() + "\n"
         });
         return output::print(&output::json(&lines.collect::<String>()));
     }
-    if sinks.is_empty() {
+    if reports.is_empty() {
         return output::print("no sink is running\n");
     }
-    let notes = block_on(notes(&arguments.place))?;
-    for sink in &mut sinks {
-        let selector = arguments.place.selector(&name(sink));
-        let error = sink.last_error.iter_mut().map(|it| &mut it.text);
-        for text in error.chain(sink.stuck.iter_mut().map(|it| &mut it.text)) {
-            *text = selector.qualify_text(text);
-        }
-    }
-    output::print(&table(&sinks, &notes))
+    let with_dead_letters = block_on(with_dead_letters(&arguments.place))?;
+    let rows = reports.into_iter().map(|report| {
+        let name = name(&report.status);
+        let audience = arguments.place.selector(&name).audience();
+        let notes = notes(&report, with_dead_letters.contains(&name), &audience);
+        (report.status, notes)
+    });
+    output::print(&table(&rows.collect::<Vec<_>>()))
 }
 
-/// The name of a sink whose data is old, and its field `stale`.
-fn stale_of(sink: &Value) -> Option<(String, Value)> {
-    let stale = sink.get("stale").filter(|it| !it.is_null())?;
-    let name = format!("{}/{}", sink["tenant"].as_str()?, sink["sink"].as_str()?);
-    Some((name, stale.clone()))
-}
-
-/// The name of a sink that compares its target, and its last result. A standby's may be outdated.
-fn verification_note(sink: &Value) -> Option<(String, String)> {
-    let last = sink
-        .get("last_verification")
-        .filter(|_| sink["state"] != super::STANDING_BY)?;
-    let last: LastVerification = serde_json::from_value(last.clone()).ok()?;
-    let name = format!("{}/{}", sink["tenant"].as_str()?, sink["sink"].as_str()?);
-    Some((
-        name,
-        format!("verified {}: {}", output::time(last.time), last.text),
-    ))
-}
-
-/// The whole statuses, with the fields that `Status` lacks.
-async fn details(place: &ProcessArguments) -> Result<Vec<Value>, Failure> {
-    let mut details = Vec::new();
-    for process in place.processes()? {
-        let sinks = process.get::<Vec<Value>>("/api/v1/sinks").await;
-        details.extend(sinks.into_iter().flatten());
-    }
-    Ok(details)
-}
-
-/// What the sinks' `Status` lacks, as pairs of a sink's name and a line.
-async fn notes(place: &ProcessArguments) -> Result<Vec<(String, String)>, Failure> {
-    let mut notes = Vec::new();
+/// The names of the sinks that have dead letters.
+async fn with_dead_letters(place: &ProcessArguments) -> Result<Vec<String>, Failure> {
+    let mut all = Vec::new();
     for process in place.processes()? {
         // An older process lacks this route, and an unreachable one was already reported.
         let names = process.get::<Vec<String>>("/api/v1/dead-letters").await;
-        let note = "has dead letters: some rows did not reach the target; see `dlq list`";
-        notes.extend(names.into_iter().flatten().map(|name| (name, note.into())));
-        let sinks = process.get::<Vec<Value>>("/api/v1/sinks").await;
-        for (name, stale) in sinks.iter().flatten().filter_map(stale_of) {
-            notes.extend(
-                stale["text"]
-                    .as_str()
-                    .map(|it| (name, format!("stale: {it}"))),
-            );
-        }
-        notes.extend(sinks.iter().flatten().filter_map(verification_note));
-        notes.extend(sinks.iter().flatten().filter_map(|sink| {
-            let why = sink["refused_change"]["summary"].as_str()?;
-            let name = format!("{}/{}", sink["tenant"].as_str()?, sink["sink"].as_str()?);
-            let note = format!(
-                "runs a previous version until the process exits, because its files were \
-                 refused: {why}; see `logs`"
-            );
-            Some((name, note))
-        }));
+        all.extend(names.unwrap_or_default());
     }
-    Ok(notes)
+    Ok(all)
+}
+
+/// The lines below a sink's row.
+fn notes(report: &WorkerReport, has_dead_letters: bool, audience: &Audience) -> Vec<String> {
+    let mut notes = Vec::new();
+    if has_dead_letters {
+        notes.push("has dead letters: some earlier changes were rejected; see `dlq list`".into());
+    }
+    if let Some(text) = report.fields["stale"]["text"].as_str() {
+        notes.push(format!("stale: {text}"));
+    }
+    // A standby's result may be outdated.
+    if let Some(last) = report.last_verification(audience)
+        && report.status.state != super::STANDING_BY
+    {
+        notes.push(format!(
+            "verified {}: {}",
+            output::time(last.time),
+            last.text
+        ));
+    }
+    if let Some(why) = report.fields["refused_change"]["summary"].as_str() {
+        notes.push(format!(
+            "runs a previous version until the process exits, because its files were refused: \
+             {why}; see `logs`"
+        ));
+    }
+    notes.extend(problem(
+        &report.status,
+        report.parts.diagnostic_for(audience),
+    ));
+    notes
 }
 
 /// A time in at most seven columns.
@@ -165,13 +140,13 @@ fn wrapped(text: &str) -> String {
     lines
 }
 
-fn table(sinks: &[Status], notes: &[(String, String)]) -> String {
+fn table(sinks: &[(Status, Vec<String>)]) -> String {
     // The padding sets minimum widths, so that columns stay put between invocations.
     let mut table = format::table([["SINK", "STATE      ", " BEHIND", "   COMMITTED", "HISTORY"]]);
     for column in table.column_iter_mut().skip(2) {
         column.set_cell_alignment(CellAlignment::Right);
     }
-    for sink in sinks {
+    for (sink, _) in sinks {
         let history = match sink.history_left_ms {
             Some(..0) => "gone".into(),
             _ if sink.is_history_held => "held".into(),
@@ -187,26 +162,21 @@ fn table(sinks: &[Status], notes: &[(String, String)]) -> String {
     }
     let mut lines = table.lines().map(|line| format!("{}\n", line.trim_end()));
     let mut text = lines.next().unwrap_or_default();
-    for (sink, line) in sinks.iter().zip(lines) {
+    for ((_, notes), line) in sinks.iter().zip(lines) {
         text += &line;
-        for (_, note) in notes.iter().filter(|(of, _)| *of == name(sink)) {
-            text += &wrapped(&one_line(note));
-        }
-        for line in problem(sink) {
-            text += &wrapped(&one_line(&line));
-        }
+        text.extend(notes.iter().map(|note| wrapped(&one_line(note))));
     }
     text
 }
 
 /// Why a sink is stuck or retrying, and the next step.
-fn problem(sink: &Status) -> Vec<String> {
+fn problem(sink: &Status, diagnostic: Option<Diagnostic>) -> Vec<String> {
     let label = match &sink.stuck {
         Some(stuck) => &stuck.code,
         None if sink.is_retrying() => "retrying",
         None => return Vec::new(),
     };
-    let Some(diagnostic) = sink.diagnostic() else {
+    let Some(diagnostic) = diagnostic else {
         return Vec::new();
     };
     let mut lines = vec![format!("{label}: {}", diagnostic.summary)];
@@ -230,7 +200,7 @@ mod tests {
     fn columns_are_aligned() {
         let sink = Status::of(&Record::new("acme/a".parse().unwrap(), "i".into(), false));
         assert_eq!(
-            table(&[sink], &[]),
+            table(&[(sink, Vec::new())]),
             "SINK    STATE         BEHIND     COMMITTED  HISTORY\n\
              acme/a  waiting            -             0        -\n"
         );
@@ -251,12 +221,8 @@ mod tests {
         for millis in [0, 59_999, 3_599_999, 359_999_999, 3_600_000_000] {
             sink.lag_ms = Some(millis);
             sink.history_left_ms = Some(millis as i64);
-            for line in table(
-                std::slice::from_ref(&sink),
-                &[(name(&sink), "a long note ".repeat(9))],
-            )
-            .lines()
-            {
+            let notes = problem(&sink, sink.diagnostic());
+            for line in table(&[(sink.clone(), notes)]).lines() {
                 assert!(line.chars().count() <= 80, "{line}");
             }
         }

@@ -1,8 +1,11 @@
 //! `mz-wasm-sink logs`.
 
 use mz_sink_admin::Line;
+use mz_sink_core::message::Message;
 use mz_sink_runtime::Failure;
 use reqwest::Method;
+use serde::Deserialize as _;
+use serde_json::Value;
 
 use super::client::{Process, part};
 use super::{ProcessArguments, name, resolve_name};
@@ -87,17 +90,30 @@ fn show(line: &str, arguments: &Arguments) -> Result<(), Failure> {
     if arguments.json {
         return output::print(&output::json(&format!("{}\n", data.trim())));
     }
-    let text = match serde_json::from_str::<Line>(data) {
-        Ok(line) => text(line, &arguments.place),
+    let fields: Value = serde_json::from_str(data).unwrap_or_default();
+    let text = match Line::deserialize(&fields) {
+        Ok(line) => text(line, fields.get("parts"), &arguments.place),
         Err(_) => format!("lines skipped: {}", data.trim()),
     };
     output::print(&format!("{}\n", one_line(&text)))
 }
 
 /// The commands in a sink's line get the arguments that select the sink and its process.
-fn text(line: Line, place: &ProcessArguments) -> String {
+#[allow(clippy::disallowed_methods, reason = "an older server")]
+fn text(line: Line, parts: Option<&Value>, place: &ProcessArguments) -> String {
     let text = match line.sink {
-        Some(sink) => format!("{sink}: {}", place.selector(&sink).qualify_text(&line.text)),
+        Some(sink) => {
+            let message = match parts {
+                Some(parts) => {
+                    Message::deserialize(parts).unwrap_or_else(|_| Message::new(&line.text))
+                }
+                None => Message::from_server("", &line.text),
+            };
+            format!(
+                "{sink}: {}",
+                message.text(&place.selector(&sink).audience())
+            )
+        }
         None => line.text,
     };
     let level = line.level.to_ascii_uppercase();
@@ -122,8 +138,9 @@ mod tests {
             sink: Some("a/s".into()),
             text: "it failed; run `mz-wasm-sink pause` and `mz-wasm-sink resume a/s`".into(),
         };
+        assert!(text(line.clone(), Some(&Value::Null), &place).ends_with(&line.text));
         assert_eq!(
-            text(line, &place),
+            text(line, None, &place),
             "1970-01-01T00:00:00.000Z WARN  a/s: it failed; run `mz-wasm-sink pause a/s --server \
              https://h` and `mz-wasm-sink resume a/s --server https://h`"
         );

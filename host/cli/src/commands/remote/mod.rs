@@ -7,6 +7,7 @@ mod deploy;
 mod list;
 mod logs;
 mod recover;
+mod report;
 
 pub use act::{Arguments as ActArguments, run as act};
 pub use deploy::{
@@ -15,6 +16,7 @@ pub use deploy::{
 pub use list::{Arguments as ListArguments, run as list};
 pub use logs::{Arguments as LogsArguments, run as logs};
 pub use recover::ServedSink;
+pub use report::WorkerReport;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -156,11 +158,11 @@ impl ProcessArguments {
     }
 
     /// All sinks, each with its process. A process that ends at this moment has none.
-    async fn sinks(&self) -> Result<Vec<(Process, Status)>, Failure> {
+    async fn sinks(&self) -> Result<Vec<(Process, WorkerReport)>, Failure> {
         let mut sinks = Vec::new();
         let is_sure = self.is_given();
         for process in self.processes()? {
-            let found = match process.get::<Vec<Status>>("/api/v1/sinks").await {
+            let found = match process.get::<Vec<WorkerReport>>("/api/v1/sinks").await {
                 // One that has just ended, or hangs, does not hide the others.
                 Err(failure) if !is_sure => {
                     drop(output::tell(failure.text()));
@@ -179,7 +181,10 @@ impl ProcessArguments {
         let is_meant = |status: &Status| {
             wanted == name(status) || wanted == status.sink || wanted == status.sink_id
         };
-        let mut found = self.sinks().await?;
+        let sinks = self.sinks().await?.into_iter();
+        let mut found: Vec<_> = sinks
+            .map(|(process, report)| (process, report.status))
+            .collect();
         found.retain(|(_, status)| is_meant(status));
         found.sort_by_key(|(_, status)| status.state == STANDING_BY);
         let Some((_, first)) = found.first() else {
@@ -214,11 +219,11 @@ fn here() -> ProcessArguments {
 }
 
 /// What the process on this machine that runs a sink says of it, if there is one.
-pub async fn running(sink_id: &str) -> Option<Status> {
+pub async fn running(sink_id: &str) -> Option<WorkerReport> {
     let sinks = here().sinks().await.ok()?;
-    let sinks = sinks.into_iter().map(|(_, status)| status);
-    let own = sinks.filter(|status| status.sink_id == sink_id);
-    own.min_by_key(|status| status.state == STANDING_BY)
+    let sinks = sinks.into_iter().map(|(_, report)| report);
+    let own = sinks.filter(|report| report.status.sink_id == sink_id);
+    own.min_by_key(|report| report.status.state == STANDING_BY)
 }
 
 /// Whether a process on this machine runs a sink of this name.

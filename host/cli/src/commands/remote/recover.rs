@@ -6,11 +6,11 @@ use mz_sink_runtime::Failure;
 use mz_sink_runtime::last_failure::LastFailure;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::advice::Selector;
 use super::client::{Process, part, refusal};
-use super::{ProcessArguments, here};
+use super::{ProcessArguments, WorkerReport, here};
 use crate::commands::runtime::block_on;
 use crate::output::one_line;
 
@@ -111,7 +111,7 @@ impl ServedSink {
     /// Returns an error if the token may only list dead letters.
     pub fn require_recovery(&self) -> Result<(), Failure> {
         if self.token.tenant.is_some() && !self.token.can_recover {
-            return Err(refusal(Problem::cannot_recover().into()));
+            return Err(refusal(&Problem::cannot_recover()));
         }
         Ok(())
     }
@@ -121,6 +121,14 @@ impl ServedSink {
     /// # Errors
     /// Returns an error if the server is unreachable or does not run it.
     pub fn status(&self) -> Result<Status, Failure> {
+        Ok(self.report()?.status)
+    }
+
+    /// Its whole status.
+    ///
+    /// # Errors
+    /// As [`Self::status`].
+    pub fn report(&self) -> Result<WorkerReport, Failure> {
         block_on(self.process.get(&self.path)).map_err(|failure| {
             if failure.code() != "unknown-sink" {
                 return failure;
@@ -129,11 +137,6 @@ impl ServedSink {
             Failure::usage("unknown-sink", format!("this server does not run {name}"))
                 .advise(format!("`mz-wasm-sink sinks{options}` lists what it runs"))
         })
-    }
-
-    /// Its whole status, with the fields that [`Status`] lacks; `null` if it cannot be read.
-    pub fn details(&self) -> Value {
-        block_on(self.process.get::<Value>(&self.path)).unwrap_or_default()
     }
 
     /// Its last failure.

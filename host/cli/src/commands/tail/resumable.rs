@@ -3,7 +3,6 @@
 use std::io::{self, ErrorKind, IsTerminal, Write};
 
 use futures::TryStreamExt;
-use mz_sink_core::message::Message;
 use mz_sink_runtime::{Failure, live};
 use mz_sink_subscribe::{Subscribe, Subscription, lines};
 use serde_json::json;
@@ -122,9 +121,9 @@ fn subscribe(arguments: &Arguments, key: Vec<String>) -> Result<Subscription, Fa
     }
     request
         .start_with(source)
-        .map_err(|error| Failure::usage_with(error.code(), Message::parse(&error.to_string())))
+        .map_err(|error| Failure::usage_with(error.code(), error.message().clone()))
 }
 
 fn failure(error: mz_sink_subscribe::Error) -> Failure {
-    Failure::failed_with(error.code(), Message::parse(&error.to_string()))
+    Failure::failed_with(error.code(), error.message().clone())
 }

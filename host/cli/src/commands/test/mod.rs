@@ -108,6 +108,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// Tests once.
+#[allow(clippy::disallowed_methods, reason = "released `Unusable`")]
 fn once(arguments: &Arguments) -> Result<(), Failure> {
     let (component, config) = locate(&arguments.sink, arguments.config.as_deref())?;
     let bench = block_on(SinkUnderTest::prepare(

@@ -46,7 +46,7 @@ const CORPUS: [(&str, &str, &str, &str); 18] = [
     ("assumes-not-null", "null-values", "no-crash", "any column can be NULL"),
     ("secret-in-query", "snapshot", "secrets", "a URL contains a `{{secret:NAME}}`"),
     ("secret-in-body", "snapshot", "secrets", "a request body contains"),
-    ("secret-not-granted", "snapshot", "secrets", "[secrets.other] env ="),
+    ("secret-not-granted", "snapshot", "secrets", "in [secrets.other]"),
 ];
 
 fn kit(mistake: &str) -> Kit {

@@ -26,7 +26,7 @@ async fn only_a_recovery_token_and_the_local_user_see_a_response_until_remove() 
         ..FaultRule::next_change(refused)
     }]);
     fixture.directory.insert(0, 1).await.unwrap();
-    let advised = "status acme.s0 --failure";
+    let advised = "status acme/s0 --failure";
     says(&mut fixture.host, advised).await;
     fixture.run(RECOVERY, advised).await.prints(RESPONSE);
     fixture.locally(advised).await.prints(RESPONSE);
@@ -62,6 +62,63 @@ async fn only_a_recovery_token_and_the_local_user_see_a_response_until_remove() 
     let refused = fixture.run(DEPLOY, advised).await;
     refused.assert(1, &["`recovery_token`"]);
     assert!(!file.exists());
+
+    // The operator changes the tenant's grants.
+    let tenant = std::fs::read_to_string(fixture.directory.path("tenants/acme.toml")).unwrap();
+    let changed = e2e::edited(&tenant, "objects = [", "objects = ['a.b.c', ");
+    fixture
+        .directory
+        .write("tenants/acme.toml", &changed)
+        .unwrap();
+    is_forgotten(&fixture).await;
+
+    let deploy = fixture.run(DEPLOY, "deploy s0.wasm --config s0.toml").await;
+    deploy.assert(1, &["it was removed"]);
+    fixture.run(RECOVERY, advised).await.prints(RESPONSE);
+    fixture.directory.kv.server.clear_faults();
+    fixture.deploy().await;
+    fixture.run(DEPLOY, "remove s0").await.prints("removed");
+    fixture
+        .run(RECOVERY, advised)
+        .await
+        .assert(1, &["no such sink"]);
+
+    // A stored failure is withheld once an object is revoked, and deleted with the sink's file.
+    fixture.deploy().await;
+    fixture.directory.kv.server.add_faults([FaultRule {
+        path: Some("/stores/acme-s0".into()),
+        ..FaultRule::next_change(Fault::Status {
+            code: 503,
+            retry_after_s: None,
+        })
+    }]);
+    fixture.directory.insert(0, 3).await.unwrap();
+    says(&mut fixture.host, "trying again").await;
+    fixture.run(RECOVERY, advised).await.prints(RESPONSE);
+    fixture
+        .directory
+        .write("tenants/acme.toml", &tenant)
+        .unwrap();
+    is_forgotten(&fixture).await;
+    std::fs::remove_file(fixture.directory.path("sinks/acme/s0.toml")).unwrap();
+    eventually(async || !file.exists()).await;
+}
+
+async fn eventually(is_true: impl AsyncFn() -> bool) {
+    let wait = async {
+        while !is_true().await {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(e2e::PATIENCE, wait).await.unwrap();
+}
+
+async fn is_forgotten(fixture: &Fixture) {
+    eventually(async || {
+        let shown = fixture.run(RECOVERY, "status s0 --failure").await;
+        !shown.output.contains(RESPONSE)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,164 @@
+//! Decides which commands in a string become advice.
+//!
+//! A command is accepted only if its name and all its options are known. The host then builds it anew,
+//! so no text reaches a command line unquoted. Any other command of this program becomes a quotation.
+
+use super::render::COMMANDS;
+use super::{Part, quotation, shell_word};
+
+pub(super) const PROGRAM: &str = "mz-wasm-sink ";
+
+/// Commands that delete data or override a safeguard. Only the host may advise them.
+const RESERVED: [&str; 6] = [
+    "checkpoint accept-component",
+    "checkpoint import",
+    "checkpoint reset",
+    "dlq discard",
+    "retire",
+    "rollback",
+];
+
+/// Commands that take no arguments from the reader, and may be mentioned without any.
+const MENTIONS: [&str; 12] = [
+    "build",
+    "dev",
+    "dlq",
+    "example-config",
+    "init",
+    "inspect",
+    "new",
+    "plan",
+    "run",
+    "sinks",
+    "tail",
+    "test",
+];
+
+/// Who wrote a string.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Author {
+    Guest,
+    /// A `serve`, which names the sink in its commands, and may relay a guest's.
+    Server,
+    Host,
+}
+
+/// Splits words that [`shell_word`] has quoted, each after a space. Returns `None` for any other text.
+pub(super) fn shell_words(line: &str) -> Option<Vec<String>> {
+    let (mut words, mut is_quoted) = (Vec::<String>::new(), false);
+    let mut characters = line.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\'' => is_quoted = !is_quoted,
+            ' ' if !is_quoted => words.push(String::new()),
+            '\\' if !is_quoted => words.last_mut()?.push(characters.next()?),
+            _ => words.last_mut()?.push(character),
+        }
+    }
+    let requoted = words.iter().flat_map(|word| [" ".into(), shell_word(word)]);
+    (requoted.collect::<String>() == line).then_some(words)
+}
+
+fn split_name(line: &str) -> Option<(&'static str, &str)> {
+    COMMANDS.iter().find_map(|&(name, ..)| {
+        let arguments = line.strip_prefix(name)?;
+        (arguments.is_empty() || arguments.starts_with(' ')).then_some((name, arguments))
+    })
+}
+
+fn are_known_options(name: &str, words: &[String], author: Author) -> bool {
+    let mut words = words.iter().map(String::as_str).peekable();
+    if author == Author::Server {
+        words.next_if(|word| word.contains(['/', '.']) && word.starts_with(char::is_alphanumeric));
+    }
+    while let Some(word) = words.next() {
+        let is_known = match (name, word) {
+            ("resnapshot" | "verify", "--view") => {
+                words.next().is_some_and(|view| !view.starts_with('-'))
+            }
+            ("resnapshot", "--accept-environment") => author == Author::Host,
+            ("status", "--failure" | "--rows" | "--json")
+            | ("verify", "--repair")
+            | ("dlq replay", "--all" | "--dry-run") => true,
+            _ => false,
+        };
+        if !is_known {
+            return false;
+        }
+    }
+    true
+}
+
+/// The command in a code span, if `author` may advise it.
+pub(super) fn accepted(code: &str, author: Author) -> Option<Part> {
+    let full = code.strip_prefix(PROGRAM);
+    let (name, arguments) = split_name(full.unwrap_or(code))?;
+    // In a string, `retire` can be meant for another sink, and a short form can be a guest's mention.
+    let may_be_reserved = author == Author::Host && full.is_some() && name != "retire";
+    let is_allowed = may_be_reserved || !RESERVED.contains(&name);
+    (is_allowed && are_known_options(name, &shell_words(arguments)?, author)).then(|| {
+        Part::Command {
+            name,
+            arguments: arguments.into(),
+            is_short: full.is_none(),
+        }
+    })
+}
+
+fn must_quote(code: &str, author: Author) -> bool {
+    let full = code.strip_prefix(PROGRAM);
+    let line = full.unwrap_or(code);
+    if full.is_none() && split_name(line).is_none() {
+        return code.contains(PROGRAM);
+    }
+    if accepted(code, author).is_some() || MENTIONS.contains(&line) {
+        return false;
+    }
+    let is_harmless = shell_words(&format!(" {line}"))
+        .is_some_and(|words| !words.iter().any(|word| word == "--yes" || word == "-y"));
+    !is_harmless || (full.is_some() && author != Author::Host)
+}
+
+/// Turns the commands that `author` may not advise into quotations. Parsing the result again, even as
+/// the host's text, therefore finds no further commands.
+pub(super) fn quote_refused(text: &str, author: Author) -> String {
+    let (mut result, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once('`') {
+        let (code, next) = after.split_once('`').unwrap_or((after, ""));
+        // A stray backtick may have shifted the spans, so the text between them is checked too.
+        push_checked(&mut result, before, author);
+        let is_truncated = code.len() == after.len() && code.contains(PROGRAM);
+        if is_truncated || must_quote(code, author) {
+            result += &quotation(code);
+        } else {
+            result += &rest[before.len()..rest.len() - next.len()];
+        }
+        rest = next;
+    }
+    push_checked(&mut result, rest, author);
+    result
+}
+
+/// Appends text that is outside backticks. A command in it has no known end, so the rest is quoted.
+fn push_checked(result: &mut String, text: &str, author: Author) {
+    let is_command = |&start: &usize| {
+        let word = text[start + PROGRAM.len()..]
+            .split(' ')
+            .next()
+            .unwrap_or_default();
+        let is_known = COMMANDS
+            .iter()
+            .any(|(name, ..)| name.split(' ').next() == Some(word));
+        (start == 0 && result.ends_with('`'))
+            || (author != Author::Host
+                && (is_known || MENTIONS.contains(&word) || word == "remove"))
+    };
+    let starts = text.match_indices(PROGRAM).map(|(start, _)| start);
+    match starts
+        .filter(is_command)
+        .find(|&start| !super::quotation::is_open(&text[..start]))
+    {
+        Some(start) => result.extend([&text[..start], &quotation(&text[start..])]),
+        None => result.push_str(text),
+    }
+}

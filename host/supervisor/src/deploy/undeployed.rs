@@ -1,0 +1,72 @@
+//! Keeps the failure of a sink that was removed because its first deployment failed.
+//!
+//! A failure can quote a row. It is therefore forgotten when a sink of that name appears, and when the
+//! tenant's file changes or disappears, which covers revoked objects and a new tenant of the same name.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use mz_sink_admin::Name;
+use mz_sink_config::tenants::Listing;
+use mz_sink_runtime::last_failure::LastFailure;
+use serde_json::{Value, json};
+
+use crate::names::sink_name;
+
+struct Entry {
+    name: Name,
+    /// The digest of the tenant's file at the deployment.
+    grants: u64,
+    failure: LastFailure,
+}
+
+#[derive(Default)]
+struct State {
+    /// The last failure of each tenant.
+    entries: BTreeMap<String, Entry>,
+    /// The digests of the tenants' current files.
+    grants: BTreeMap<String, Option<u64>>,
+}
+
+#[derive(Default)]
+pub(super) struct UndeployedFailures(Mutex<State>);
+
+impl UndeployedFailures {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps a failure, unless the grants have changed since `listing`, with which the sink ran.
+    pub(super) fn insert(&self, name: &Name, listing: &Listing, failure: LastFailure) {
+        let mut state = self.state();
+        if let Some(&Some(grants)) = listing.grants().get(&name.tenant)
+            && state.grants.get(&name.tenant) == Some(&Some(grants))
+        {
+            let entry = Entry {
+                name: name.clone(),
+                grants,
+                failure,
+            };
+            state.entries.insert(name.tenant.clone(), entry);
+        }
+    }
+
+    pub(super) fn update(&self, listing: &Listing) {
+        let state = &mut *self.state();
+        state.grants = listing.grants();
+        state.entries.retain(|tenant, entry| {
+            state.grants.get(tenant) == Some(&Some(entry.grants))
+                && !listing.sinks.contains_key(&sink_name(&entry.name))
+        });
+    }
+
+    pub(super) fn remove(&self, name: &Name) {
+        self.state().entries.retain(|_, entry| entry.name != *name);
+    }
+
+    pub(super) fn get(&self, name: &Name) -> Option<Value> {
+        let state = self.state();
+        let entry = state.entries.get(&name.tenant)?;
+        (entry.name == *name).then(|| json!(entry.failure))
+    }
+}
