@@ -1,8 +1,9 @@
-//! Refuses a text whose tables are nested too deep, or whose names are too long, before it is read.
+//! Refuses a text with too many values, too deep tables or too long names, before it is read.
 //!
 //! `a.b.c = 1` takes six bytes and makes three tables. A few kilobytes of this can be so deep that the
 //! stack does not suffice to read them, which ends the whole process.
 
+use toml_parser::lexer::{Token, TokenKind};
 use toml_parser::parser::{Event, EventKind, RecursionGuard, parse_document, parse_value};
 use toml_parser::{ParseError, Source};
 
@@ -18,6 +19,12 @@ const LENIENT: usize = 2;
 
 /// Values and tables that can be within each other while the text is looked at here.
 const GUARD: u32 = (2 * LENIENT * DEPTH) as u32;
+
+/// The most tokens in a text. This bounds the memory of parsing it to well below 1 GiB.
+const MAX_TOKENS: usize = 2_000_000;
+
+/// What a token that can open a table counts for. Even a table with one key takes a kilobyte.
+const TABLE_TOKENS: usize = 10;
 
 /// Where a text goes too far, in bytes from its start, and how.
 type Excess = (usize, &'static str);
@@ -52,8 +59,26 @@ pub(crate) fn check_leniently(text: &str) -> Result<(), Excess> {
     check_document(text, LENIENT)
 }
 
+fn lex(text: &str) -> Result<Vec<Token>, Excess> {
+    let (mut tokens, mut count) = (Vec::new(), 0);
+    for token in Source::new(text).lex() {
+        count += match token.kind() {
+            TokenKind::LeftCurlyBracket | TokenKind::LeftSquareBracket | TokenKind::Dot => {
+                TABLE_TOKENS
+            }
+            _ => 1,
+        };
+        if count > MAX_TOKENS {
+            let why = "the configuration has too many tables and values; remove some";
+            return Err((token.span().start(), why));
+        }
+        tokens.push(token);
+    }
+    Ok(tokens)
+}
+
 fn check_document(text: &str, factor: usize) -> Result<(), Excess> {
-    let tokens = Source::new(text).lex().into_vec();
+    let tokens = lex(text)?;
     let mut parser = Parser::new(factor);
     let mut each = |event: Event| parser.take(event);
     // Other mistakes are told by those who read the text.
@@ -64,7 +89,7 @@ fn check_document(text: &str, factor: usize) -> Result<(), Excess> {
 /// Checks a single value. Returns false if it has a syntax error before it goes too far, and so is
 /// not TOML. It must not be parsed then either, because the parser continues after an error.
 pub(crate) fn check_value(text: &str) -> Result<bool, &'static str> {
-    let tokens = Source::new(text).lex().into_vec();
+    let tokens = lex(text).map_err(|(_, why)| why)?;
     let (mut parser, mut first) = (Parser::new(LENIENT), None::<ParseError>);
     let mut each = |event: Event| parser.take(event);
     parse_value(
@@ -148,6 +173,14 @@ mod tests {
         let many = "[a.b]\nc = [1, [2, { d = 3 }]]\n'x y'.z = { e.f = 1, g = 2 }\n".repeat(200);
         check(&many).unwrap();
         check("half a fi").unwrap();
+    }
+
+    #[test]
+    fn too_many_tables_are_refused_but_a_long_string_is_not() {
+        let tables = "{a=1},".repeat(200_000);
+        let (_, why) = check(&format!("x = [{tables}]")).unwrap_err();
+        assert!(why.contains("too many tables"), "{why}");
+        check(&format!("x = '{tables}'")).unwrap();
     }
 
     #[test]

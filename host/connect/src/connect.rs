@@ -7,7 +7,9 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mz_sink_core::server_error::ServerError;
+use mz_sink_core::message::foreign;
+use mz_sink_core::server_error::{ErrorKind, ServerError};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
 use tokio_postgres::{CancelToken, Client, Error, NoTls, SimpleQueryMessage};
@@ -21,7 +23,7 @@ use crate::messages::TooLong;
 use crate::options::ConnectOptions;
 use crate::tap::RowTap;
 use crate::tcp::Addresses;
-use crate::transport::{Peer, Stream, Transport};
+use crate::transport::{Peer, Transport};
 
 /// A connection that is ready.
 pub struct Connected {
@@ -51,12 +53,25 @@ impl Connected {
     pub async fn cancel(self) -> Result<(), Error> {
         let mut deadline = Deadline(self.options.connect_timeout());
         let opening = Box::pin(Transport::open(self.peer, &self.options));
-        let stream: Box<dyn Stream> = match deadline.wait(opening).await {
-            Ok(transport) => transport.stream,
-            // Only the library can create its error type, so it gets a closed pipe to fail on.
-            Err(_) => Box::new(tokio::io::duplex(1).0),
+        // The library would shut the socket down after the request, so it only encodes the request.
+        let mut request = Vec::new();
+        let buffer = tokio::io::join(tokio::io::empty(), &mut request);
+        self.cancel.cancel_query_raw(buffer, NoTls).await?;
+        let exchange = async {
+            let mut stream = opening.await?.stream;
+            stream.write_all(&request).await?;
+            stream.flush().await?;
+            // As in libpq, the server closes first. PgBouncer 1.18 exits if the client does so while
+            // the request is being forwarded. A reset is as good as a close.
+            let _ = stream.read_u8().await;
+            Ok::<_, ConnectError>(())
         };
-        self.cancel.cancel_query_raw(stream, NoTls).await
+        if deadline.wait(exchange).await.is_ok() {
+            return Ok(());
+        }
+        // Only the library can create its error type, so it gets a closed pipe to fail on.
+        let (closed, _) = tokio::io::duplex(1);
+        self.cancel.cancel_query_raw(closed, NoTls).await
     }
 }
 
@@ -129,7 +144,11 @@ pub async fn connect(options: &ConnectOptions) -> Result<Connected, ServerError>
         }
         let mut error = error.explain(&options, &server.to_string());
         if let Some(earlier) = failure.filter(|earlier| earlier.message != error.message) {
-            error.message = format!("{}; {}", error.message, earlier.message);
+            let earlier = match earlier.kind {
+                ErrorKind::Server => foreign(&earlier.message).into_owned(),
+                _ => earlier.message,
+            };
+            error.message = format!("{}; {earlier}", error.message);
         }
         failure = Some(error);
     }

@@ -7,14 +7,14 @@ use crate::DEFAULT_PORT;
 use crate::refusal::Problem;
 
 /// The password for `config`. As in libpq, an unreadable file is no error: the server may not ask for one.
-pub(crate) fn password(path: &str, config: &Config) -> Result<Option<String>, Problem> {
+pub(crate) fn password(path: &str, config: &Config) -> Result<Option<Vec<u8>>, Problem> {
     let content = crate::secret::read_file(path.as_ref());
-    let content = content.and_then(|bytes| String::from_utf8(bytes).map_err(std::io::Error::other));
     let content = content.unwrap_or_else(|error| {
         tracing::warn!("cannot read {path}, which passfile names: {error}");
-        String::new()
+        Vec::new()
     });
-    let user = config.get_user().unwrap_or_default();
+    // The login reports a user that cannot be determined.
+    let user = &crate::login::user(config).unwrap_or_default();
     let database = config.get_dbname().unwrap_or(user);
     let ports = config.get_ports();
     let mut passwords = config.get_hosts().iter().enumerate().map(|(index, host)| {
@@ -33,22 +33,26 @@ pub(crate) fn password(path: &str, config: &Config) -> Result<Option<String>, Pr
     Ok(first)
 }
 
-fn look_up(content: &str, wanted: [&str; 4]) -> Option<String> {
-    let mut entries = content.trim_start_matches('\u{feff}').lines().map(fields);
+/// The file has no encoding, so it is compared as bytes.
+fn look_up(content: &[u8], wanted: [&str; 4]) -> Option<Vec<u8>> {
+    let content = content
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(content);
+    let mut entries = content.split(|byte| *byte == b'\n').map(fields);
     entries.find_map(|entry| {
         let mut pairs = entry.iter().zip(wanted);
-        let matches = pairs.all(|(field, wanted)| field == "*" || field == wanted);
+        let matches = pairs.all(|(field, wanted)| field == b"*" || field == wanted.as_bytes());
         entry.get(wanted.len()).filter(|_| matches).cloned()
     })
 }
 
-fn fields(line: &str) -> Vec<String> {
-    let (mut fields, mut field) = (Vec::new(), String::new());
-    let mut characters = line.chars();
-    while let Some(character) = characters.next() {
-        match character {
-            ':' => fields.push(std::mem::take(&mut field)),
-            '\\' => field.push(characters.next().unwrap_or('\\')),
+fn fields(line: &[u8]) -> Vec<Vec<u8>> {
+    let (mut fields, mut field) = (Vec::new(), Vec::new());
+    let mut bytes = line.strip_suffix(b"\r").unwrap_or(line).iter().copied();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b':' => fields.push(std::mem::take(&mut field)),
+            b'\\' => field.push(bytes.next().unwrap_or(b'\\')),
             other => field.push(other),
         }
     }

@@ -13,7 +13,10 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode, SslNegotiation};
 use tokio_rustls::TlsConnector;
+use x509_cert::der::asn1::ContextSpecific;
 use x509_cert::der::oid::db::rfc5912 as oid;
+use x509_cert::der::{SliceReader, TagNumber};
+use x509_cert::spki::AlgorithmIdentifierOwned;
 
 use crate::error::ConnectError;
 use crate::options::ConnectOptions;
@@ -131,7 +134,9 @@ async fn negotiate(socket: &mut TcpStream, options: &ConnectOptions) -> Result<b
 
 /// Hashes the certificate with the digest of its signature, but at least SHA-256 (RFC 5929, 4.1).
 fn server_end_point(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
-    let algorithm = match tls::parse(certificate).ok()?.signature_algorithm.oid {
+    let signature = tls::parse(certificate).ok()?.signature_algorithm;
+    let algorithm = match signature.oid {
+        oid::ID_RSASSA_PSS => pss_digest(signature.parameters?.value())?,
         oid::SHA_1_WITH_RSA_ENCRYPTION
         | oid::SHA_256_WITH_RSA_ENCRYPTION
         | oid::ECDSA_WITH_SHA_256 => &SHA256,
@@ -140,4 +145,17 @@ fn server_end_point(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
         _ => return None,
     };
     Some(digest::digest(algorithm, certificate).as_ref().to_vec())
+}
+
+/// RSA-PSS names its digest in the first of its parameters, which defaults to SHA-1 (RFC 4055, 3.1).
+fn pss_digest(parameters: &[u8]) -> Option<&'static digest::Algorithm> {
+    let mut reader = SliceReader::new(parameters).ok()?;
+    let hash =
+        ContextSpecific::<AlgorithmIdentifierOwned>::decode_explicit(&mut reader, TagNumber::N0);
+    match hash.ok()?.map_or(oid::ID_SHA_1, |hash| hash.value.oid) {
+        oid::ID_SHA_1 | oid::ID_SHA_256 => Some(&SHA256),
+        oid::ID_SHA_384 => Some(&SHA384),
+        oid::ID_SHA_512 => Some(&SHA512),
+        _ => None,
+    }
 }

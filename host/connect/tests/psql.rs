@@ -5,9 +5,10 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use mz_sink_connect::{ConnectOptions, Names, connect};
-use postgres_server::{Cluster, Options, PASSWORD};
+use postgres_server::{Cluster, Options, PASSWORD, PgBouncer, PoolMode};
 
 const CERTIFICATES: &str = include_str!("certificates.sh");
 
@@ -415,5 +416,79 @@ async fn target_session_attrs_chooses_between_primary_and_standby() {
             .client
             .query_one("SELECT pg_is_in_recovery()", &[]);
         assert_eq!(row.await.unwrap().get::<_, bool>(0), wanted != "primary");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn passwords_are_prepared_and_looked_up_as_psql_does() {
+    let fixture = Fixture::start_with(&[], "").await;
+    let admin = fixture.cluster.connect().await.unwrap();
+    let user = whoami::username().unwrap();
+    if user != "postgres" {
+        let create = format!("CREATE ROLE \"{user}\" LOGIN");
+        admin.batch_execute(&create).await.unwrap();
+    }
+    // Unassigned, empty or prohibited before normalization, and with a direction that it changes.
+    for password in [
+        "ᵃb", "\u{ad}", "a\u{340}", "aℵ", "א™א", "\u{fb1d}", "a\u{a0}b",
+    ] {
+        let alter = format!("ALTER ROLE \"{user}\" PASSWORD '{password}'");
+        admin.batch_execute(&alter).await.unwrap();
+        let (file, entry) = (
+            fixture.file("pgpass"),
+            format!("*:*:*:{user}:{password}\r\n"),
+        );
+        std::fs::write(&file, [b"# caf\xe9\n", entry.as_bytes()].concat()).unwrap();
+        std::fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
+        fixture
+            .check("localhost:$PORT/postgres?passfile=$DIR/pgpass", true)
+            .await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn channel_binding_works_with_a_certificate_signed_with_rsa_pss() {
+    let script = "for digest in sha1 sha256 sha384 sha512; do openssl req -x509 -newkey rsa:2048 -nodes \
+        -subj /CN=localhost -$digest -sigopt rsa_padding_mode:pss -keyout $digest.key -out $digest.crt; done";
+    let mut fixture = Fixture::start_with(&[], script).await;
+    for digest in ["sha1", "sha256", "sha384", "sha512"] {
+        fixture.serve(digest).await;
+        fixture
+            .check("$SERVER?sslmode=require&channel_binding=require", true)
+            .await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL and PgBouncer"]
+async fn pgbouncer_forwards_cancel_requests_and_survives_them() {
+    let cluster = Cluster::start(Options::default()).await.unwrap();
+    let pooler = PgBouncer::start(&cluster, PoolMode::Transaction)
+        .await
+        .unwrap();
+    let url = pooler.url("postgres", "postgres");
+    let options = ConnectOptions::parse(Names::materialize(), &url, None).unwrap();
+    let admin = cluster.connect().await.unwrap();
+    let await_sleepers = async |count: u64| {
+        let sleepers = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        let wait = async {
+            while admin.execute(sleepers, &[]).await.unwrap() != count {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), wait)
+            .await
+            .unwrap();
+    };
+    for _ in 0..10 {
+        let connected = connect(&options).await.unwrap();
+        tokio::select! {
+            result = connected.client.batch_execute("SELECT pg_sleep(600)") => panic!("{result:?}"),
+            () = await_sleepers(1) => {}
+        }
+        connected.cancel().await.unwrap();
+        await_sleepers(0).await;
     }
 }

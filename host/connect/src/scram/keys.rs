@@ -10,6 +10,7 @@ use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use tokio::sync::Semaphore;
 
 use super::ScramError;
+use super::saslprep::normalize;
 
 type Key = [u8; SHA256_OUTPUT_LEN];
 
@@ -26,15 +27,6 @@ pub(super) async fn salted_password(
 ) -> Result<Key, ScramError> {
     static CACHE: LazyLock<KeyCache> = LazyLock::new(|| KeyCache::new(derive));
     CACHE.get(normalize(password), salt, iterations).await
-}
-
-/// Like the server, this uses the password as it is if SASLprep refuses it.
-fn normalize(password: &[u8]) -> Vec<u8> {
-    let prepared = str::from_utf8(password).map(stringprep::saslprep);
-    match prepared {
-        Ok(Ok(prepared)) => prepared.as_bytes().to_vec(),
-        _ => password.to_vec(),
-    }
 }
 
 fn derive(password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Key {

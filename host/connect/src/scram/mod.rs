@@ -1,6 +1,7 @@
 //! The client's messages of SCRAM-SHA-256 (RFC 5802 and RFC 7677). The cryptography is ring's.
 
 mod keys;
+mod saslprep;
 
 use std::num::NonZeroU32;
 
