@@ -71,6 +71,10 @@ export class SubscribeError extends Error {
   constructor(code: string, message: string);
   /** One of mz-wasm-sink's error codes, or "program" if the program could not start or ended unexpectedly. */
   readonly code: string;
+  /** For the `key-violation` of a {@link LiveView}, the view that has the duplicated key. */
+  readonly view?: string;
+  /** The duplicated key, as in {@link RowChange}. */
+  readonly key?: Value;
 }
 
 /**
@@ -87,6 +91,8 @@ export function subscribe<R = Row>(
 export interface LiveViewOptions extends Pick<SubscribeOptions, 'views' | 'query' | 'url' | 'password' | 'cluster'> {
   /** The columns that identify a row. */
   key: Key;
+  /** With "wait", a duplicated key does not end the live view: it serves its last rows until every key is unique. */
+  onDuplicateKey?: 'error' | 'wait';
   /** The milliseconds between updates of `staleness` while nothing changes. The default is 1000. */
   idleInterval?: number;
 }
@@ -117,6 +123,8 @@ export class LiveView<R = Row> {
   readonly frontier: bigint | null;
   /** The milliseconds from `frontier` to now, or `Infinity` whenever a read would throw. */
   readonly staleness: number;
+  /** The `key-violation` that the live view is waiting out, or `null`. */
+  readonly keyViolation: SubscribeError | null;
   /** Waits for the first snapshot. An abort throws the signal's reason, and leaves the live view running. */
   wait(options?: { signal?: AbortSignal }): Promise<void>;
   /**

@@ -20,6 +20,8 @@ export class LiveView {
   #frontier = null;
   /** @type {unknown} */
   #error = null;
+  /** @type {SubscribeError | null} */
+  #keyViolation = null;
   #hasEnded = false;
   #events = new EventEmitter().setMaxListeners(0);
   #controller = new AbortController();
@@ -27,9 +29,11 @@ export class LiveView {
 
   /** @param {string | readonly string[] | LiveViewOptions} source @param {object} [more] */
   constructor(source, more) {
-    const { views, query, url, password, cluster, key, idleInterval = 1000, ...rest } = mergeArguments(source, more);
+    const { views, query, url, password, cluster, key, idleInterval = 1000, onDuplicateKey = 'error', ...rest } =
+      /** @type {LiveViewOptions} */ (mergeArguments(source, more));
     const [unknown] = Object.keys(rest);
     if (unknown) throw new SubscribeError('arguments', `unknown option \`${unknown}\``);
+    if (!['error', 'wait'].includes(onDuplicateKey)) throw new SubscribeError('arguments', '`onDuplicateKey` must be "error" or "wait"');
     const names = [views ?? 'query'].flat();
     const keys = typeof key === 'string' || Array.isArray(key) ? Object.fromEntries(names.map((name) => [name, key])) : key;
     for (const [view, columns] of Object.entries(keys ?? {})) {
@@ -38,11 +42,15 @@ export class LiveView {
     if (this.#tables.size > names.length || !names.every((name) => this.#tables.get(name)?.columns.length)) {
       throw new SubscribeError('arguments', '`key` must name columns for each view, and no other');
     }
-    this.#running = this.#run({ views, query, url, password, cluster, idleInterval });
+    this.#running = this.#run({ views, query, url, password, cluster, idleInterval }, onDuplicateKey === 'wait');
   }
 
   get frontier() {
     return this.#frontier;
+  }
+
+  get keyViolation() {
+    return this.#keyViolation;
   }
 
   get staleness() {
@@ -108,19 +116,30 @@ export class LiveView {
     await this.#running;
   }
 
-  /** @param {SubscribeOptions} options */
-  async #run(options) {
+  /** @param {SubscribeOptions} options @param {boolean} waitsForUniqueKeys */
+  async #run(options, waitsForUniqueKeys) {
     const { signal } = this.#controller;
     /** @type {Map<string, Transaction>} */
     const transactions = new Map();
     try {
       for await (const batch of subscribe({ ...options, retryForever: true, signal })) {
         for (const [view, table] of batch.first ? this.#tables : []) {
-          transactions.set(view, new Transaction(view, table, batch.replace.includes(view)));
+          // A transaction lasts while a key is duplicated. An abandoned batch touched only views that this one replaces.
+          const replaces = batch.replace.includes(view);
+          if (replaces || !transactions.has(view)) transactions.set(view, new Transaction(view, table, replaces));
         }
         const columns = columnsByView.get(batch);
-        for (const change of batch.changes) transactions.get(change.view)?.add(change, columns?.get(change.view) ?? []);
+        for (const change of batch.changes) {
+          const transaction = transactions.get(change.view);
+          transaction?.add(change, columns?.get(change.view) ?? []);
+          const violation = !waitsForUniqueKeys && transaction?.keyViolation();
+          if (violation) throw violation;
+        }
         if (!batch.token) continue;
+        const violation = [...transactions.values()].map((transaction) => transaction.keyViolation()).find(Boolean) ?? null;
+        if (violation && !this.#keyViolation) process.emitWarning('a LiveView is not updated while a key is duplicated; see its `keyViolation`');
+        this.#keyViolation = violation;
+        if (violation) continue;
         for (const transaction of transactions.values()) transaction.commit(this.#watches);
         transactions.clear();
         this.#frontier = batch.frontier;

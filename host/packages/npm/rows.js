@@ -8,8 +8,9 @@
  * @typedef {{ columns: readonly string[], typed?: Column[], rows: Map<string, Row> }} Table
  */
 /** @typedef {{ view: string, table: Table, before: Row | null, after: Row | null }} Edit */
+/** @typedef {Map<string, { row: Row, count: number }>} RowCounts */
 
-import { isDeepStrictEqual } from 'node:util';
+import { inspect, isDeepStrictEqual } from 'node:util';
 
 import { SubscribeError } from './error.js';
 import { withBase64ToJSON } from './json.js';
@@ -28,6 +29,14 @@ export function findRow({ columns, typed, rows }, key) {
 /** @param {Table} table @param {Row} row */
 function keyOf({ columns }, row) {
   return columns.length === 1 ? row[columns[0]] : columns.map((name) => row[name]);
+}
+
+/** @param {RowCounts} counts @param {Row} row @param {number} diff */
+function addCopies(counts, row, diff) {
+  const text = inspect(row, { depth: null, maxArrayLength: null, maxStringLength: null, customInspect: false });
+  const count = (counts.get(text)?.count ?? 0) + diff;
+  if (count === 0) counts.delete(text);
+  else counts.set(text, { row, count });
 }
 
 /** The changes that a consumer has not taken yet. Each key keeps only its net change. */
@@ -69,10 +78,12 @@ export function rowChange(view, table, before, after) {
   return withBase64ToJSON({ view, key: keyOf(table, after ?? before ?? {}), before, after });
 }
 
-/** The parts of one view since the last token. Readers see none of them until `commit`. */
+/** The parts of one view since the last commit. Readers see none of them until `commit`. */
 export class Transaction {
   /** @type {Map<string, Row | null>} */
   #edits = new Map();
+  /** All rows of each duplicated key by their text, with their numbers of copies. @type {Map<string, RowCounts>} */
+  #duplicates = new Map();
   #view;
   #table;
   #replaces;
@@ -95,13 +106,34 @@ export class Transaction {
     });
     const key = encodeKey(this.#typed, this.#typed.map(({ name }) => row[name]));
     const old = this.#replaces || this.#edits.has(key) ? this.#edits.get(key) : this.#table.rows.get(key);
+    let counts = this.#duplicates.get(key);
     // Retractions come first, so a row that is still there is a duplicate.
-    if (diff + (old ? 1 : 0) > 1) {
-      const hasJson = this.#typed.some(({ type }) => type === 'json');
-      const cast = hasJson ? ', or cast its jsonb to text, because JSON null and SQL NULL are the same key' : '';
-      throw new SubscribeError('key-violation', `${this.#view} has several rows with the same key; choose a unique key${cast}`);
+    if (!counts && diff + (old ? 1 : 0) <= 1) {
+      this.#edits.set(key, diff > 0 ? withBase64ToJSON(row) : null);
+      return;
     }
-    this.#edits.set(key, diff > 0 ? withBase64ToJSON(row) : null);
+    if (!counts) {
+      counts = new Map();
+      this.#duplicates.set(key, counts);
+      if (old) addCopies(counts, old, 1);
+    }
+    addCopies(counts, row, diff);
+    if (counts.size > 1) return;
+    const [last] = counts.values();
+    if (last && last.count !== 1) return;
+    this.#duplicates.delete(key);
+    this.#edits.set(key, last ? withBase64ToJSON(last.row) : null);
+  }
+
+  /** Returns the error for the first key that is still duplicated, or `null`. */
+  keyViolation() {
+    if (this.#duplicates.size === 0) return null;
+    const [[[, { row }]]] = this.#duplicates.values();
+    const [view, key] = [this.#view, keyOf(this.#table, row)];
+    const hasJson = this.#typed?.some(({ type }) => type === 'json');
+    const cast = hasJson ? ', or cast its jsonb to text, because JSON null and SQL NULL are the same key' : '';
+    const shown = inspect(key, { breakLength: Infinity }).slice(0, 200);
+    return new SubscribeError('key-violation', `${view} has several rows with the same key, ${shown}; choose a unique key${cast}`, { view, key });
   }
 
   /** @param {ReadonlySet<PendingChanges>} watches */

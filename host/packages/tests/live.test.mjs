@@ -209,11 +209,24 @@ describe('a live view with a scripted program', { timeout: 180_000 }, () => {
       await watch.next();
       send(part({ first: true, last: true, replace, changes }));
       for (const reader of [() => watch.next(), () => live.wait(), async () => live.rows('b')]) {
-        await assert.rejects(reader, { code: 'key-violation' });
+        await assert.rejects(reader, { code: 'key-violation', view: 'a', key: changes[0][2] });
       }
       assert.equal(live.staleness, Infinity);
     });
   }
+
+  test('the last rows are served until every key is unique', async () => {
+    await live.close();
+    process.env.RECORDS = mkdtempSync('records-');
+    live = new LiveView(['a', 'b'], { key: 'k', onDuplicateKey: 'wait' });
+    for (const { name, changes, replace, duplicate, rows } of JSON.parse(read('duplicates.json'))) {
+      const batch = { first: true, last: true, changes, replace };
+      if (duplicate === null) await play(batch);
+      else send(part(batch));
+      while ((live.keyViolation?.key ?? null) !== duplicate) await sleep(5);
+      assert.deepEqual([...live.rows('a'), ...live.rows('b')].map(({ k, v }) => `${k}${v}`).sort(), rows, name);
+    }
+  });
 
   test('keys are compared by value', async () => {
     const changes = [null, '"null"', '{"a":[1],"b":2}'].map((key, index) => ['a', 1, key, String(index)]);

@@ -107,11 +107,11 @@ class ScriptedProgram(unittest.TestCase):
         variables = {"MZ_WASM_SINK_PROGRAM": str(HERE / "program.sh"), "RECORDS": str(self.records)}
         self.enterContext(mock.patch.dict(os.environ, variables, SCRIPT="replay"))
 
-    def start(self):
+    def start(self, **options):
         for file in self.records.iterdir():
             file.unlink()
         self.steps = self.frontier = 0
-        self.live = self.enterContext(LiveView(["a", "b"], key={"a": "k", "b": ["k", "v"]}))
+        self.live = self.enterContext(LiveView(["a", "b"], key={"a": "k", "b": ["k", "v"]}, **options))
         return self.live
 
     def send(self, *messages):
@@ -181,8 +181,23 @@ class ScriptedProgram(unittest.TestCase):
                 next(watch)
                 self.send(self.part(changes, first=True, last=True, replace=replace))
                 for read, *arguments in [(next, watch), (live.wait,), (live.rows, "b")]:
-                    self.assertRaisesRegex(SubscribeError, "key-violation", read, *arguments)
+                    self.assertRaisesRegex(SubscribeError, f"key-violation.*key, {changes[0][2]};", read, *arguments)
                 self.assertEqual(live.staleness, math.inf)
+
+    def test_the_last_rows_are_served_until_every_key_is_unique(self):
+        live = self.start(on_duplicate_key="wait")
+        for step in json.loads((HERE / "duplicates.json").read_text()):
+            part = {"first": True, "last": True, "changes": step["changes"], "replace": step.get("replace", [])}
+            if step["duplicate"] is None:
+                self.play(part)
+            else:
+                self.send(self.part(**part))
+            deadline = time.monotonic() + 60
+            while getattr(live.key_violation, "key", None) != step["duplicate"]:
+                self.assertLess(time.monotonic(), deadline, step["name"])
+                time.sleep(0.005)
+            rows = [f"{row['k']}{row['v']}" for row in live.rows("a") + live.rows("b")]
+            self.assertCountEqual(rows, step["rows"], step["name"])
 
     def replace(self, kind, *keys):
         changes = [["a", 1, key, "x"] for key in keys]

@@ -96,8 +96,9 @@ impl Deployment {
         self.failures.get_or_init(open).clone()
     }
 
-    /// A sink for calls that are expected to fail, and must not replace the last failure.
-    pub(crate) fn unrecorded_sink(&self) -> Result<DeployedSink, Failure> {
+    /// A sink for calls that are expected to fail, and must not replace the last failure. Internal.
+    #[doc(hidden)]
+    pub fn unrecorded_sink(&self) -> Result<DeployedSink, Failure> {
         let config = &self.config;
         let mut sink = PluginSink::new(
             self.component.clone(),
@@ -110,6 +111,10 @@ impl Deployment {
         );
         sink.set_pairs_rows(self.pairs_rows());
         sink.set_typed_values(self.has_typed_values());
+        if self.declares("mz:ignores-response-bodies") {
+            sink.capabilities_mut()
+                .update(HttpClient::make_bodies_optional);
+        }
         if let Some((counts, processor, limiter)) = self.accounting.clone() {
             sink.join_others(counts, processor);
             let capabilities = sink.capabilities_mut();

@@ -3,7 +3,7 @@
 use mz_sink_guest::{Failure, Response};
 use serde::Deserialize;
 
-use crate::client::{Quotable, Refusal, ServerError, Trouble, trouble, unexpected};
+use crate::client::{Quotable, Refusal, ServerError, Trouble, is_name, trouble, unexpected};
 use crate::fields::Table;
 
 /// What the server did with a row.
@@ -150,7 +150,11 @@ const NAMED: [(&str, char); 4] = [
 /// is taken from it.
 fn refusal(error: &ServerError, table: &Table) -> String {
     let cause = error.caused_by.as_ref();
-    let kind = &error.kind;
+    let kind = if is_name(&error.kind) {
+        &error.kind
+    } else {
+        "unknown"
+    };
     if cause.is_some_and(|cause| cause.reason.contains(DEPTH_LIMIT)) {
         return format!(
             "the server rejected the row ({kind}): it has arrays that are nested deeper than \

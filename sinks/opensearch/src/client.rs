@@ -306,11 +306,11 @@ pub(crate) fn trouble(
 ) -> Trouble {
     let is_quoted = quotable == Quotable::Yes || WITHOUT_VALUES.contains(&&*error.kind);
     let index = match &error.index {
-        Some(index) => shortened(index),
-        None => "<index>".into(),
+        Some(index) if is_name(index) => shortened(index),
+        _ => "<index>".into(),
     };
     let text = match is_quoted {
-        true => shortened(&error.reason),
+        true => quotation(&error.reason),
         false => "its message is not shown, because it may contain row values".into(),
     };
     let (code, hint) = match (status, error.kind.as_str()) {
@@ -359,8 +359,8 @@ pub(crate) fn trouble(
         _ => ("refused", String::new()),
     };
     let kind = match error.kind.as_str() {
-        "" => String::new(),
-        kind => format!(" ({})", shortened(kind)),
+        kind if is_name(kind) => format!(" ({})", shortened(kind)),
+        _ => String::new(),
     };
     let message = format!("the search server returned {status}{kind}: {text}{hint}");
     let failure = Failure::new(code, message).retry_after_ms(pause_ms);
@@ -399,6 +399,20 @@ fn shortened(text: &str) -> String {
         short.push('…');
     }
     short
+}
+
+/// Marks the server's words as a quotation, from which the host takes no advice.
+fn quotation(text: &str) -> String {
+    let inner = shortened(text).replace(['“', '”'], "\"").replace('`', "'");
+    format!("“{inner}”")
+}
+
+/// Whether a name from the server can stand in a message without quotes.
+pub(crate) fn is_name(text: &str) -> bool {
+    !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_alphanumeric() || "_-.".contains(c))
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ const MAX_FRONTIER: u64 = (1 << 53) - 1;
 /// What an operator can do when the documents of a view cannot be updated any more. They cannot be
 /// rebuilt from a checkpoint.
 pub(crate) const START_AGAIN: &str =
-    "run `mz-wasm-sink checkpoint reset`, which starts again with a snapshot";
+    "run `checkpoint reset` for this sink, which starts again with a snapshot";
 
 /// Where the control document is, and which state of it is known.
 #[derive(Clone)]

@@ -102,8 +102,8 @@ impl<H: Postgres + Log> TableSink<H> {
             let view = StoredView::find(stored, &table.view)?;
             let message = format!(
                 "the sink {:?} has taken over the table {}, so this sink has stopped writing. Remove it \
-                 with `mz-wasm-sink retire`, which keeps that table. To take the table back, use \
-                 `mz-wasm-sink retire --keep-data`, and start this sink with `on_existing = \"replace\"`",
+                 with `retire`, which keeps that table. To take the table back, use \
+                 `retire --keep-data`, and start this sink with `on_existing = \"replace\"`",
                 checkpoint::sink_id(owner),
                 table.sql
             );

@@ -9,8 +9,8 @@ use mz_sink_guest::{Error, Info, Level, Log, Result};
 
 use crate::catalog::{Fingerprint, Relation};
 use crate::sink::{TableSink, new_tables};
-use crate::staging;
 use crate::table::Table;
+use crate::{fit, staging};
 
 impl<H: Postgres + Log> TableSink<H> {
     /// Whether the catalog differs from what the sink has last checked.
@@ -31,7 +31,7 @@ impl<H: Postgres + Log> TableSink<H> {
             if self.track_partitions(old, &mut new) || has_lost_data(table, old, &new) {
                 self.recreated.insert(view);
             }
-            if new.fingerprint != old.fingerprint {
+            if new.fingerprint != old.fingerprint && new.missing_privileges.is_empty() {
                 let message = "a table was altered while the sink was running; checking it again";
                 self.host
                     .log(Level::Warn, message, &[("table", &table.sql)]);
@@ -47,6 +47,12 @@ impl<H: Postgres + Log> TableSink<H> {
             return Err(changed(&format!(
                 "{name} no longer exists. Start the sink again to see how to recover"
             )));
+        }
+        // A REVOKE also changes the catalog, but it is no change of the table.
+        for (table, found) in self.tables.iter().zip(&relations) {
+            if let Some(message) = fit::missing_grant(&table.sql, found) {
+                return Err(Error::permanent("missing-privilege", message));
+            }
         }
         let adopted = self.adopt(new_tables(&self.config, &self.views)?, relations, &[]);
         match adopted.and_then(|()| self.missing.clone().map_or(Ok(()), Err)) {

@@ -91,13 +91,8 @@ pub(crate) fn check_relation(name: &str, found: &Relation, remedy: &str) -> Resu
             "the table {name} is UNLOGGED, so a server crash would empty it: run ALTER TABLE \
              {name} SET LOGGED"
         )
-    } else if !found.missing_privileges.is_empty() {
-        let missing = found.missing_privileges.join(", ");
-        format!(
-            "the role {:?} may not write to the table {name}: run GRANT {missing} ON {name} TO {}",
-            found.role,
-            crate::names::quoted(&found.role)
-        )
+    } else if let Some(message) = missing_grant(name, found) {
+        message
     } else if found.has_row_security {
         format!(
             "row-level security of the table {name} applies to the role {:?}, so the sink would not \
@@ -108,6 +103,18 @@ pub(crate) fn check_relation(name: &str, found: &Relation, remedy: &str) -> Resu
         return Ok(());
     };
     Err(misfit(problem))
+}
+
+/// The message for a table on which the role lacks a privilege.
+pub(crate) fn missing_grant(name: &str, found: &Relation) -> Option<String> {
+    let missing = found.missing_privileges.join(", ");
+    (!missing.is_empty()).then(|| {
+        format!(
+            "the role {:?} may not write to the table {name}: run GRANT {missing} ON {name} TO {}",
+            found.role,
+            crate::names::quoted(&found.role)
+        )
+    })
 }
 
 fn check_column(

@@ -52,7 +52,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                     "no-namespace",
                     format!(
                         "an interrupted `retire` may have deleted namespaces of view `{}`. Run \
-                         `mz-wasm-sink retire` again, or `mz-wasm-sink resnapshot` to keep the sink",
+                         `retire` again, or `mz-wasm-sink resnapshot` to keep the sink",
                         self.tables[view].view
                     ),
                 ));

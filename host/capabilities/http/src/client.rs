@@ -36,6 +36,7 @@ pub struct HttpClient {
     /// The rate limit that all sinks of the tenant share.
     tenant: RateLimiter,
     trace_headers: Option<TraceHeaders>,
+    needs_bodies: bool,
 }
 
 impl std::fmt::Debug for HttpClient {
@@ -156,6 +157,7 @@ impl HttpClient {
         Self {
             tenant: RateLimiter::default(),
             trace_headers: options.trace_headers,
+            needs_bodies: true,
             shared: Arc::new(Shared {
                 routes,
                 limiter: RateLimiter::new(options.rate),
@@ -176,6 +178,12 @@ impl HttpClient {
     /// Replaces [`HttpOptions::trace_headers`].
     pub fn set_trace_headers(&mut self, trace_headers: Option<TraceHeaders>) {
         self.trace_headers = trace_headers;
+    }
+
+    /// Makes a response whose body is late or broken count by its status, with an empty body. Internal.
+    #[doc(hidden)]
+    pub fn make_bodies_optional(&mut self) {
+        self.needs_bodies = false;
     }
 
     #[cfg(test)]
@@ -231,6 +239,7 @@ impl HttpClient {
         let ready = self.prepare(request, budget);
         let mut ready =
             ready.inspect_err(|_| budget.usage().traffic.record(RequestOutcome::NotSent))?;
+        ready.needs_body = self.needs_bodies;
         let (interposer, open) = caller.map_or((None, None), |mut caller| {
             if let Some(warning) = &ready.warning {
                 caller.reporter.warn(Hazard::PlaceholderSent, warning);

@@ -2,7 +2,7 @@
 //! processed the request.
 
 use std::error::Error as _;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use hyper::ext::ReasonPhrase;
 use reqwest::StatusCode;
@@ -25,6 +25,10 @@ use std::collections::HashMap;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use url::Origin;
+
+/// How long a successful response may take for a body that the sink does not need. Reading the body to its
+/// end keeps the connection usable.
+const OPTIONAL_BODY_WAIT: Duration = Duration::from_secs(1);
 
 /// The state that all clones of a client share.
 pub(super) struct Shared {
@@ -183,7 +187,7 @@ impl Shared {
             let response = client.execute(request).await;
             let response = response.map_err(|e| self.failure(e, url))?;
             gateway::check_forwarded(&response).map_err(HttpError::NotSent)?;
-            self.read(response, url, (limiters, ends), budget).await
+            self.read(response, ready, (limiters, ends), budget).await
         };
         // It is not known here whether anything was sent, so the server may have processed the
         // request.
@@ -199,11 +203,11 @@ impl Shared {
     async fn read(
         &self,
         mut response: reqwest::Response,
-        url: &Url,
+        ready: &PreparedRequest,
         (limiters, ends): (&RateLimiters, Instant),
         budget: &Budget,
     ) -> Result<Response, HttpError> {
-        let usage = budget.usage();
+        let (url, usage) = (&ready.url, budget.usage());
         let size =
             |(name, value): (&HeaderName, &HeaderValue)| name.as_str().len() + value.len() + HEADER;
         let head: usize = response.headers().iter().map(size).sum();
@@ -213,22 +217,47 @@ impl Shared {
         let mut headers = std::mem::take(response.headers_mut());
         let allowed = self.options.response_bytes as u64;
         let may_know = !self.keyring.current().mask(url).is_empty();
-        let mut body = Body::new(&encoding(&headers), may_know, budget, allowed)?;
-        let mut received = 0;
-        while let Some(part) = response.chunk().await.map_err(|e| self.failure(e, url))? {
-            received += part.len();
-            usage.traffic.record_received(part.len());
-            let time = self.time(ends);
-            limiters.receive(part.len(), received, time, usage).await?;
-            let mut part = &part[..];
-            while !part.is_empty() {
-                part = &part[body.add(part)?..];
-                if !part.is_empty() {
-                    tokio::task::yield_now().await;
+        let status = response.status();
+        let half_left = ends.saturating_duration_since(Instant::now()) / 2;
+        let body_ends = if ready.needs_body {
+            ends
+        } else if status.is_success() {
+            Instant::now() + half_left.min(OPTIONAL_BODY_WAIT)
+        } else {
+            // The body explains the error, and can show that it is only throttling.
+            Instant::now() + half_left
+        };
+        let reading = async {
+            let mut body = Body::new(&encoding(&headers), may_know, budget, allowed)?;
+            let mut received = 0;
+            while let Some(part) = response.chunk().await.map_err(|e| self.failure(e, url))? {
+                received += part.len();
+                usage.traffic.record_received(part.len());
+                let time = self.time(ends);
+                limiters.receive(part.len(), received, time, usage).await?;
+                let mut part = &part[..];
+                while !part.is_empty() {
+                    part = &part[body.add(part)?..];
+                    if !part.is_empty() {
+                        tokio::task::yield_now().await;
+                    }
                 }
             }
-        }
-        let (body, is_decoded) = body.finish()?;
+            body.finish()
+        };
+        let (body, is_decoded) = match timeout_at(body_ends, reading).await {
+            Ok(Ok(read)) => read,
+            _ if !ready.needs_body => (Held::empty(budget), true),
+            Ok(Err(error)) => return Err(error),
+            Err(_) => {
+                return Err(HttpError::MaybeSent(format!(
+                    "{} responded with {}, but its body did not end within {:?}",
+                    address(url),
+                    status.as_u16(),
+                    ready.timeout
+                )));
+            }
+        };
         let credentials = match may_know {
             true => self.keyring.newest().await,
             false => self.keyring.current(),

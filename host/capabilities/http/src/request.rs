@@ -52,6 +52,8 @@ pub(super) struct PreparedRequest {
     /// The body contains its permit. It may have to be sent again.
     pub(super) body: Bytes,
     pub(super) timeout: Duration,
+    /// Whether the response is useless without its whole body.
+    pub(super) needs_body: bool,
     /// For everything but the body.
     _permit: Permit,
 }
@@ -162,6 +164,7 @@ pub(super) fn prepare(
     let body = Held::new(budget.take(request.body.capacity())?, request.body);
     Ok(PreparedRequest {
         grant: granted.number(),
+        needs_body: true,
         headers,
         secrets,
         login,

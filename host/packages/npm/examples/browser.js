@@ -16,7 +16,7 @@ const PAGE = `<!doctype html><meta charset="utf-8"><title>Orders</title><ul id="
   };
 </script>`;
 
-const live = new LiveView('orders', { key: 'id' });
+const live = new LiveView('orders', { key: 'id', onDuplicateKey: 'wait' });
 await live.wait();
 
 const server = createServer((request, response) => {

@@ -1,6 +1,7 @@
 """Keeps the rows of views in memory, by applying the batches of `subscribe()` in a thread."""
 
 import asyncio
+import logging
 import math
 import os
 import time
@@ -8,7 +9,7 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from threading import Lock, Thread
-from typing import Any, Self
+from typing import Any, Literal, Self
 from weakref import WeakSet, finalize, proxy
 
 from ._error import SubscribeError
@@ -28,6 +29,8 @@ class LiveView:
         views: Tables, sources or views, which are read at the same timestamps.
         key: The columns that identify a row, or a dictionary of them by view.
         idle_interval: The seconds between updates of `staleness` while nothing changes.
+        on_duplicate_key: With "wait", a duplicated key does not end the live view. It serves its
+            last rows until every key is unique.
 
     The other arguments are those of `subscribe`.
     """
@@ -42,7 +45,12 @@ class LiveView:
         password: str | None = None,
         cluster: str | None = None,
         idle_interval: float = 1,
+        on_duplicate_key: Literal["error", "wait"] = "error",
     ) -> None:
+        if on_duplicate_key not in ("error", "wait"):
+            raise SubscribeError("arguments", '`on_duplicate_key` must be "error" or "wait"')
+        self._waits_for_unique_keys = on_duplicate_key == "wait"
+        self._key_violation: SubscribeError | None = None
         names = as_list(views) or ["query"]
         by_view = key if isinstance(key, Mapping) else dict.fromkeys(names, key)
         self._keys = {view: as_list(columns) for view, columns in by_view.items()}
@@ -75,10 +83,10 @@ class LiveView:
         try:
             self._ready.result(timeout)
         except TimeoutError:
-            raise TimeoutError(
-                f"the LiveView has no snapshot after {timeout} s; wait longer for a large view,"
-                " or see standard error for connection errors"
-            ) from None
+            cause = self._key_violation or (
+                "wait longer for a large view, or see standard error for connection errors"
+            )
+            raise TimeoutError(f"the LiveView has no snapshot after {timeout} s; {cause}") from None
         self._check_readable()
 
     async def wait_async(self) -> None:
@@ -119,6 +127,11 @@ class LiveView:
         if self._frontier is None or self._error or os.getpid() != self._pid:
             return math.inf
         return max(0, time.time() - self._frontier / 1000)
+
+    @property
+    def key_violation(self) -> SubscribeError | None:
+        """The error that the live view is waiting out, with the duplicated `key` and its `view`."""
+        return self._key_violation
 
     def watch(self) -> "Watch":
         """Returns an iterator over lists of changes, of which the first inserts all current rows."""
@@ -162,8 +175,10 @@ class LiveView:
     def _run(self) -> None:
         try:
             while batch := next(self._subscription, None):
-                if batch.first:
-                    transaction = Transaction(self._tables, self._keys)
+                # A transaction lasts while a key is duplicated. An abandoned batch touched only
+                # views that the next one replaces.
+                if batch.first and not self._key_violation:
+                    transaction = Transaction(self._tables, self._keys, self._waits_for_unique_keys)
                 transaction.add(batch)
                 if batch.token:
                     self._commit(transaction, batch.frontier)
@@ -176,6 +191,14 @@ class LiveView:
                 self._notify()
 
     def _commit(self, transaction: Transaction, frontier: int | None) -> None:
+        violation = transaction.key_violation()
+        if violation and not self._key_violation:
+            logging.getLogger("mz_wasm_sink").warning(
+                "a LiveView is not updated while a key is duplicated; see its `key_violation`"
+            )
+        self._key_violation = violation
+        if violation:
+            return
         # Comparing a new snapshot takes long, and only this thread writes, so readers need not wait.
         changes = transaction.changes() if self._watches else None
         with self._lock:

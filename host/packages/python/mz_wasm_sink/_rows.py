@@ -4,12 +4,14 @@ from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ._batch import Batch, column_types
+from ._batch import Batch, Change, column_types
 from ._error import SubscribeError
 from ._keys import hashable, key_of
 
 Row = dict[str, Any]
 Table = dict[Hashable, Row]
+# All rows of a duplicated key by their `repr`, with their numbers of copies.
+RowCounts = dict[str, tuple[Row, int]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,9 +36,13 @@ def is_same(before: Row | None, after: Row | None) -> bool:
 
 
 class Transaction:
-    """The parts since the last token. Readers see none of them until `commit`."""
+    """The parts since the last commit. Readers see none of them until `commit`."""
 
-    def __init__(self, tables: dict[str, Table], keys: dict[str, list[str]]) -> None:
+    def __init__(
+        self, tables: dict[str, Table], keys: dict[str, list[str]], allows_duplicates: bool
+    ) -> None:
+        self._allows_duplicates = allows_duplicates
+        self._duplicates: dict[str, dict[Hashable, RowCounts]] = {view: {} for view in tables}
         self._tables = tables
         self._keys = keys
         self.types: dict[str, dict[str, Any]] = {}
@@ -44,31 +50,56 @@ class Transaction:
         self._edits: dict[str, dict[Hashable, Row | None]] = {view: {} for view in tables}
 
     def add(self, batch: Batch) -> None:
-        self._replaced.update({view: {} for view in batch.replace})
+        for view in batch.replace:
+            self._replaced[view], self._edits[view], self._duplicates[view] = {}, {}, {}
         self.types |= {view: {} for view in batch.replace} | column_types(batch)
         for change in batch.changes:
             view, key = change.view, self._key(change.view, change.row)
-            table = self._replaced.get(view)
+            table, edits = self._replaced.get(view), self._edits[view]
             if table is None:
-                edits = self._edits[view]
                 old = edits.pop(key) if key in edits else self._tables[view].get(key)
-                edits[key] = change.row if change.diff > 0 else None
             else:
                 old = table.pop(key, None)
-                if change.diff > 0:
-                    table[key] = change.row
+            new = change.row if change.diff > 0 else None
             # Retractions come first, so a row that is still there is a duplicate.
-            if change.diff + (old is not None) > 1:
-                raise self._key_violation(view)
+            if change.diff + (old is not None) > 1 or key in self._duplicates[view]:
+                if not self._allows_duplicates:
+                    raise self._key_violation(view, key)
+                new = self._count_duplicate(key, old, change)
+            if table is None:
+                edits[key] = new
+            elif new is not None:
+                table[key] = new
 
-    def _key_violation(self, view: str) -> SubscribeError:
-        message = f"{view} has several rows with the same key; choose a unique key"
+    def _count_duplicate(self, key: Hashable, old: Row | None, change: Change) -> Row | None:
+        """Applies a change to a duplicated key. Returns the key's row if exactly one remains."""
+        duplicates = self._duplicates[change.view]
+        counts = duplicates.setdefault(key, {} if old is None else {repr(old): (old, 1)})
+        row, count = counts.pop(repr(change.row), (change.row, 0))
+        if count + change.diff:
+            counts[repr(row)] = (row, count + change.diff)
+        if len(counts) > 1 or any(copies != 1 for _, copies in counts.values()):
+            return None
+        del duplicates[key]
+        return next((last for last, _ in counts.values()), None)
+
+    def key_violation(self) -> SubscribeError | None:
+        """Returns the error for the first key that is still duplicated."""
+        for view, duplicates in self._duplicates.items():
+            if duplicates:
+                return self._key_violation(view, next(iter(duplicates)))
+        return None
+
+    def _key_violation(self, view: str, key: Hashable) -> SubscribeError:
+        message = f"{view} has several rows with the same key, {key!r:.200}; choose a unique key"
         if any(self.types[view][column] == "json" for column in self._keys[view]):
             message += (
                 ", or cast its jsonb to text, because 1 and true are the same key in Python,"
                 " and so are JSON null and SQL NULL"
             )
-        return SubscribeError("key-violation", message)
+        error = SubscribeError("key-violation", message)
+        error.view, error.key = view, key
+        return error
 
     def _key(self, view: str, row: Row) -> Hashable:
         try:

@@ -94,8 +94,7 @@ impl Rejection {
 
     /// The server's message for an error. Use it only if the request had no row values.
     pub(crate) fn quoted(&self) -> String {
-        let text = shortened(&self.server_message);
-        text.trim_end_matches(['.', ' ']).to_owned()
+        quotation(&self.server_message)
     }
 }
 
@@ -220,7 +219,7 @@ pub(super) fn answered<T: DeserializeOwned>(
     if operation.has_row_values() {
         message += ": the response is not shown, because it may contain row values";
     } else if !text.is_empty() {
-        message += &format!(": {}", shortened(&text));
+        message += &format!(": {}", quotation(&text));
     }
     let failure =
         with_advice(Failure::new(code, message), advice).retry_after_ms(response.retry_after_ms());
@@ -274,4 +273,10 @@ fn shortened(text: &str) -> String {
         short.push('…');
     }
     short
+}
+
+/// Marks the server's words as a quotation, from which the host takes no advice.
+fn quotation(text: &str) -> String {
+    let inner = shortened(text).replace(['“', '”'], "\"").replace('`', "'");
+    format!("“{inner}”")
 }
