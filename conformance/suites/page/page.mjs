@@ -43,7 +43,7 @@ try {
   const first = await page.$eval("#sinks tbody tr .state", (node) => node.textContent);
   assert.equal(first, "failed", "those in trouble come first");
   const warned = await page.$$eval("tr:has([data-look=warn])", (rows) => rows.map((row) => row.cells[0].textContent));
-  assert.deepEqual(warned, ["tenant-7/orders-7Has dead letters: some rows did not reach the target."]);
+  assert.deepEqual(warned, ["tenant-7/orders-7Has dead letters: some earlier changes were rejected."]);
   await page.screenshot({ path: join(folder, "wide.png") });
 
   // With the keyboard alone: filter, open a sink, look at everything, ask for something.

@@ -138,7 +138,7 @@ function draw(sink) {
   const warning = status.refused_change ? `Its files were refused: ${status.refused_change.summary}`
     : status.stale ? status.stale.text
     : isUnverified(status) ? status.last_verification.text
-    : withDeadLetters.has(sink.name) ? "Has dead letters: some rows did not reach the target." : "";
+    : withDeadLetters.has(sink.name) ? "Has dead letters: some earlier changes were rejected." : "";
   // A stale source explains the silence.
   const isExplained = status.stale && status.stuck?.code === "silent";
   set(parts.why, (status.stuck && !isExplained) || status.is_retrying ? status.diagnostic.summary : warning);
@@ -278,7 +278,7 @@ function detail() {
     button.classList.toggle("primary", button.dataset.action === advised);
   }
   $("#settings").hidden = rights.tenant !== null;
-  set($("#letters summary small"), withDeadLetters.has(shown) ? "some rows did not reach the target" : "");
+  set($("#letters summary small"), withDeadLetters.has(shown) ? "some earlier changes were rejected" : "");
 }
 
 const HISTORY_PARTS = { lag: $("#lag"), throughput: $("#throughput"), events: $("#events") };

@@ -105,6 +105,7 @@ struct RecordState {
     /// The last failure of a configuration while it was the one in the files.
     refused: Option<(u64, String, Message)>,
     form: Form,
+    target: Option<String>,
 }
 
 /// One sink.
@@ -142,6 +143,7 @@ impl Record {
                 configured: None,
                 refused: None,
                 form: Form::File,
+                target: None,
             }),
         })
     }
@@ -150,6 +152,16 @@ impl Record {
     #[doc(hidden)]
     pub fn audience(&self) -> Audience {
         Audience::of_named(self.state().form, &self.name.to_string())
+    }
+
+    /// Notes where the sink writes, in words.
+    #[doc(hidden)]
+    pub fn set_target(&self, target: String) {
+        self.state().target = Some(target);
+    }
+
+    pub(crate) fn target(&self) -> Option<String> {
+        self.state().target.clone()
     }
 
     pub(crate) fn set_form(&self, form: Form) {

@@ -139,6 +139,8 @@ impl From<StuckReason> for Trouble {
 pub(crate) struct StatusResponse {
     #[serde(flatten)]
     status: Status,
+    /// Where the sink writes, in words; `null` until its component is loaded.
+    target: Option<String>,
     /// The fraction of a streamed snapshot that the sink has read, from 0 to 1.
     snapshot_ratio: Option<f64>,
     /// The rows of that snapshot that the sink has read.
@@ -188,6 +190,7 @@ impl StatusResponse {
         parts.last_verification = (record.progress.verification())
             .map(|last| last.message().with_settings_for(&audience));
         Self {
+            target: record.target(),
             is_retrying: status.is_retrying(),
             diagnostic: parts.diagnostic_for(&audience),
             parts,

@@ -94,8 +94,7 @@ enum Command {
     ///
     /// The exit code is 0 if the target matches, and 1 if it differs.
     Verify(commands::verify::Arguments),
-    /// Show a sink's progress, its lag, and how long it could be stopped and still resume. The sink
-    /// does not have to be running.
+    /// Show whether a sink is running, behind, stuck, paused, stopped or failed, since when, and why.
     Status(commands::operate::StatusArguments),
     /// Take a new snapshot of objects, and replace their rows in the target. Readers see the old
     /// rows until it completes, except with a leased sink, which clears them first.

@@ -72,6 +72,8 @@ pub use source::{BlockEnd, RowBlock, Source};
 pub use spill::{SpillFiles, SpillStore};
 #[doc(hidden)]
 pub use spill_total::SpillTotal;
+#[doc(hidden)]
+pub use steer::standing_with_cause;
 pub use steer::{Standing, SteerFailure, standing, steer, steer_with};
 pub use verify::{Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify};
 #[doc(hidden)]

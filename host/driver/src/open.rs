@@ -31,7 +31,7 @@ pub(crate) struct Seen {
     pub(crate) environment: Option<String>,
     pub(crate) objects: Vec<ResolvedObject>,
     /// Why there are no objects. The views are then those that the sink has written.
-    missing: Option<CatalogError>,
+    pub(crate) missing: Option<CatalogError>,
     pub(crate) views: Vec<View>,
     /// The text of the checkpoint. It may be damaged.
     pub(crate) stored: Option<String>,

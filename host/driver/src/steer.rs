@@ -66,9 +66,24 @@ pub async fn standing(
     sink: &mut impl Sink,
     config: &SessionConfig,
 ) -> Result<Standing, SessionError> {
+    Ok(standing_with_cause(source, sink, config).await?.0)
+}
+
+/// [`standing`], and why it has no objects if a view is missing. Internal.
+///
+/// # Errors
+/// As [`standing`].
+#[doc(hidden)]
+pub async fn standing_with_cause(
+    source: &mut impl Source,
+    sink: &mut impl Sink,
+    config: &SessionConfig,
+) -> Result<(Standing, Option<catalog::CatalogError>), SessionError> {
     let seen = see(source, &mut Writer::new(sink, None), config).await;
     let standing = match seen {
-        Ok(seen) => of_seen(source, &seen, config).await,
+        Ok(seen) => of_seen(source, &seen, config)
+            .await
+            .map(|standing| (standing, seen.missing)),
         Err(error) => Err(error),
     };
     sink.close().await;

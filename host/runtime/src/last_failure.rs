@@ -58,8 +58,7 @@ pub struct LastFailure {
 /// # Errors
 /// Returns an error if its file cannot be read.
 pub fn read(config: &Config) -> Result<Option<LastFailure>, Failure> {
-    let path = failure_file::path(config);
-    let stored = read_at(&path).map_err(|error| file_error(&path, "read", &error))?;
+    let stored = read_file(&failure_file::path(config))?;
     Ok(stored.and_then(|mut failure| {
         let then = failure.granted_objects.take().unwrap_or_default();
         let now = config.source_settings().allowed_objects;
@@ -68,17 +67,25 @@ pub fn read(config: &Config) -> Result<Option<LastFailure>, Failure> {
     }))
 }
 
-/// The files that `retire` deletes.
-pub fn files(config: &Config) -> Vec<PathBuf> {
-    failure_file::removable(config)
+pub(crate) fn read_file(path: &Path) -> Result<Option<LastFailure>, Failure> {
+    read_at(path).map_err(|error| file_error(path, "read", &error))
 }
 
-/// Deletes [`files`].
+/// The files that `retire` deletes.
+pub fn files(config: &Config) -> Vec<PathBuf> {
+    failure_file::removable(config, failure_file::EXTENSION)
+}
+
+/// Deletes [`files`], and the records of the last runs.
 ///
 /// # Errors
 /// Returns an error if one cannot be deleted.
 pub fn remove(config: &Config) -> Result<(), Failure> {
-    files(config).iter().try_for_each(|path| remove_at(path))
+    let runs = failure_file::removable(config, failure_file::RUN_EXTENSION);
+    files(config)
+        .iter()
+        .chain(&runs)
+        .try_for_each(|path| remove_at(path))
 }
 
 /// Deletes the last failure of a served sink that has this state folder.

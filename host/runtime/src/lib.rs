@@ -15,6 +15,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod capabilities;
+mod caught_up;
 pub mod check;
 pub mod checkpoint_ops;
 pub mod checkpoints;
@@ -30,6 +31,8 @@ pub mod grants;
 #[doc(hidden)]
 pub mod last_failure;
 #[doc(hidden)]
+pub mod last_run;
+#[doc(hidden)]
 pub mod ledger;
 pub mod live;
 pub mod load;
@@ -43,6 +46,8 @@ mod notices;
 pub mod once;
 #[doc(hidden)]
 pub mod previous_rows;
+#[doc(hidden)]
+pub mod route;
 mod sandbox;
 pub mod scaffold;
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use mz_sink_core::catalog::Change;
-use mz_sink_core::check::{unproved_key, watched_key};
+use mz_sink_core::check::unproved_key;
 use mz_sink_core::ledger::Status;
 use mz_sink_core::message::{Message, command};
 use mz_sink_core::recovery::{Cause, History, Recovery, SinkSpec};
@@ -28,11 +28,11 @@ pub fn logger(
     let resyncs = spec.preferred(Cause::HistoryLost(History::Held)) == Recovery::Resync;
     let mut retries = VecDeque::new();
     let mut untold = 0_u32;
-    move |notice| match notice {
+    let log = move |notice: &Notice| match notice {
         Notice::Retrying { .. } if !is_told(&mut retries, Instant::now()) => untold += 1,
-        Notice::Resolved { object, id } => tracing::info!(%sink_id, %object, %id, "found"),
+        Notice::Resolved { object, id } => tracing::debug!(%sink_id, %object, %id, "found"),
         Notice::KeyInferred { object, key } => {
-            tracing::info!(%sink_id, %object, key = key.join(", "), "using the key that Materialize has proved");
+            tracing::debug!(%sink_id, %object, key = key.join(", "), "using the key that Materialize has proved");
         }
         Notice::KeyNotProved { object, key } => {
             tracing::warn!(%sink_id, %object, "{}", one_line(&unproved_key(key)));
@@ -42,7 +42,7 @@ pub fn logger(
             tracing::warn!(message = message.logged(), %sink_id, %object);
         }
         Notice::KeyWatched { object, key } => {
-            tracing::info!(%sink_id, %object, "{}", one_line(&watched_key(key)));
+            tracing::info!(%sink_id, %object, "the key ({}) is watched for duplicates", key.join(", "));
         }
         Notice::HoldingHistory { object, policy } => {
             let message = match policy {
@@ -53,10 +53,7 @@ pub fn logger(
                     Message::with("the sink may need {}", [command("resnapshot")])
                 }
             };
-            let message = message.after(
-                "the object retains too little history, so this process holds it while it runs; \
-                 after a stop, ",
-            );
+            let message = message.after("holding history while running; after a stop, ");
             tracing::info!(message = message.logged(), %sink_id, %object);
         }
         Notice::AwaitingRefresh { frontier } => {
@@ -302,6 +299,25 @@ pub fn logger(
         }
         // A notice that this program does not know is not important for an operator.
         other => tracing::debug!(%sink_id, notice = ?other, "unhandled notice"),
+    };
+    explain_after_claim(log)
+}
+
+/// Holds back the notices that explain how a view is read until the target has accepted the sink, so that
+/// they do not precede an error such as a wrong password.
+fn explain_after_claim(mut log: impl FnMut(&Notice) + Send) -> impl FnMut(&Notice) + Send {
+    let mut held = Some(Vec::new());
+    move |notice| match (notice, &mut held) {
+        (Notice::KeyWatched { .. } | Notice::HoldingHistory { .. }, Some(held)) => {
+            if !held.contains(notice) {
+                held.push(notice.clone());
+            }
+        }
+        (Notice::Claimed { .. }, _) => {
+            held.take().iter().flatten().for_each(&mut log);
+            log(notice);
+        }
+        _ => log(notice),
     }
 }
 

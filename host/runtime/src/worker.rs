@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::caught_up;
 use crate::checkpoints;
 use crate::dead_letters::WorkerDeadLetters;
 use crate::deployment::{DeployedSink, Deployment, LoadedComponent};
@@ -29,6 +30,7 @@ use crate::fall_through;
 use crate::machine;
 use crate::notices;
 use crate::random_seed;
+use crate::route::{self, Route};
 use crate::staleness;
 use crate::upstream::UpstreamSlot;
 use crate::verify::Verifier;
@@ -161,6 +163,12 @@ impl Worker {
         &self.deployment
     }
 
+    /// What it reads and where it writes. Internal.
+    #[doc(hidden)]
+    pub fn route(&self) -> Route {
+        Route::of(&self.deployment.config, &self.deployment.inspection.name)
+    }
+
     /// The name of the sink's guarantee.
     pub fn guarantee(&self) -> &'static str {
         guarantee(&self.deployment.inspection)
@@ -194,19 +202,27 @@ impl Worker {
         for warning in warnings.iter().cloned().chain(of_config) {
             tracing::warn!(sink_id = %config.sink_id, "{warning}");
         }
+        for warning in route::schema_warnings(config, &inspection.name) {
+            tracing::warn!(message = warning.logged(), sink_id = %config.sink_id);
+        }
         tracing::info!(
             sink_id = %config.sink_id,
             component = %inspection.name,
+            guarantee = guarantee(inspection),
+            "starting: {}",
+            self.route()
+        );
+        tracing::debug!(
+            sink_id = %config.sink_id,
             version = %inspection.version,
             digest = %inspection.digest,
-            guarantee = guarantee(inspection),
             checkpoint = %checkpoints::location(config, inspection),
             // Only opening the sink shows whether it has a checkpoint of its own.
             checkpoint_optional = (config.checkpoint.is_offered
                 && inspection.guarantee == Guarantee::AtLeastOnce)
                 .then_some(true),
             ledger = state.ledger().map(|_| tracing::field::display(state.ledger_location())),
-            "starting: {}",
+            "{}",
             promise(inspection)
         );
         let usage = self.usage();
@@ -225,6 +241,10 @@ impl Worker {
         let is_unverifiable =
             checkpoints::is_leased(inspection) && !self.deployment.can_read_back();
         let stale_watch = staleness::watch(&self.deployment, self.progress.clone());
+        let announcement = self
+            .once
+            .is_none()
+            .then(|| caught_up::announce(config.sink_id.clone(), self.progress.clone()));
         let mut outcome = loop {
             let mut upstream = self.context.upstream.services(&self.deployment);
             upstream.ledger = state.ledger();
@@ -296,7 +316,7 @@ impl Worker {
             }
             sink = self.deployment.sink()?;
         };
-        drop(stale_watch);
+        drop((stale_watch, announcement));
         let last = self.progress.snapshot();
         if let Outcome::Failed(SessionError::SinkPermanent(call)) = &outcome
             && call.failure.code == "snapshot-needs-clear"
@@ -322,23 +342,26 @@ impl Worker {
             outcome = Outcome::ShutDown;
         }
         let end = self.progress.snapshot();
-        tracing::info!(
-            sink_id = %config.sink_id,
-            rows = end.rows_committed - first.rows_committed,
-            batches = end.batches - first.batches,
-            frontier = open(end.committed),
-            retries = end.retries - first.retries,
-            fell_behind = end.fell_behind - first.fell_behind,
-            dead_letters = end.dead_letters - first.dead_letters,
-            dead_letters_by_category = by_category(&self.progress),
-            near_limits = near_limits(&usage),
-            "{}",
-            match outcome {
-                Outcome::Finished if self.once.is_some() => "stopped: the sink has caught up",
-                Outcome::Finished => "stopped: everything up to the end of the stream is committed",
-                _ => "stopped",
-            }
-        );
+        // The totals of a worker that never got to write would only precede its error.
+        if end.epoch.is_some() || !matches!(outcome, Outcome::Failed(_)) {
+            tracing::info!(
+                sink_id = %config.sink_id,
+                rows = end.rows_committed - first.rows_committed,
+                batches = end.batches - first.batches,
+                frontier = open(end.committed),
+                retries = end.retries - first.retries,
+                fell_behind = end.fell_behind - first.fell_behind,
+                dead_letters = end.dead_letters - first.dead_letters,
+                dead_letters_by_category = by_category(&self.progress),
+                near_limits = near_limits(&usage),
+                "{}",
+                match outcome {
+                    Outcome::Finished if self.once.is_some() => "stopped: the sink has caught up",
+                    Outcome::Finished => "stopped: everything up to the end of the stream is committed",
+                    _ => "stopped",
+                }
+            );
+        }
         if let Some(has_finished) = self.once.as_ref().filter(|_| outcome == Outcome::Finished) {
             has_finished.store(true, Ordering::Relaxed);
             report_dead_letters(&state.config(), end.dead_letters);
@@ -354,7 +377,7 @@ impl Worker {
     }
 }
 
-/// Includes those of earlier runs, because their rows are still missing from the target.
+/// Includes those of earlier runs, which are stored until they are replayed or discarded.
 fn report_dead_letters(config: &Config, rejected: u64) {
     let stored = match crate::dead_letters::list(config) {
         Ok(None) if rejected > 0 => Message::new("they are not stored; set dead_letter.path"),

@@ -293,9 +293,9 @@ impl SinkSupervisor {
         let first = progress.snapshot();
         let has_committed = || progress.snapshot().batches > first.batches;
         let settings = admin::settings(sink.settings());
-        self.launcher
-            .record
-            .works(admin::sink_info(&worker, settings), worker.usage());
+        let record = &self.launcher.record;
+        record.set_target(worker.route().target);
+        record.works(admin::sink_info(&worker, settings), worker.usage());
         self.launcher.record.rollout_started(sink.content);
         let (versions, version) = (
             &self.launcher.resources.versions,

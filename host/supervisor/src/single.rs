@@ -68,6 +68,7 @@ pub async fn run_single(
         };
         loaded = Some(worker.loaded());
         operations.set_loaded(&record.name, worker.loaded());
+        record.set_target(worker.route().target);
         record.works(admin::sink_info(&worker, settings.clone()), worker.usage());
         on_start(&mut worker);
         let (stop, stopped) = watch::channel(false);

@@ -30,7 +30,7 @@ pub async fn offer(target: &mut Target, failure: Failure, yes: bool) -> Result<(
     executor.exclude_once().await;
     let sink_id = executor.unpaused_sink_id().unwrap_or_default().to_owned();
     // This includes a paused worker, which commits nothing.
-    if remote::running(&sink_id).await.is_some() {
+    if remote::has_worker(&sink_id).await {
         return Err(failure.advise(
             "this command cannot catch up while a process on this machine has a sink with that id",
         ));

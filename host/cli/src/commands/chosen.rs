@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use mz_sink_runtime::last_run::LastRun;
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate::{self, LocatedSink};
 
@@ -53,6 +54,19 @@ impl ChosenSink {
     pub fn summarized(&self) -> Result<SummarizedSink, Failure> {
         let NamedSink { component, scope } = &self.named;
         scope.summarized(component.as_ref(), &self.endpoints)
+    }
+
+    /// The last run on this machine, for a sink whose configuration cannot be derived or found.
+    pub fn last_run(&self) -> Option<LastRun> {
+        let NamedSink { component, scope } = &self.named;
+        if let Some(flags) = self
+            .endpoints
+            .identity(component.as_ref(), &scope.overrides)
+        {
+            return LastRun::with_flags(&flags);
+        }
+        let name = locate::as_name(component.as_ref()?).filter(|_| scope.is_empty())?;
+        LastRun::with_id(name.strip_prefix("run/").unwrap_or(name))
     }
 
     /// As [`OverrideArguments::with_all_missing`].

@@ -12,3 +12,12 @@ pub const HELP: &str = "The sink: TENANT/NAME, a sink id, a .toml file, or its c
 pub fn argument() -> impl TypedValueParser<Value = ComponentPlace> {
     OsStringValueParser::new().try_map(ComponentPlace::read)
 }
+
+/// What to call a component that is not loaded: a built-in sink's name, or else its location.
+pub fn name(component: &ComponentPlace) -> String {
+    let builtin = match component {
+        ComponentPlace::File(path) => mz_sink_runtime::Builtin::resolve(path),
+        ComponentPlace::Image(_) => None,
+    };
+    builtin.map_or_else(|| component.to_string(), |builtin| builtin.name.into())
+}

@@ -63,6 +63,24 @@ impl Endpoints {
         self.to.is_some()
     }
 
+    /// Identifies the sink that these flags derive, without asking Materialize. It can hold secrets.
+    pub fn identity(
+        &self,
+        component: Option<&ComponentPlace>,
+        overrides: &OverrideArguments,
+    ) -> Option<String> {
+        let materialize = std::env::var("MATERIALIZE_URL").unwrap_or_default();
+        let servers = [self.to.as_deref()?, &materialize].map(mz_sink_core::evolution::address);
+        let source = (&self.from, &self.query, &self.name);
+        let flags = (
+            component?.to_string(),
+            source,
+            servers,
+            overrides.identity(),
+        );
+        Some(serde_json::json!(flags).to_string())
+    }
+
     /// Derives the sink if they are given.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! The flags that change a configuration, with or without a file.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use mz_sink_runtime::Failure;
@@ -40,6 +41,21 @@ impl OverrideArguments {
             && self.allow.is_empty()
             && self.sink_id.is_none()
             && !self.typed_values
+    }
+
+    /// The flags that can select another sink, in a fixed order.
+    pub(super) fn identity(&self) -> BTreeSet<&String> {
+        let sections = ["sink", "postgres", "capabilities", "materialize"];
+        let is_selecting = |assignment: &&String| {
+            sections
+                .iter()
+                .any(|section| assignment.starts_with(section))
+        };
+        self.set
+            .iter()
+            .filter(is_selecting)
+            .chain(&self.sink_id)
+            .collect()
     }
 
     /// Checks their syntax.

@@ -1,11 +1,14 @@
 //! `mz-wasm-sink run`.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use clap::Args;
+use mz_sink_runtime::last_run::{LastRun, RunOutcome, RunRecorder};
 use mz_sink_runtime::once::OnceGuard;
+use mz_sink_runtime::route::Route;
 use mz_sink_runtime::{Failure, Worker};
 use mz_sink_supervisor::{locate, run_single};
 
@@ -19,6 +22,9 @@ use crate::config::ComponentPlace;
 use crate::progress::{self, Style};
 use crate::telemetry::{self, LogFormat};
 use crate::{output, signals};
+
+/// How often the record of the run is compared with the epoch of its worker.
+const EPOCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `run`.
 #[derive(Args)]
@@ -59,7 +65,19 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
     let log = telemetry::start_with_recent(arguments.log_format);
     let named = arguments.component.as_ref();
     let (component, file) = locate::component_and_file(named, None);
-    let (sink, summary) = match arguments.endpoints.derive(named, &arguments.overrides)? {
+    let flags = arguments.endpoints.identity(named, &arguments.overrides);
+    let derived = arguments
+        .endpoints
+        .derive(named, &arguments.overrides)
+        .inspect_err(|error| {
+            // Without this, `status` would show a scheduled run's predecessor while Materialize is down.
+            if error.is_transient()
+                && let Some(earlier) = flags.as_deref().and_then(LastRun::with_flags)
+            {
+                RunRecorder::restart(earlier).end(error.into());
+            }
+        });
+    let (sink, summary) = match derived? {
         Some(derived) => derived,
         None if arguments.config.is_none() && component.is_some() && !file.exists() => {
             let text = format!("there is no {}", file.display());
@@ -96,7 +114,11 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
             guard = OnceGuard::acquire(&config, arguments.once) => guard,
             _ = shutdown.wait_for(|is_asked| *is_asked) => return Ok(()),
         };
+        let route = Route::of(&config, &component::name(&component));
+        let mut recorder = RunRecorder::start(&config, route, flags.as_deref());
+        let counters = OnceLock::new();
         let on_start = |worker: &mut Worker| {
+            counters.get_or_init(|| worker.progress());
             worker.spawn_observer(progress::show(worker.progress(), style));
             if let Some(has_finished) = &has_finished {
                 worker.set_once(has_finished.clone());
@@ -105,7 +127,31 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
                 guard.watch(worker);
             }
         };
-        run_single(&component, config, log, shutdown, on_start).await
+        let mut running = Box::pin(run_single(
+            &component,
+            config,
+            log,
+            shutdown.clone(),
+            on_start,
+        ));
+        let result = loop {
+            let ended = tokio::time::timeout(EPOCH_INTERVAL, &mut running).await;
+            recorder.set_epoch(
+                counters
+                    .get()
+                    .and_then(|counters| counters.snapshot().epoch),
+            );
+            if let Ok(result) = ended {
+                break result;
+            }
+        };
+        recorder.end(match &result {
+            Err(error) => error.into(),
+            Ok(()) if *shutdown.borrow() => RunOutcome::Stopped,
+            Ok(()) if arguments.once => RunOutcome::CaughtUp,
+            Ok(()) => RunOutcome::Finished,
+        });
+        result
     })?;
     if has_finished.is_some_and(|it| !it.load(Ordering::Relaxed)) {
         let text = "a signal stopped the sink before it had caught up";

@@ -1,12 +1,11 @@
-//! Live progress: lines that change in place on a terminal; elsewhere plain lines, one a second while
-//! something happens and one every ten seconds while nothing does; in a JSON log, events with the same
-//! facts.
+//! Live progress: lines that change in place on a terminal, plain lines elsewhere, and events with the same
+//! facts in a JSON log. Lines and events become rare once the sink has caught up.
 
 mod text;
 
 use std::io::IsTerminal;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -25,10 +24,16 @@ const LINES: Pace = (Duration::from_secs(1), Duration::from_secs(10));
 
 const EVENTS: Pace = (Duration::from_secs(10), Duration::from_secs(60));
 
+const CAUGHT_UP: Pace = (Duration::from_secs(300), Duration::from_secs(3600));
+
+/// A sink with more lag than this is catching up, if it has changes to write.
+const MAX_LAG: Duration = Duration::from_secs(60);
+
 /// How progress is shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Style {
-    /// A live display on a terminal, plain lines elsewhere, and events in a JSON log.
+    /// A live display on a terminal, plain lines elsewhere, and events in a JSON log. Once the sink has
+    /// caught up, at most one every five minutes.
     #[default]
     Auto,
     /// One line per second while there is activity, otherwise one every ten seconds.
@@ -51,14 +56,16 @@ pub async fn show(progress: Arc<Progress>, style: Style) {
         snapshot: progress.snapshot(),
         at: Instant::now(),
     };
+    let mut has_caught_up = false;
     loop {
         tokio::time::sleep(LOOK).await;
         let (mut snapshot, at) = (progress.snapshot(), Instant::now());
-        let pace = if style == Style::Events {
-            EVENTS
-        } else {
-            LINES
-        };
+        let clock = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let lag = clock.saturating_sub(Duration::from_millis(progress.current_frontier()));
+        let is_current = snapshot.seen.activity.delivers()
+            && (lag <= MAX_LAG || snapshot.seen.unwritten.is_none());
+        has_caught_up |= is_current;
+        let pace = pace(style, is_current, has_caught_up);
         if live.is_none() && !shown.is_over(snapshot, at, pace) {
             continue;
         }
@@ -79,6 +86,15 @@ pub async fn show(progress: Arc<Progress>, style: Style) {
             None if output::tell(&prefixed("; ", text::line(snapshot, rate))).is_err() => return,
             None => {}
         }
+    }
+}
+
+fn pace(style: Style, is_current: bool, has_caught_up: bool) -> Pace {
+    match style {
+        Style::Plain => LINES,
+        _ if is_current => CAUGHT_UP,
+        Style::Auto if !has_caught_up => LINES,
+        _ => EVENTS,
     }
 }
 
@@ -156,6 +172,14 @@ mod tests {
         let mut now = snapshot;
         change(&mut now);
         Shown { snapshot, at }.is_over(now, at + Duration::from_millis(millis), LINES)
+    }
+
+    #[test]
+    fn progress_is_rare_after_catching_up_unless_it_was_asked_for() {
+        assert_eq!(pace(Style::Auto, false, false), LINES);
+        assert_eq!(pace(Style::Auto, true, true), CAUGHT_UP);
+        assert_eq!(pace(Style::Auto, false, true), EVENTS);
+        assert_eq!(pace(Style::Plain, true, true), LINES);
     }
 
     #[test]

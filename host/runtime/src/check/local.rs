@@ -32,6 +32,9 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     for warning in config.warnings() {
         report.add(Finding::bad("config", "", Level::Warning, warning))?;
     }
+    for warning in crate::route::schema_warnings(config, &inspection.name) {
+        report.add(Finding::bad("config", "", Level::Warning, warning))?;
+    }
     let letters = &deployment.config.dead_letter.path;
     report.add(match letters {
         None if config.dead_letter_store.is_some() => match crate::dead_letters::list(config) {

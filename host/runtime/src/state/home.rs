@@ -23,7 +23,7 @@ use crate::escape::one_line;
 
 pub(super) const DEAD_LETTERS: &str = "dead-letters.jsonl";
 
-fn state_directory() -> Option<PathBuf> {
+pub(super) fn state_directory() -> Option<PathBuf> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
     // systemd sets the first for a unit with `StateDirectory=`.
     let of_unit = variable("STATE_DIRECTORY").and_then(|paths| env::split_paths(&paths).next());

@@ -5,6 +5,7 @@
 mod advice;
 mod flags;
 mod packages;
+mod status;
 mod typed_values;
 
 use std::ffi::OsStr;

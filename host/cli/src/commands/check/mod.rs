@@ -68,12 +68,14 @@ pub(super) fn print(
             "admin.listen is not bound, because the sink may be running",
         )?;
     }
-    block_on(async {
+    let checked = block_on(async {
         let deployment = Deployment::load(component, config, None).await?;
         check::run(&deployment, options, &mut report).await
-    })?;
+    });
     for warning in mz_sink_connect::warnings() {
         report.add(Finding::bad("connections", "", Level::Warning, warning))?;
     }
+    printer.print_errors(report.findings())?;
+    checked?;
     printer.finish(report.findings())
 }

@@ -1,4 +1,4 @@
-//! Prints the findings: each as it comes, or all as one JSON object.
+//! Prints the findings: each as it comes and the errors last, or all as one JSON object.
 
 use std::io::IsTerminal;
 
@@ -30,15 +30,26 @@ impl Printer {
         }
     }
 
-    /// Prints a finding unless the output is JSON.
+    /// Prints a finding unless the output is JSON. An error waits for [`Self::print_errors`].
     ///
     /// # Errors
     /// When it cannot be written.
     pub fn print(&self, finding: &Finding) -> Result<(), Failure> {
-        if !self.is_json {
+        if !self.is_json && finding.level != Level::Error {
             output::print(&self.line(finding))?;
         }
         Ok(())
+    }
+
+    /// Prints the errors among `findings`, unless the output is JSON.
+    ///
+    /// # Errors
+    /// Returns an error if they cannot be written.
+    pub fn print_errors(&self, findings: &[Finding]) -> Result<(), Failure> {
+        let mut errors = findings
+            .iter()
+            .filter(|finding| !self.is_json && finding.level == Level::Error);
+        errors.try_for_each(|error| output::print(&self.line(error)))
     }
 
     #[allow(clippy::disallowed_methods, reason = "released `Finding`")]

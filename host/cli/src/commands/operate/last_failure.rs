@@ -22,7 +22,7 @@ pub(super) fn print(
         Some(failure) => text(&failure, audience),
         None => {
             "no failure is recorded for this sink with these settings. Only failed calls of the \
- component and errors of sources are kept; other errors are in the log\n"
+ component and errors of sources are kept; `status` shows why a run has ended\n"
                 .into()
         }
     })

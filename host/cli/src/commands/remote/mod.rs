@@ -218,12 +218,35 @@ fn here() -> ProcessArguments {
     }
 }
 
-/// What the process on this machine that runs a sink says of it, if there is one.
-pub async fn running(sink_id: &str) -> Option<WorkerReport> {
-    let sinks = here().sinks().await.ok()?;
-    let sinks = sinks.into_iter().map(|(_, report)| report);
-    let own = sinks.filter(|report| report.status.sink_id == sink_id);
+/// The report of the process on this machine that runs a sink, if there is one. `socket` is its
+/// `admin.socket`. Under `run`, a copy with another `target` can have the same id.
+pub async fn worker_report(
+    sink_id: &str,
+    target: &str,
+    socket: Option<PathBuf>,
+) -> Option<WorkerReport> {
+    let place = ProcessArguments { socket, ..here() };
+    let sinks = place
+        .sinks()
+        .await
+        .ok()?
+        .into_iter()
+        .map(|(_, report)| report);
+    let own = sinks.filter(|WorkerReport { status, fields, .. }| {
+        let has_target = fields["target"]
+            .as_str()
+            .is_none_or(|other| other == target);
+        status.sink_id == sink_id && (has_target || status.tenant != "run")
+    });
     own.min_by_key(|report| report.status.state == STANDING_BY)
+}
+
+/// Whether a process on this machine has a sink with this id.
+pub async fn has_worker(sink_id: &str) -> bool {
+    let sinks = here().sinks().await.unwrap_or_default();
+    sinks
+        .iter()
+        .any(|(_, report)| report.status.sink_id == sink_id)
 }
 
 /// Whether a process on this machine runs a sink of this name.

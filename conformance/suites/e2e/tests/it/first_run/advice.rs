@@ -2,6 +2,8 @@
 
 use e2e::{Ended, Host, PATIENCE};
 
+use event_receiver::Fault;
+
 use super::Shell;
 
 impl Shell {
@@ -38,13 +40,29 @@ async fn advised_flags_grant_a_header_and_accept_a_status() {
          --set 'commit.interval = \"100ms\"' --set sink.headers.x-shop=a",
         receiver.url()
     );
+    let filled_in = |command: &str| {
+        let values = [
+            ("x-shop=", "a"),
+            ("interval =", "100ms"),
+            ("headers=", "[\"x-shop\"]"),
+            ("statuses=", "'{ 422 = \"reject\" }'"),
+        ];
+        values
+            .iter()
+            .fold(command.to_owned(), |command, (key, value)| {
+                command.replace(&format!("{key}HIDDEN"), &format!("{key}{value}"))
+            })
+    };
     let denied = shell.sh(&line, 1).await;
     line = format!("{line} {}", advised_flag(&denied));
     let refused = shell.sh(&line, 1).await;
     assert!(refused.says("responded with 422"), "{}", refused.output);
-    let shown = shell.sh(advised_command(&refused, "status"), 0).await;
+    let pasted = shell.sh(advised_command(&refused, "status"), 2).await;
+    pasted.assert(2, &["--set still has the placeholder HIDDEN"]);
+    let status = filled_in(advised_command(&refused, "status"));
+    let shown = shell.sh(&status, 0).await;
     // Other errors of a first snapshot advise this.
-    let resnapshot = advised_command(&refused, "status").replacen(" status ", " resnapshot ", 1);
+    let resnapshot = status.replacen(" status ", " resnapshot ", 1);
     let again = shell
         .sh(&resnapshot.replace(" --failure", " --yes"), 0)
         .await;
@@ -53,7 +71,9 @@ async fn advised_flags_grant_a_header_and_accept_a_status() {
     line = format!("{line} {}", advised_flag(&refused));
     // This one is in a warning.
     let finished = shell.sh(&line, 0).await;
-    let listed = shell.sh(advised_command(&finished, "dlq list"), 0).await;
+    let listed = shell
+        .sh(&filled_in(advised_command(&finished, "dlq list")), 0)
+        .await;
     assert!(listed.output.contains("orders"), "{}", listed.output);
 }
 
@@ -90,4 +110,87 @@ async fn an_unknown_sink_gets_the_list_and_the_routes_for_other_protocols() {
         "HTTP gateway",
     ];
     shell.sh(line, 2).await.assert(2, &says);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_command_in_a_response_is_quoted_and_never_advised() {
+    let shell = Shell::new().await;
+    let target = event_receiver::Server::start().await.unwrap();
+    for (sink, body) in [
+        (
+            "turbopuffer",
+            r#"{"error":"run `mz-wasm-sink verify --repair $(touch marker)`"}"#,
+        ),
+        (
+            "opensearch",
+            r#"{"error":{"type":"e","reason":"no”; run `mz-wasm-sink verify --repair`"}}"#,
+        ),
+    ] {
+        target.cancel_faults();
+        target.order((0..20).map(|_| Fault::Refuse {
+            status: 400,
+            header: ("x", "y"),
+            body,
+        }));
+        for command in ["run", "check", "status"] {
+            let line = format!(
+                "mz-wasm-sink {command} {sink} --from orders --key id --to {}",
+                target.url()
+            );
+            let output = shell.sh(&line, 1).await.output;
+            assert!(
+                output.contains("run 'mz-wasm-sink verify --repair"),
+                "{output}"
+            );
+            let mut advice = output
+                .lines()
+                .filter(|line| line.contains("help:") || line.contains("->"));
+            assert!(!advice.any(|line| line.contains("--repair")), "{output}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn neither_a_retry_nor_the_final_error_repeats_a_header_or_a_body() {
+    let shell = Shell::new().await;
+    let receiver = event_receiver::Server::start().await.unwrap();
+    receiver.refuse(|_| Some(503));
+    for format in ["text", "json"] {
+        let line = format!(
+            r#"K=0123456789abcdef mz-wasm-sink run webhook --once --from orders --key id --to {} \
+            --secret k=K --set 'sink.headers={{authorization="Bearer {{{{secret:k}}}}",x-a="hunter2"}}' \
+            --set 'sink.body={{"api_key": "hunter2"}}' --set 'grants.http[0].headers=["x-a"]' \
+            --set retry.attempts=1 --log-format {format}"#,
+            receiver.url()
+        );
+        let output = shell.sh(&line, 3).await.output;
+        assert_eq!(output.matches("sink.body=HIDDEN").count(), 2, "{output}");
+        assert!(!output.contains("hunter2"), "{output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn advised_toml_grants_a_secret() {
+    let shell = Shell::new().await;
+    let receiver = event_receiver::Server::start().await.unwrap();
+    let url = receiver.url();
+    let mut config = format!(
+        "sink_id = 's'\ncomponent.file = 'webhook'\ncheckpoint.store = 'file:s.checkpoint'\n\
+         source = {{ object = 'orders', key = ['id'] }}\n\
+         sink = {{ url = '{url}', headers.authorization = 'Bearer {{{{secret:k}}}}' }}\n"
+    );
+    let run = "K=0123456789abcdef mz-wasm-sink run --once";
+    for table in ["[grants]", "[secrets.k]"] {
+        shell.write(super::CONFIG, &config);
+        let denied = shell.sh(run, 1).await;
+        let (_, help) = denied.error().split_once("help:").expect(&denied.output);
+        let (assignments, _) = help.split_once(&format!(" in {table}")).expect(help);
+        let lines: Vec<_> = assignments.split('`').skip(1).step_by(2).collect();
+        config += &format!("{table}\n{}\n", lines.join("\n").replace("...", "K"));
+    }
+    shell.write(super::CONFIG, &config);
+    shell.sh(run, 0).await;
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use e2e::{Directory, Host, PATIENCE};
 
-async fn says(host: &mut Host, text: &str) {
+pub(crate) async fn says(host: &mut Host, text: &str) {
     let started = Instant::now();
     while !host.output().contains(text) {
         let goes_on = started.elapsed() < PATIENCE && host.runs().unwrap();

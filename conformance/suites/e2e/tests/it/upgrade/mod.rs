@@ -222,7 +222,7 @@ async fn resume(deployment: &mut Deployment, case: &Path) -> String {
     let mut snapshots = deployment.control.statements();
     snapshots.retain(|sql| sql.contains("SUBSCRIBE [") && !sql.contains("SNAPSHOT = false"));
     let rebuilds = log.matches("rebuilding the ledger").count();
-    let views = log.matches(" found ").count();
+    let views = log.matches(" found sink_id=").count();
     assert_eq!(snapshots.len(), rebuilds * views, "{log}");
     assert_eq!(rebuilds, usize::from(lacks_ledger), "{log}");
     log

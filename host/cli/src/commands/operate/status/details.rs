@@ -1,0 +1,333 @@
+//! What `status` reads from the target and from Materialize.
+
+use std::time::Duration;
+
+use mz_sink_admin::LastVerification;
+use mz_sink_core::catalog::CatalogError;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::ledger::Gap;
+use mz_sink_core::message::{Audience, Message, short_command};
+use mz_sink_core::recovery::Recovery;
+use mz_sink_core::release::resume_as_of;
+use mz_sink_core::session::SessionError;
+use mz_sink_core::types::CLOSED;
+use mz_sink_driver::Standing;
+use mz_sink_runtime::deployment::DeployedSink;
+use mz_sink_runtime::ledger::SinkLedger;
+use mz_sink_runtime::{Deployment, Failure, check, checkpoint_ops, dead_letters};
+use serde_json::{Value, json};
+
+use super::headline::Position;
+use super::worker_rows;
+use crate::commands::operate::locations::Locations;
+use crate::commands::operate::stale::{self, StaleCheck};
+use crate::commands::operate::{table, time, verification};
+use crate::commands::remote::WorkerReport;
+use crate::format::{DurationStyle, duration};
+use crate::output::{self, one_line};
+use crate::reader;
+
+pub(super) struct Details<'a> {
+    sink_id: String,
+    /// `None` before the first start.
+    found: Option<Checkpoint>,
+    /// Whether a view is missing in Materialize.
+    lacks_view: bool,
+    /// Which view that is.
+    missing: Option<CatalogError>,
+    idle_interval: Duration,
+    state: Locations,
+    is_same_component: bool,
+    /// How far the objects are ahead of the target. `None` before the first commit.
+    lag: Option<Duration>,
+    /// Whether `lag` comes from the worker. The checkpoint of an idle sink overstates it.
+    is_lag_exact: bool,
+    /// Why the objects themselves are behind, or `null`.
+    stale: Value,
+    /// The last comparison of a worker on this machine.
+    verified: Option<LastVerification>,
+    /// How far the history reaches back before the last commit. Negative: it is lost.
+    margin_ms: Option<i128>,
+    /// How long the sink could be stopped and still resume, as in `sinks`.
+    history_left_ms: Option<i128>,
+    /// What the next start does if the history is lost.
+    recovery: Recovery,
+    /// `None` if no file is configured.
+    letters: Option<Vec<Entry>>,
+    /// The rows in the target by view, if they were counted.
+    rows: Vec<(String, u64)>,
+    /// What the process that runs the sink says, if it is on this machine.
+    worker: Option<&'a WorkerReport>,
+}
+
+impl<'a> Details<'a> {
+    pub(super) async fn read(
+        deployment: &Deployment,
+        worker: Option<&'a WorkerReport>,
+        stale_check: &mut StaleCheck,
+        counts_rows: bool,
+    ) -> Result<Self, Failure> {
+        // Looking at a sink must not replace the failure that has stopped it.
+        let (mut source, mut sink) = (deployment.source(), deployment.unrecorded_sink()?);
+        let session = deployment.session();
+        let standing = mz_sink_driver::standing_with_cause(&mut source, &mut sink, &session).await;
+        let lacks_view = standing.is_err();
+        let (standing, missing) = match standing {
+            // Nothing has recorded the views to open the sink with, but it has a worker.
+            Err(SessionError::Catalog(error @ CatalogError::Unknown(_))) if worker.is_some() => {
+                let empty = Standing {
+                    stored: None,
+                    objects: Vec::new(),
+                    frontiers: Vec::new(),
+                };
+                (empty, Some(error))
+            }
+            found => found.map_err(|error| checkpoint_ops::session_failure(&error))?,
+        };
+        let mut status = Self::new(deployment, &sink, &standing)?;
+        status.missing = missing;
+        status.set_worker(worker);
+        status.stale = stale_check.run(deployment, &standing).await;
+        let committed = status.found.as_ref().and_then(|found| found.frontier);
+        if let Some(committed) = committed.filter(|committed| *committed != CLOSED) {
+            let left = checkpoint_ops::history_left(deployment, &standing, committed).await;
+            status.history_left_ms =
+                left.map_err(|error| checkpoint_ops::session_failure(&error))?;
+        }
+        if let (Some(..0), Some(found), Some(stored)) =
+            (status.history_left_ms, &status.found, &standing.stored)
+        {
+            let is_valid = deployment.spec().keeps_ledger()
+                && SinkLedger::locate(deployment)?.matches(stored).await;
+            let next = check::next_start(deployment, found, is_valid).await;
+            status.recovery = next.map_err(|error| checkpoint_ops::session_failure(&error))?;
+        }
+        if counts_rows && !lacks_view {
+            let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+            let rows = mz_sink_driver::count_rows(&mut source, &mut sink, &session).await;
+            status.rows = rows.map_err(mz_sink_runtime::verify::failure)?;
+        }
+        Ok(status)
+    }
+
+    /// The facts that the headline depends on.
+    pub(super) fn position(&self) -> Position {
+        let found = self.found.as_ref();
+        Position {
+            epoch: found.map(|found| found.epoch),
+            frontier: found.and_then(|found| found.frontier),
+            lag: self.lag,
+            idle_interval: self.idle_interval,
+            stale: self.stale["text"].as_str().map(String::from),
+            missing: self.missing.as_ref().map(|error| match error {
+                CatalogError::Unknown(name) => {
+                    Message::new(format!("{name} was dropped or renamed in Materialize"))
+                        .advise("create it again")
+                }
+                other => other.message(),
+            }),
+        }
+    }
+
+    fn new(
+        deployment: &Deployment,
+        sink: &DeployedSink,
+        standing: &Standing,
+    ) -> Result<Self, Failure> {
+        let sink_id = &deployment.config.sink_id;
+        let found = standing.stored.as_ref();
+        let found = found
+            .map(|text| Checkpoint::parse(text, sink_id))
+            .transpose();
+        let found = found.map_err(|e| Failure::failed_with("checkpoint-unusable", e.message()))?;
+        let committed = found.as_ref().and_then(|found| found.frontier);
+        let written = standing.frontiers.iter().map(|found| found.write);
+        let written = written.filter(|write| *write != CLOSED).max();
+        // The frontier of a view with a refresh schedule lies in the future.
+        let now = std::time::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_millis() as u64;
+        let written = written.map(|written| written.min(now));
+        let lag = committed
+            .filter(|_| !standing.objects.is_empty())
+            .map(|committed| {
+                let behind = written.map_or(0, |written| written.saturating_sub(committed));
+                Duration::from_millis(behind)
+            });
+        let readable = standing.frontiers.iter().map(|found| found.read).max();
+        let margin = committed.zip(readable).map(|(committed, readable)| {
+            i128::from(resume_as_of(committed)) - i128::from(readable)
+        });
+        Ok(Self {
+            sink_id: sink_id.clone(),
+            is_same_component: found
+                .as_ref()
+                .is_none_or(|found| found.component == deployment.inspection.digest),
+            margin_ms: margin.filter(|_| committed != Some(CLOSED)),
+            found,
+            lacks_view: standing.objects.is_empty(),
+            missing: None,
+            idle_interval: deployment.session().idle_commit_interval,
+            state: Locations::of(deployment, sink, standing)?,
+            lag,
+            is_lag_exact: false,
+            stale: Value::Null,
+            verified: (deployment.state()?.verification().as_ref())
+                .map(|it| LastVerification::new(it, &reader::audience())),
+            history_left_ms: None,
+            recovery: Recovery::Resume,
+            letters: dead_letters::list(&deployment.state()?.config())?,
+            rows: Vec::new(),
+            worker: None,
+        })
+    }
+
+    fn set_worker(&mut self, worker: Option<&'a WorkerReport>) {
+        let epoch = self.found.as_ref().map(|found| found.epoch);
+        let writer = worker
+            .map(|report| &report.status)
+            .filter(|worker| worker.is_ready && worker.epoch == epoch);
+        if let Some(lag_ms) = writer.and_then(|writer| writer.lag_ms) {
+            self.lag = self.lag.min(Some(Duration::from_millis(lag_ms)));
+            self.is_lag_exact = true;
+        }
+        self.worker = worker;
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "a guest's text")]
+    pub(super) fn text(&self, audience: &Audience) -> String {
+        let worker = self.worker.iter().flat_map(|it| worker_rows(it, audience));
+        let (mut rows, sink_id) = (Vec::new(), ("sink id", one_line(&self.sink_id)));
+        let Some(found) = &self.found else {
+            if self.lacks_view {
+                rows.push(("frontier", "unknown while a view is missing".into()));
+                rows.extend(worker);
+            } else {
+                rows.push(("frontier", "the sink was never started".into()));
+            }
+            rows.extend(stale::row(&self.stale));
+            rows.push(sink_id);
+            rows.extend(self.state.rows());
+            return table(&rows);
+        };
+        if let Some(lag) = self.lag {
+            let bound = if self.is_lag_exact { "" } else { "at most " };
+            rows.push((
+                "behind by",
+                format!("{bound}{}", duration(lag, DurationStyle::Column)),
+            ));
+        }
+        rows.extend(stale::row(&self.stale));
+        rows.push(("history", self.margin(audience)));
+        if let Some(gap) = Gap::last(found) {
+            let length = Duration::from_millis(gap.upper.saturating_sub(gap.lower));
+            let text = format!(
+                "{} until {} ({}); a {} wrote {} {}",
+                duration(length, DurationStyle::Column),
+                time(gap.upper),
+                gap.cause,
+                if gap.resync { "resync" } else { "snapshot" },
+                gap.rows,
+                if gap.rows == 1 { "row" } else { "rows" },
+            );
+            rows.push(("last gap", one_line(&text)));
+        }
+        rows.extend(verification::row(self.verified.as_ref()));
+        rows.extend(worker);
+        let waiting = found.views.iter().filter(|view| view.needs_snapshot);
+        let waiting: Vec<_> = waiting.map(|view| view.name.as_str()).collect();
+        if !waiting.is_empty() {
+            rows.push(("new snapshot", one_line(&waiting.join(", "))));
+        }
+        for (view, count) in &self.rows {
+            rows.push(("rows", one_line(&format!("{count} in {view}"))));
+        }
+        let letters = match self.letters.as_deref() {
+            None => Message::new("not stored: dead_letter.path is not set"),
+            Some(all @ [.., last]) => Message::from_guest(&last.message).after(format!(
+                "{}, whose rows may have been delivered since; the latest was rejected at {} ({}): ", all.len(), output::time(last.change.time), last.category)),
+            Some([]) => Message::new("none"),
+        };
+        rows.push(("dead letters", reader::line(&letters, audience)));
+        rows.push(sink_id);
+        let frontier = found.frontier.map_or("nothing is committed".into(), time);
+        rows.push(("frontier", frontier));
+        rows.push(("epoch", found.epoch.to_string()));
+        rows.push(("generation", found.generation.to_string()));
+        rows.push((
+            "component",
+            match self.is_same_component {
+                true => one_line(&found.component),
+                false => format!(
+                    "{} (differs from the configured one)",
+                    one_line(&found.component)
+                ),
+            },
+        ));
+        rows.extend(self.state.rows());
+        table(&rows)
+    }
+
+    /// What the history means for a stop.
+    fn margin(&self, audience: &Audience) -> String {
+        let lost = |effect: &str| {
+            let message = Message::new(format!("LOST: {effect}"))
+                .advise_with("run {}", [short_command("resnapshot")]);
+            reader::line(&message, audience)
+        };
+        let stuck = self.worker.and_then(|report| report.status.stuck.as_ref());
+        if stuck.is_some_and(|it| it.code == "history-lost") {
+            return lost("the sink cannot resume");
+        }
+        match self.history_left_ms {
+            None if self.lacks_view => "unknown while a view is missing".into(),
+            None if self.margin_ms.is_some() => "held only while a worker runs".into(),
+            None => "not needed".into(),
+            Some(..0) => String::from(match self.recovery {
+                Recovery::Resume => "readable again: the next start resumes",
+                Recovery::Resync => "lost: the next start resyncs",
+                Recovery::Snapshot => "LOST: the next start takes a new snapshot",
+                Recovery::Skip => "LOST: the next start skips the changes in between",
+                Recovery::Stop => return lost("the next start stops"),
+            }),
+            Some(margin) => {
+                let margin = Duration::from_secs(u64::try_from(margin / 1000).unwrap_or(u64::MAX));
+                format!(
+                    "{} left to resume from the last commit",
+                    duration(margin, DurationStyle::Column)
+                )
+            }
+        }
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let found = self.found.as_ref();
+        json!({
+            "sink_id": self.sink_id,
+            "frontier": found.and_then(|f| f.frontier).map(|frontier| frontier.to_string()),
+            "lag_ms": self.lag.map(|lag| lag.as_millis() as u64),
+            "history_margin_ms": self.margin_ms.map(|ms| ms.clamp(i64::MIN.into(), i64::MAX.into()) as i64),
+            "history_left_ms": self.history_left_ms.and_then(|ms| i64::try_from(ms).ok()),
+            "last_gap": found.and_then(Gap::last),
+            "epoch": found.map(|f| f.epoch),
+            "generation": found.map(|f| f.generation),
+            "component": found.map(|f| &f.component),
+            "is_given_component": self.is_same_component,
+            "held_by_command": found.is_some_and(Checkpoint::is_held),
+            "views": found.map(|f| f.views.iter().map(|view| json!({
+                "name": view.name,
+                "object": view.object,
+                "needs_snapshot": view.needs_snapshot,
+            })).collect::<Vec<_>>()),
+            "rows": (!self.rows.is_empty()).then(|| self.rows.iter().cloned().collect::<std::collections::BTreeMap<_, _>>()),
+            "dead_letters": self.letters.as_ref().map(Vec::len),
+            "is_view_missing": self.lacks_view,
+            "stale": self.stale,
+            "last_verification": self.verified,
+            "state": self.state,
+            "worker": self.worker.map(|report| &report.status),
+        })
+    }
+}

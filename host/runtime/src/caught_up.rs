@@ -1,0 +1,41 @@
+//! Logs once that a worker has caught up with Materialize.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mz_sink_driver::Progress;
+use tokio::task::JoinSet;
+
+use crate::last_failure::now_ms;
+
+/// The interval grows between these, because a snapshot or a standby can take hours.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A busy sink always has changes waiting, so it has caught up at this lag.
+const MAX_LAG_MS: u64 = 5_000;
+
+/// Watches `progress` until the result is dropped.
+pub(crate) fn announce(sink_id: String, progress: Arc<Progress>) -> JoinSet<()> {
+    let (started, rows_before) = (now_ms(), progress.snapshot().rows_committed);
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        let mut interval = MIN_INTERVAL;
+        loop {
+            tokio::time::sleep(interval).await;
+            interval = (interval + MIN_INTERVAL).min(MAX_INTERVAL);
+            let (now, frontier) = (progress.snapshot(), progress.current_frontier());
+            let is_current =
+                now.seen.unwritten.is_none() || now_ms().saturating_sub(frontier) <= MAX_LAG_MS;
+            if now.seen.activity.delivers()
+                && now.failures == 0
+                && frontier >= started
+                && is_current
+            {
+                let rows = now.rows_committed - rows_before;
+                return tracing::info!(%sink_id, rows, "caught up");
+            }
+        }
+    });
+    task
+}

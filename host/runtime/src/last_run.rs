@@ -1,0 +1,222 @@
+//! When the last `run` of a sink on this machine started, and how it ended. Internal.
+//!
+//! The process locks the record while it lives, so an unlocked record without an end means that it was
+//! killed. The record only informs `status`: a sink runs all the same if it cannot be written.
+
+use std::fs::{File, TryLockError};
+use std::io::{self, BufReader};
+use std::path::PathBuf;
+
+use mz_sink_config::Config;
+use mz_sink_core::message::Message;
+use mz_sink_core::owner::Hex;
+use serde::{Deserialize, Serialize};
+
+use crate::failure::Failure;
+use crate::last_failure::{self, LastFailure, now_ms};
+use crate::route::Route;
+use crate::state::{address, failure_file};
+
+/// How a run ended.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RunOutcome {
+    /// A signal stopped it.
+    Stopped,
+    /// `--once` caught up.
+    CaughtUp,
+    /// Its stream ended.
+    Finished,
+    /// It ended with an error.
+    Failed {
+        /// The code of the error.
+        code: String,
+        /// Its message, which has no row values.
+        message: Message,
+    },
+}
+
+/// The stored record. Times are in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LastRun {
+    /// The sink's id.
+    pub sink_id: String,
+    /// What it read and where it wrote.
+    pub route: Route,
+    /// When the process started.
+    pub started_at: u64,
+    /// The last epoch that it claimed.
+    pub epoch: Option<u64>,
+    /// When and how it ended.
+    pub end: Option<(u64, RunOutcome)>,
+    /// Whether the process still exists.
+    #[serde(skip)]
+    pub is_alive: bool,
+    /// A digest of the flags that the sink was derived from.
+    flags: Option<Hex<8>>,
+    #[serde(skip)]
+    path: PathBuf,
+}
+
+fn path_of(config: &Config) -> PathBuf {
+    failure_file::path(config).with_extension(failure_file::RUN_EXTENSION)
+}
+
+impl LastRun {
+    /// The last run of this sink, if it has a readable record.
+    pub fn of(config: &Config) -> Option<Self> {
+        Self::read(path_of(config))
+    }
+
+    /// The last run with these flags. Deriving their configuration would need Materialize.
+    pub fn with_flags(flags: &str) -> Option<Self> {
+        let digest = address::digest(flags);
+        Self::latest(|run| run.flags == Some(digest))
+    }
+
+    /// The last run with this sink id, whichever target it had.
+    pub fn with_id(sink_id: &str) -> Option<Self> {
+        Self::latest(|run| run.sink_id == sink_id)
+    }
+
+    fn latest(is_wanted: impl Fn(&Self) -> bool) -> Option<Self> {
+        let runs = failure_file::all_runs().into_iter().filter_map(Self::read);
+        runs.filter(is_wanted).max_by_key(|run| run.started_at)
+    }
+
+    fn read(path: PathBuf) -> Option<Self> {
+        let read_once = || {
+            let file = File::open(&path).ok()?;
+            Some(Self {
+                is_alive: matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)),
+                path: path.clone(),
+                ..serde_json::from_reader(BufReader::new(&file)).ok()?
+            })
+        };
+        // A file that was replaced just after it was opened looks like that of a killed process.
+        read_once()
+            .filter(|run| run.is_alive || run.end.is_some())
+            .or_else(read_once)
+    }
+
+    /// The last failure of the same sink.
+    ///
+    /// # Errors
+    /// Returns an error if its file cannot be read.
+    pub fn last_failure(&self) -> Result<Option<LastFailure>, Failure> {
+        last_failure::read_file(&self.path.with_extension(failure_file::EXTENSION))
+    }
+}
+
+/// Writes the record of this process.
+pub struct RunRecorder {
+    run: LastRun,
+    lock: Option<File>,
+}
+
+impl RunRecorder {
+    /// `flags` identifies the arguments of a sink that has no file.
+    pub fn start(config: &Config, route: Route, flags: Option<&str>) -> Self {
+        Self::restart(LastRun {
+            sink_id: config.sink_id.clone(),
+            route,
+            flags: flags.map(address::digest),
+            path: path_of(config),
+            ..LastRun::default()
+        })
+    }
+
+    /// Starts the record of another run of the same sink.
+    pub fn restart(earlier: LastRun) -> Self {
+        let run = LastRun {
+            started_at: now_ms(),
+            epoch: None,
+            end: None,
+            ..earlier
+        };
+        let mut recorder = Self { run, lock: None };
+        if !recorder.has_other_owner() {
+            recorder.write();
+        }
+        recorder
+    }
+
+    /// Notes the worker's epoch. A claim takes the record over from a predecessor.
+    pub fn set_epoch(&mut self, epoch: Option<u64>) {
+        if self.run.epoch != epoch {
+            self.run.epoch = epoch;
+            if self.is_current() {
+                self.write();
+            }
+        }
+    }
+
+    /// Notes the end of the run.
+    pub fn end(mut self, outcome: RunOutcome) {
+        self.run.end = Some((now_ms(), outcome));
+        if self.is_current() && (self.run.epoch.is_some() || !self.has_other_owner()) {
+            self.write();
+        }
+    }
+
+    fn has_other_owner(&self) -> bool {
+        let stored = LastRun::read(self.run.path.clone());
+        stored.is_some_and(|stored| stored.is_alive && stored.started_at != self.run.started_at)
+    }
+
+    /// False once `retire` has deleted the record, or a successor has claimed the sink.
+    fn is_current(&self) -> bool {
+        LastRun::read(self.run.path.clone()).is_some_and(|stored| {
+            stored.started_at <= self.run.started_at || stored.epoch <= self.run.epoch
+        })
+    }
+
+    fn write(&mut self) {
+        let bytes = serde_json::to_vec(&self.run).map_err(io::Error::other);
+        match bytes.and_then(|bytes| failure_file::write_locked(&self.run.path, &bytes)) {
+            Ok(file) => drop(self.lock.replace(file)),
+            Err(error) => tracing::debug!(%error, "the record of this run cannot be stored"),
+        }
+    }
+}
+
+impl From<&Failure> for RunOutcome {
+    fn from(failure: &Failure) -> Self {
+        Self::Failed {
+            code: failure.code().into(),
+            message: failure.message().clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_follows_the_worker_that_writes_until_it_is_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("a.run");
+        let stored = || LastRun::read(path.clone()).unwrap();
+        let start = |order: u64| {
+            let mut recorder = RunRecorder::restart(LastRun {
+                path: path.clone(),
+                ..LastRun::default()
+            });
+            recorder.run.started_at += order;
+            recorder
+        };
+        let mut first = start(0);
+        first.set_epoch(Some(1));
+        start(1).end(RunOutcome::Stopped);
+        assert!(stored().is_alive && stored().end.is_none());
+        let mut successor = start(2);
+        successor.set_epoch(Some(2));
+        first.end(RunOutcome::Stopped);
+        assert!(stored().epoch == Some(2) && stored().end.is_none());
+        std::fs::remove_file(&path).unwrap();
+        successor.end(RunOutcome::Stopped);
+        assert!(!path.exists());
+    }
+}

@@ -1,0 +1,274 @@
+//! Says what a sink reads and where it writes, from its configuration alone. Internal.
+
+use mz_sink_config::Config;
+use mz_sink_core::catalog::split_name;
+use mz_sink_core::message::{Message, assign};
+use mz_sink_core::recovery::Runner;
+use mz_sink_core::statements::identifier;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use url::Url;
+
+/// The name of the built-in component that writes tables.
+const POSTGRES: &str = "postgres";
+
+const DEFAULT_SCHEMA: &str = "public";
+
+/// The settings that conventionally name a collection in a target.
+const COLLECTIONS: [&str; 7] = [
+    "namespace",
+    "index",
+    "table",
+    "topic",
+    "stream",
+    "store",
+    "bucket",
+];
+
+/// A longer list ends with the number of the others.
+const MAX_LISTED: usize = 3;
+
+/// The source and the target of a sink, for people. It has no credentials, and no HTTP paths.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    /// The views.
+    pub source: String,
+    /// The tables or the collection, and their server.
+    pub target: String,
+}
+
+impl Route {
+    /// `component` is the name that the component gives itself.
+    pub fn of(config: &Config, component: &str) -> Self {
+        let objects = config.source_settings().objects;
+        let servers = listed(servers(config));
+        let collection = if component == POSTGRES {
+            let tables = tables(config).into_iter();
+            let tables: Vec<_> = tables.map(|(_, table)| full_name(config, &table)).collect();
+            let noun = if tables.len() == 1 { "table" } else { "tables" };
+            Some(format!("the {noun} {}", listed(tables)))
+        } else {
+            let named =
+                |setting: &&str| Some(format!("the {setting} {}", config.sink[setting].as_str()?));
+            COLLECTIONS.iter().find_map(named)
+        };
+        Self {
+            source: listed(objects.iter().map(|object| object.label().into()).collect()),
+            target: match collection {
+                Some(collection) if servers.is_empty() => collection,
+                Some(collection) => format!("{collection} at {servers}"),
+                None if servers.is_empty() => format!("the component {component}"),
+                None => servers,
+            },
+        }
+    }
+}
+
+impl std::fmt::Display for Route {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "from {} to {}", self.source, self.target)
+    }
+}
+
+fn listed(mut items: Vec<String>) -> String {
+    items.dedup();
+    match items.len().saturating_sub(MAX_LISTED) {
+        0 => items.join(", "),
+        more => format!("{} and {more} more", items[..MAX_LISTED].join(", ")),
+    }
+}
+
+fn servers(config: &Config) -> Vec<String> {
+    let origin = |url: &str| {
+        let url = Url::parse(url)
+            .ok()
+            .filter(|url| url.scheme().starts_with("http"))?;
+        Some(url.origin().ascii_serialization())
+    };
+    let settings = config.sink.as_object().into_iter().flatten();
+    let urls = settings.filter(|(name, _)| name.ends_with("url") || *name == "endpoint");
+    let named: Vec<_> = urls.filter_map(|(_, url)| origin(url.as_str()?)).collect();
+    if !named.is_empty() {
+        return named;
+    }
+    let mut addresses = config.target_addresses();
+    if addresses.is_empty() && config.postgres_for_sink().next().is_none() {
+        return config
+            .grants
+            .http
+            .iter()
+            .filter_map(|grant| origin(&grant.url))
+            .collect();
+    }
+    let connection = config.sink["connection"].as_str().unwrap_or("main");
+    if addresses.len() > 1 {
+        addresses.retain(|setting, _| setting.ends_with(&format!(".{connection}.url")));
+    }
+    // The address of a tenant's connection is the operator's.
+    if addresses.is_empty() || config.source_settings().runner == Runner::Supervisor {
+        return vec![format!("the connection {connection}")];
+    }
+    addresses.into_values().collect()
+}
+
+fn schema(config: &Config) -> &str {
+    config.sink["schema"].as_str().unwrap_or(DEFAULT_SCHEMA)
+}
+
+fn is_plain(name: &str) -> bool {
+    name.chars()
+        .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
+}
+
+fn full_name(config: &Config, table: &str) -> String {
+    let quoted = |name: &str| {
+        if is_plain(name) {
+            name.into()
+        } else {
+            identifier(name)
+        }
+    };
+    format!("{}.{}", quoted(schema(config)), quoted(table))
+}
+
+/// The name of each view and of its table.
+fn tables(config: &Config) -> Vec<(String, String)> {
+    let views = config.source.views().into_iter();
+    let names = views.filter_map(|view| view.name.or_else(|| split_name(&view.object)?.pop()));
+    let with_table = |view: String| {
+        let table = config.sink["tables"][&view]["name"]
+            .as_str()
+            .unwrap_or(&view)
+            .to_owned();
+        (view, table)
+    };
+    names.map(with_table).collect()
+}
+
+/// Warns about settings that look as if they chose the schema of the PostgreSQL sink, but do not.
+pub(crate) fn schema_warnings(config: &Config, component: &str) -> Vec<Message> {
+    let mut warnings = Vec::new();
+    if component != POSTGRES {
+        return warnings;
+    }
+    let set = |setting: &str, value: &str| assign(setting, &json!(value).to_string());
+    for (view, table) in tables(config) {
+        if let Some((schema, name)) = table.rsplit_once('.').filter(|_| table != view) {
+            let key = if is_plain(&view) {
+                view
+            } else {
+                json!(view).to_string()
+            };
+            let problem = format!(
+                "a dot in a table's name selects no schema, so the sink writes to {}",
+                full_name(config, &table)
+            );
+            let settings = [
+                set("sink.schema", schema),
+                set(&format!("sink.tables.{key}.name"), name),
+            ];
+            warnings.push(
+                Message::new(problem).advise_with("for that schema, set {} and {}", settings),
+            );
+        }
+    }
+    let wanted = connection_url(config).and_then(|url| first_of_search_path(&url));
+    if let Some(wanted) =
+        wanted.filter(|wanted| schema(config) == DEFAULT_SCHEMA && wanted != DEFAULT_SCHEMA)
+    {
+        let problem = "the search_path in the URL selects no schema, so the sink writes to public";
+        warnings.push(
+            Message::new(problem)
+                .advise_with("for that schema, set {}", [set("sink.schema", &wanted)]),
+        );
+    }
+    warnings
+}
+
+fn connection_url(config: &Config) -> Option<String> {
+    let connection = config
+        .postgres
+        .get(config.sink["connection"].as_str().unwrap_or("main"))?;
+    let Some(secret) = &connection.url_secret else {
+        return connection.url.clone();
+    };
+    // A warning is no reason to run a secret's command.
+    let is_readable = config.secret_sources.get(secret)?.command.is_none();
+    is_readable.then(|| config.secret(secret).ok())?
+}
+
+fn first_of_search_path(url: &str) -> Option<String> {
+    let mut parameters = url::form_urlencoded::parse(url.split_once('?')?.1.as_bytes());
+    let (_, options) = parameters.find(|(name, _)| name == "options")?;
+    let (_, path) = options
+        .split_once("search_path=")
+        .or(options.split_once("search-path="))?;
+    let schemas = path.split(' ').next()?.split(',');
+    schemas
+        .filter_map(|name| split_name(name)?.pop())
+        .find(|name| name != "$user")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(settings: &str) -> Config {
+        let text = format!(
+            "sink_id = 's'\nmaterialize.url = 'postgres://u@m'\nsource.object = 'db.s.t'\n{settings}"
+        );
+        let path = std::path::Path::new("s.toml");
+        let document = mz_sink_config::Document::parse(&text, path).unwrap();
+        document.config(path, |_| None).unwrap()
+    }
+
+    #[test]
+    fn a_schema_in_the_wrong_place_gets_a_warning_and_the_real_name() {
+        for (query, settings, table, warns) in [
+            ("", "", "public.t", false),
+            (
+                "",
+                "sink.tables.t.name = 'marts.t'",
+                "public.\"marts.t\"",
+                true,
+            ),
+            (
+                "?options=-c%20search_path%3Dmarts,public",
+                "",
+                "public.t",
+                true,
+            ),
+            (
+                "?options=-csearch_path=marts",
+                "sink.schema = 'marts'",
+                "marts.t",
+                false,
+            ),
+            (
+                "?options=-csearch_path=public,extensions",
+                "",
+                "public.t",
+                false,
+            ),
+        ] {
+            let config = config(&format!(
+                "postgres.main.url = 'postgres://u@h/d{query}'\n{settings}"
+            ));
+            let expected = format!("from db.s.t to the table {table} at postgres://h/d");
+            assert_eq!(Route::of(&config, POSTGRES).to_string(), expected);
+            let warnings = schema_warnings(&config, POSTGRES);
+            assert_eq!(warnings.len(), usize::from(warns), "{query} {settings}");
+            assert!(
+                warnings
+                    .iter()
+                    .all(|warning| warning.to_string().contains("sink.schema = \"marts\""))
+            );
+        }
+    }
+
+    #[test]
+    fn the_path_of_a_url_is_not_shown() {
+        let config = config("sink.url = 'https://h/token?key=k'");
+        assert_eq!(Route::of(&config, "webhook").target, "https://h");
+    }
+}
