@@ -10,6 +10,7 @@ use std::time::Duration;
 use mz_sink_core::message::foreign;
 use mz_sink_core::server_error::{ErrorKind, ServerError};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::{RwLock, RwLockWriteGuard};
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
 use tokio_postgres::{CancelToken, Client, Error, NoTls, SimpleQueryMessage};
@@ -24,6 +25,16 @@ use crate::options::ConnectOptions;
 use crate::tap::RowTap;
 use crate::tcp::Addresses;
 use crate::transport::{Peer, Transport};
+
+/// Each cancel request holds this for reading.
+static CANCEL_REQUESTS: RwLock<()> = RwLock::const_new(());
+
+/// Waits up to `limit` for the cancel requests in flight, and holds back new ones until the result is
+/// dropped. A runtime that shuts down would otherwise close their sockets before the server does. Internal.
+#[doc(hidden)]
+pub async fn finish_cancel_requests(limit: Duration) -> Option<RwLockWriteGuard<'static, ()>> {
+    tokio::time::timeout(limit, CANCEL_REQUESTS.write()).await.ok()
+}
 
 /// A connection that is ready.
 pub struct Connected {
@@ -51,6 +62,7 @@ impl Connected {
     /// # Errors
     /// When the server cannot be reached. It then works on until it notices that nobody listens.
     pub async fn cancel(self) -> Result<(), Error> {
+let _in_flight = CANCEL_REQUESTS.read().await;
         let mut deadline = Deadline(self.options.connect_timeout());
         let opening = Box::pin(Transport::open(self.peer, &self.options));
         // The library would shut the socket down after the request, so it only encodes the request.

@@ -33,6 +33,8 @@ mod transport;
 mod url;
 mod warnings;
 
+#[doc(hidden)]
+pub use connect::finish_cancel_requests;
 pub use connect::{Connected, ConnectionTask, Lost, connect};
 pub use error::connection as not_connected;
 pub use messages::TooLong;

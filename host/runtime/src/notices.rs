@@ -42,7 +42,7 @@ pub fn logger(
             tracing::warn!(message = message.logged(), %sink_id, %object);
         }
         Notice::KeyWatched { object, key } => {
-            tracing::info!(%sink_id, %object, "the key ({}) is watched for duplicates", key.join(", "));
+            tracing::info!(%sink_id, %object, "the key ({}) is watched for duplicates; --set source.key_check=trust opts out", key.join(", "));
         }
         Notice::HoldingHistory { object, policy } => {
             let message = match policy {

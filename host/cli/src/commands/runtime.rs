@@ -25,9 +25,15 @@ pub fn new() -> Result<Runtime, Failure> {
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = new()?;
     let done = runtime.block_on(work);
-    // A blocking task that never ends must not keep the process.
-    runtime.shutdown_timeout(Duration::from_secs(1));
+    shut_down(runtime);
     done
+}
+
+/// Ends a runtime. A blocking task that never ends does not keep the process alive.
+pub fn shut_down(runtime: Runtime) {
+    const LIMIT: Duration = Duration::from_secs(1);
+    let _no_new_requests = runtime.block_on(mz_sink_connect::finish_cancel_requests(LIMIT));
+    runtime.shutdown_timeout(LIMIT);
 }
 
 /// [`block_on`] for a caller that may itself be inside a runtime.

@@ -84,10 +84,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         .build();
     let components = components.map_err(failed)?;
     let outcome = runtime.block_on(serve(arguments, log, components.handle().clone()));
-    // A blocking task that never ends must not keep the process alive.
-    components.shutdown_timeout(Duration::from_secs(1));
-    runtime.shutdown_timeout(Duration::from_secs(1));
-    outcome
+    super::runtime::shut_down(components);
+super::runtime::shut_down(runtime);
+outcome
 }
 
 async fn serve(arguments: &Arguments, log: RecentLog, threads: Handle) -> Result<(), Failure> {

@@ -234,7 +234,7 @@ fn the_servers_text_is_shown_but_not_all_of_a_long_one() {
         json!({"error": format!("dup {}", "x".repeat(10_000))}),
     ));
     let text = sink.checkpoint().unwrap_err().to_string();
-    assert!(text.starts_with("turbopuffer returned 422 for namespace `docs-control`: dup xxx"));
+    assert!(text.starts_with("turbopuffer returned 422 for namespace `docs-control`: “dup xxx"));
     assert!(text.len() < 500);
 }
 

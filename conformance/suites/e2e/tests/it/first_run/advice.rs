@@ -8,7 +8,7 @@ use super::Shell;
 
 impl Shell {
     async fn sh(&self, line: &str, code: i32) -> Ended {
-        let variables = [("MATERIALIZE_URL", self.world.url())];
+        let variables = [("MATERIALIZE_URL", self.world.url()), ("K", e2e::API_KEY)];
         let folder = self.world.file("");
         let host = Host::start_in_shell(self.directory.path(), line, &folder, &variables);
         let ended = host.unwrap().end(PATIENCE).await.unwrap();
@@ -159,7 +159,7 @@ async fn neither_a_retry_nor_the_final_error_repeats_a_header_or_a_body() {
     receiver.refuse(|_| Some(503));
     for format in ["text", "json"] {
         let line = format!(
-            r#"K=0123456789abcdef mz-wasm-sink run webhook --once --from orders --key id --to {} \
+            r#"mz-wasm-sink run webhook --once --from orders --key id --to {} \
             --secret k=K --set 'sink.headers={{authorization="Bearer {{{{secret:k}}}}",x-a="hunter2"}}' \
             --set 'sink.body={{"api_key": "hunter2"}}' --set 'grants.http[0].headers=["x-a"]' \
             --set retry.attempts=1 --log-format {format}"#,
@@ -182,7 +182,7 @@ async fn advised_toml_grants_a_secret() {
          source = {{ object = 'orders', key = ['id'] }}\n\
          sink = {{ url = '{url}', headers.authorization = 'Bearer {{{{secret:k}}}}' }}\n"
     );
-    let run = "K=0123456789abcdef mz-wasm-sink run --once";
+    let run = "mz-wasm-sink run --once";
     for table in ["[grants]", "[secrets.k]"] {
         shell.write(super::CONFIG, &config);
         let denied = shell.sh(run, 1).await;
