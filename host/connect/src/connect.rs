@@ -33,7 +33,9 @@ static CANCEL_REQUESTS: RwLock<()> = RwLock::const_new(());
 /// dropped. A runtime that shuts down would otherwise close their sockets before the server does. Internal.
 #[doc(hidden)]
 pub async fn finish_cancel_requests(limit: Duration) -> Option<RwLockWriteGuard<'static, ()>> {
-    tokio::time::timeout(limit, CANCEL_REQUESTS.write()).await.ok()
+    tokio::time::timeout(limit, CANCEL_REQUESTS.write())
+        .await
+        .ok()
 }
 
 /// A connection that is ready.
@@ -62,7 +64,7 @@ impl Connected {
     /// # Errors
     /// When the server cannot be reached. It then works on until it notices that nobody listens.
     pub async fn cancel(self) -> Result<(), Error> {
-let _in_flight = CANCEL_REQUESTS.read().await;
+        let _in_flight = CANCEL_REQUESTS.read().await;
         let mut deadline = Deadline(self.options.connect_timeout());
         let opening = Box::pin(Transport::open(self.peer, &self.options));
         // The library would shut the socket down after the request, so it only encodes the request.

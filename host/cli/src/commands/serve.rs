@@ -85,8 +85,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let components = components.map_err(failed)?;
     let outcome = runtime.block_on(serve(arguments, log, components.handle().clone()));
     super::runtime::shut_down(components);
-super::runtime::shut_down(runtime);
-outcome
+    super::runtime::shut_down(runtime);
+    outcome
 }
 
 async fn serve(arguments: &Arguments, log: RecentLog, threads: Handle) -> Result<(), Failure> {

@@ -9,11 +9,12 @@ use super::{Part, quotation, shell_word};
 pub(super) const PROGRAM: &str = "mz-wasm-sink ";
 
 /// Commands that delete data or override a safeguard. Only the host may advise them.
-const RESERVED: [&str; 6] = [
+const RESERVED: [&str; 7] = [
     "checkpoint accept-component",
     "checkpoint import",
     "checkpoint reset",
     "dlq discard",
+    "remove",
     "retire",
     "rollback",
 ];
@@ -150,8 +151,7 @@ fn push_checked(result: &mut String, text: &str, author: Author) {
             .iter()
             .any(|(name, ..)| name.split(' ').next() == Some(word));
         (start == 0 && result.ends_with('`'))
-            || (author != Author::Host
-                && (is_known || MENTIONS.contains(&word) || word == "remove"))
+            || (author != Author::Host && (is_known || MENTIONS.contains(&word)))
     };
     let starts = text.match_indices(PROGRAM).map(|(start, _)| start);
     match starts

@@ -36,7 +36,7 @@ pub struct Audience {
 
 /// The commands that can be advised: the name, whether it reads the sink's configuration, and whether
 /// it can be sent to a server.
-pub(super) const COMMANDS: [(&str, bool, bool); 19] = [
+pub(super) const COMMANDS: [(&str, bool, bool); 20] = [
     ("check", true, false),
     ("checkpoint accept-component", true, false),
     ("checkpoint export", true, false),
@@ -49,6 +49,7 @@ pub(super) const COMMANDS: [(&str, bool, bool); 19] = [
     ("dlq show", true, true),
     ("logs", false, true),
     ("pause", false, true),
+    ("remove", false, true),
     ("resnapshot", true, true),
     ("restart", false, true),
     ("resume", false, true),

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Why a version has not started.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct StartError {
-    code: String,
+    pub(super) code: String,
     message: Message,
 }
 
@@ -28,22 +28,30 @@ impl StartError {
         }
     }
 
+    pub(super) fn advises_snapshot(&self) -> bool {
+        self.message
+            .parts()
+            .any(|part| matches!(part, Part::Command { name, .. } if *name == "resnapshot"))
+    }
+
+    /// The message of a first deployment that stays, because it needs a snapshot.
+    pub(super) fn stopped(&self) -> Message {
+        let message = self.message.clone().without_remedy();
+        message.below("the sink was deployed, but has stopped: ").advise_with(
+            "To start it with a snapshot, run {} (which needs the operator or a recovery token), or \
+             else run {}",
+            ["resnapshot", "remove"].map(command),
+        )
+    }
+
     /// The message of the deployment, after `undone` has happened to the sink.
     pub(super) fn rolled_back(self, undone: &str) -> Message {
-        let is_snapshot = |part: &Part| {
-            matches!(
-                part,
-                Part::Command {
-                    name: "resnapshot",
-                    ..
-                }
-            )
-        };
+        let advises_snapshot = self.advises_snapshot();
         let code = format!(" ({})", self.code);
         let message = self
             .message
             .below(format!("the sink failed to start, so {undone}: "));
-        if !message.parts().any(is_snapshot) {
+        if !advises_snapshot {
             return message.append(code);
         }
         // After the rollback, that remedy would take a snapshot of the previous version.

@@ -29,6 +29,8 @@ enum Action {
     Stops(&'static str, &'static str),
     /// Runs the last command in the error.
     AdvisedCommand,
+    /// Runs a command that a component can only mention.
+    Command(&'static str),
     /// Runs the SQL in the error that starts with this word.
     AdvisedSql(&'static str),
 }
@@ -133,7 +135,7 @@ const OPENSEARCH: &[&[Action]] = &[
     &[Sink("fields.v = { type = 'text', analyzer = 'english' }"), Stops("settings-changed", "sink.fields"), AdvisedCommand],
     &[Sink("fields.n.type = 'keyword'"), Stops("schema-conflict", "resnapshot"), AdvisedCommand],
     &[Sink("rename.v = 'w'"), Stops("schema-conflict", "resnapshot"), AdvisedCommand],
-    &[Http("DELETE", "/ACTIVE", "{}"), Stops("no-index", "reset"), AdvisedCommand],
+    &[Http("DELETE", "/ACTIVE", "{}"), Stops("no-index", "`checkpoint reset`"), Command("checkpoint reset --yes")],
     &[Http("PUT", "/ALIAS-other", r#"{"aliases": {"ALIAS": {}}}"#), Stops("alias-taken", "Remove the alias"),
       Http("POST", "/_aliases", r#"{"actions": [{"remove": {"index": "ALIAS-other", "alias": "ALIAS"}}]}"#)],
     &[Http("PUT", "/ALIAS-control/_doc/e2e", r#"{"x": 1}"#), Stops("damaged-checkpoint", "delete it"),
@@ -195,6 +197,7 @@ async fn play(kind: Kind, actions: &[Action]) {
                     .await
                     .assert_clean();
             }
+            Command(line) => drop(sink.command(line).await.assert_clean()),
             AdvisedSql(word) => {
                 let sql = &error[error.find(word).unwrap()..];
                 as_superuser(&sink, sql.split(". ").next().unwrap()).await;
