@@ -10,6 +10,9 @@ use crate::{guests, packages, process, toolchain};
 /// With this first argument, the sinks of each language are compared.
 const LANGUAGES: &str = "languages";
 
+/// With this one, the time from an edit to the first test result is measured.
+const EDIT: &str = "edit";
+
 /// With this one, the turbopuffer sink is compared with a loader in Python.
 const TURBOPUFFER: &str = "turbopuffer";
 
@@ -90,6 +93,13 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         Some((first, others)) if first == SECRETS => {
             let mut command = Command::new(build()?.join("bench"));
             command.arg(SECRETS).args(others);
+            command
+        }
+        Some((first, others)) if first == EDIT => {
+            let mut command = Command::new("python3");
+            command.arg(process::root()?.join("conformance/bench/python/edit_loop.py"));
+            command.arg(build()?.join("mz-wasm-sink")).args(others);
+            command.env("PATH", packages::compilers()?);
             command
         }
         Some((first, _)) if first == DISTANCE => {

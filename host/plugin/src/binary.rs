@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_complete_component_is_never_called_truncated() {
-        let engine = crate::runtime::new(None).expect("an engine");
+        let engine = crate::runtime::new(wasmtime::Strategy::Cranelift, None).expect("an engine");
         let limits = ComponentLimits::default();
         for (item, expected) in [
             ("(type (future))", "--backend-qjs-disable-async"),

@@ -20,6 +20,7 @@ use std::time::Duration;
 #[cfg(target_os = "linux")]
 use rustix::process::Signal;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use wasmtime::Strategy;
 
 use crate::artifact::{Artifact, Origin};
 use crate::binary::Binary;
@@ -41,6 +42,10 @@ const REFUSED: u8 = 3;
 
 /// The longest such reason, in bytes.
 const REASON: usize = 4 << 10;
+
+/// Set for a compiler process that is to use Winch. Its arguments are fixed, because programs that
+/// embed the runtime parse them.
+const USE_WINCH: &str = "MZ_WASM_SINK_WINCH";
 
 /// Where components are compiled.
 #[derive(Clone, Debug, Default)]
@@ -74,13 +79,14 @@ impl Compiler {
     pub(crate) fn compile(
         &self,
         engine: &wasmtime::Engine,
+        strategy: Strategy,
         origin: &Origin,
         binary: &Binary,
     ) -> Result<Artifact, LoadError> {
         match self {
             Self::Here => Artifact::compile(engine, origin, &binary.bytes)
                 .map_err(|error| binary.refused(&format!("{error:#}"))),
-            Self::Process(process) => process.compile(origin, binary),
+            Self::Process(process) => process.compile(strategy, origin, binary),
         }
     }
 }
@@ -94,13 +100,18 @@ struct Ended {
 }
 
 impl CompilerProcess {
-    fn compile(&self, origin: &Origin, binary: &Binary) -> Result<Artifact, LoadError> {
+    fn compile(
+        &self,
+        strategy: Strategy,
+        origin: &Origin,
+        binary: &Binary,
+    ) -> Result<Artifact, LoadError> {
         let failed = |reason: String| LoadError::Compiler {
             path: binary.path().to_owned(),
             reason,
         };
         let child = self
-            .start()
+            .start(strategy)
             .map_err(|error| failed(format!("it cannot be started: {error}")))?;
         let ended = self
             .wait(child, &binary.bytes)
@@ -143,7 +154,7 @@ impl CompilerProcess {
         self.timeout.as_secs().max(1)
     }
 
-    fn start(&self) -> io::Result<Child> {
+    fn start(&self, strategy: Strategy) -> io::Result<Child> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Command::new(&self.program)
             .args(&self.arguments)
@@ -151,6 +162,7 @@ impl CompilerProcess {
             .arg(self.seconds().to_string())
             // Some variables are secrets, and the compiler needs no variables.
             .env_clear()
+            .envs((strategy == Strategy::Winch).then_some((USE_WINCH, "1")))
             .env("RAYON_NUM_THREADS", cores.min(THREADS).to_string())
             // An interrupt from the terminal must reach only this process.
             .process_group(0)
@@ -251,7 +263,8 @@ fn compile(mut input: impl Read) -> Result<Artifact, String> {
     let mut component = Vec::new();
     let read = input.read_to_end(&mut component);
     read.map_err(|error| format!("the component cannot be read: {error}"))?;
-    let engine = runtime::new(None).map_err(|error| error.to_string())?;
+    let strategy = std::env::var_os(USE_WINCH).map_or(Strategy::Cranelift, |_| Strategy::Winch);
+    let engine = runtime::new(strategy, None).map_err(|error| error.to_string())?;
     let origin = Origin::new(&engine, &crate::binary::digest(&component));
     Artifact::compile(&engine, &origin, &component).map_err(|error| {
         let mut reason = format!("{error:#}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mz_sink_core::types::{Envelope, Guarantee};
 use wasmtime::component::{Component, HasSelf, Linker};
-use wasmtime::{Store, UpdateDeadline};
+use wasmtime::{Store, Strategy, UpdateDeadline};
 
 use crate::artifact::Origin;
 use crate::binary::Binary;
@@ -35,6 +35,10 @@ const DESCRIPTION: usize = 1 << 20;
 const DESCRIBE_MEMORY: usize = 256 << 20;
 const DESCRIBE_CPU: Duration = Duration::from_secs(3);
 const DESCRIBE_TIME: Duration = Duration::from_secs(60);
+
+/// The smallest component for the baseline compiler, in bytes. Optimising a smaller one takes only a
+/// few seconds, which its faster code makes up for.
+const BASELINE_SIZE: usize = 2 << 20;
 
 /// A component that is a sink: compiled, checked, its imports linked. Cheap to clone.
 #[derive(Clone)]
@@ -136,7 +140,8 @@ impl SinkComponent {
         let shape = |e: wasmtime::Error| LoadError::Shape(clean(&format!("{e:#}"), 1024));
         let link = || {
             let component = compiled(engine, &binary)?;
-            let pre = linker(engine).and_then(|linker| linker.instantiate_pre(&component));
+            let pre =
+                linker(engine, &component).and_then(|linker| linker.instantiate_pre(&component));
             pre.map_err(shape)
         };
         let pre = match &engine.loaded {
@@ -232,7 +237,7 @@ impl SinkComponent {
     /// A new instance in a store of its own.
     pub(crate) async fn instantiate(&self, state: State) -> wasmtime::Result<Instance> {
         let (brought_along, handles) = (state.brought_along(), state.most_handles());
-        let mut store = Store::new(&self.engine.wasm, state);
+        let mut store = Store::new(self.pre.engine(), state);
         store.data_mut().growth.set_component(self.engine.limits);
         store.limiter(|state| &mut state.growth);
         store.set_hostcall_fuel(brought_along);
@@ -298,26 +303,45 @@ fn not_described(error: wasmtime::Error) -> LoadError {
 
 /// The compiled form of a component: from the cache, or made now and kept.
 fn compiled(engine: &Engine, binary: &Binary) -> Result<Component, LoadError> {
-    let origin = Origin::new(&engine.wasm, &binary.digest);
-    let cached = engine.cache.as_ref();
-    if let Some(component) = cached.and_then(|cache| cache.get(&engine.wasm, &origin)) {
+    let cached = |wasm| {
+        engine
+            .cache
+            .as_ref()?
+            .get(wasm, &Origin::new(wasm, &binary.digest))
+    };
+    let baseline = engine
+        .baseline
+        .as_ref()
+        .filter(|_| binary.bytes.len() >= BASELINE_SIZE);
+    if let Some(component) = cached(&engine.wasm).or_else(|| cached(baseline?)) {
         return Ok(component);
     }
     let compiler = engine.compiler.as_ref().ok_or(LoadError::NotCompiled)?;
     tracing::info!(digest = binary.digest, "compiling the component");
-    let artifact = compiler.compile(&engine.wasm, &origin, binary)?;
-    if let Some(cache) = &engine.cache {
-        cache.put(&origin, &artifact);
+    let compile = |wasm, strategy| {
+        let origin = Origin::new(wasm, &binary.digest);
+        let artifact = compiler.compile(wasm, strategy, &origin, binary)?;
+        if let Some(cache) = &engine.cache {
+            cache.put(&origin, &artifact);
+        }
+        artifact
+            .load(wasm)
+            .map_err(|error| LoadError::Engine(format!("{error:#}")))
+    };
+    if let Some(baseline) = baseline {
+        match compile(baseline, Strategy::Winch) {
+            Ok(component) => return Ok(component),
+            // Winch lacks some features, such as tail calls, and its code is larger.
+            Err(error) => tracing::debug!(%error, "falling back to the optimising compiler"),
+        }
     }
-    artifact
-        .load(&engine.wasm)
-        .map_err(|error| LoadError::Engine(format!("{error:#}")))
+    compile(&engine.wasm, Strategy::Cranelift)
 }
 
 /// Everything that the host offers. What a guest does not import costs nothing.
-fn linker(engine: &Engine) -> wasmtime::Result<Linker<State>> {
+fn linker(engine: &Engine, component: &Component) -> wasmtime::Result<Linker<State>> {
     type Own = HasSelf<State>;
-    let mut linker = Linker::new(&engine.wasm);
+    let mut linker = Linker::new(component.engine());
     offered::types::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     offered::changes::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     offered::log::add_to_linker::<_, Own>(&mut linker, |state| state)?;

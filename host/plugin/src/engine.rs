@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use wasmtime::Strategy;
+
 use crate::cache::Cache;
 use crate::compile::Compiler;
 use crate::error::LoadError;
@@ -51,6 +53,8 @@ impl Default for EngineOptions {
 #[derive(Clone)]
 pub struct Engine {
     pub(crate) wasm: wasmtime::Engine,
+    /// Winch, for large components that are not in the cache as optimised code.
+    pub(crate) baseline: Option<wasmtime::Engine>,
     pub(crate) cache: Option<Cache>,
     /// `None` only takes components from the cache.
     pub(crate) compiler: Option<Compiler>,
@@ -73,20 +77,9 @@ impl Engine {
             .cache_dir
             .map(|dir| Cache::open(dir, options.cache_size));
         let cache = cache.transpose()?;
-        let wasm = runtime::new(options.pool)?;
-        let weak = wasm.weak();
-        std::thread::Builder::new()
-            .name("sink-epoch".to_owned())
-            .spawn(move || {
-                while let Some(engine) = weak.upgrade() {
-                    engine.increment_epoch();
-                    drop(engine);
-                    std::thread::sleep(TICK);
-                }
-            })
-            .map_err(|e| LoadError::Engine(format!("cannot start the epoch thread: {e}")))?;
         Ok(Self {
-            wasm,
+            wasm: start(Strategy::Cranelift, options.pool)?,
+            baseline: None,
             cache,
             compiler: Some(options.compiler),
             limits: options.limits,
@@ -104,6 +97,16 @@ impl Engine {
             capabilities,
             ..self
         }
+    }
+
+    /// Compiles large components several times faster, into slower code. This is for `test` and `dev`,
+    /// whose component changes with every edit. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_baseline_compiler(mut self) -> Self {
+        // Winch does not support every processor.
+        self.baseline = start(Strategy::Winch, None).ok();
+        self
     }
 
     /// Lets identical components share their machine code, as they do with a pool. Internal.
@@ -133,6 +136,23 @@ impl Engine {
             ..self.clone()
         }
     }
+}
+
+/// Creates a wasmtime engine, and the thread that advances its epoch while it is in use.
+fn start(strategy: Strategy, pool: Option<u32>) -> Result<wasmtime::Engine, LoadError> {
+    let wasm = runtime::new(strategy, pool)?;
+    let weak = wasm.weak();
+    std::thread::Builder::new()
+        .name("sink-epoch".to_owned())
+        .spawn(move || {
+            while let Some(engine) = weak.upgrade() {
+                engine.increment_epoch();
+                drop(engine);
+                std::thread::sleep(TICK);
+            }
+        })
+        .map_err(|e| LoadError::Engine(format!("cannot start the epoch thread: {e}")))?;
+    Ok(wasm)
 }
 
 impl std::fmt::Debug for Engine {

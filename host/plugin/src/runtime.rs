@@ -1,6 +1,6 @@
 //! The settings of the compiler and the runtime.
 
-use wasmtime::PoolingAllocationConfig;
+use wasmtime::{PoolingAllocationConfig, Strategy};
 
 use crate::error::LoadError;
 use crate::structure::ComponentLimits;
@@ -11,9 +11,10 @@ const GUEST_STACK: usize = 2 << 20;
 /// The compiler and runtime alone. Compiled components fit every process of this program, because
 /// all have the same settings. Only the places of instances differ, and code does not depend on
 /// those: with `pool` there are places for so many instances at the same time.
-pub(crate) fn new(pool: Option<u32>) -> Result<wasmtime::Engine, LoadError> {
+pub(crate) fn new(strategy: Strategy, pool: Option<u32>) -> Result<wasmtime::Engine, LoadError> {
     let mut config = wasmtime::Config::new();
     config
+        .strategy(strategy)
         .epoch_interruption(true)
         .max_wasm_stack(GUEST_STACK)
         // The host's own calls run on the same stack.

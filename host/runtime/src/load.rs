@@ -79,16 +79,21 @@ pub fn component_only(path: &Path, config: Option<&Config>) -> Result<SinkCompon
     load(path, config, None, None)
 }
 
-fn load(
-    path: &Path,
-    config: Option<&Config>,
-    pinned: Option<&str>,
-    shared: Option<&Engine>,
-) -> Result<SinkComponent, Failure> {
-    let wrong = |field: &str, message: Message| match config {
+/// The engine of `test` and `dev`, which favours compile time over run time. Internal.
+#[doc(hidden)]
+pub fn development_engine(config: &Config) -> Result<Engine, Failure> {
+    Ok(engine(Some(config), None)?.with_baseline_compiler())
+}
+
+fn wrong(config: Option<&Config>, field: &str, message: Message) -> Failure {
+    match config {
         Some(config) => Failure::usage_with("component", config.wrong(field, message).message()),
         None => Failure::usage_with("component", message),
-    };
+    }
+}
+
+/// A new engine, or the shared one, with the limits of the configuration.
+fn engine(config: Option<&Config>, shared: Option<&Engine>) -> Result<Engine, Failure> {
     let component = config.map(|config| config.component.clone());
     let component = component.unwrap_or_default();
     let limits = config.map(|config| config.limits.component.clone());
@@ -105,13 +110,21 @@ fn load(
             pool: None,
         }),
     };
-    let engine = engine.map_err(|error| match &error {
+    engine.map_err(|error| match &error {
         LoadError::CacheDirectory { .. } if is_own_dir => {
-            wrong("component.cache_dir", error.message())
+            wrong(config, "component.cache_dir", error.message())
         }
         _ => Failure::usage_with(error.code(), error.message()),
-    })?;
-    let engine = engine.with_capabilities(CAPABILITIES);
+    })
+}
+
+fn load(
+    path: &Path,
+    config: Option<&Config>,
+    pinned: Option<&str>,
+    shared: Option<&Engine>,
+) -> Result<SinkComponent, Failure> {
+    let engine = engine(config, shared)?.with_capabilities(CAPABILITIES);
     let loaded = match Builtin::resolve(path) {
         Some(builtin) => {
             let bytes = builtin
@@ -126,6 +139,7 @@ fn load(
         LoadError::Digest { pinned, found, .. } => {
             let message = Message::new(format!("pins {pinned}, but {} is {found}", path.display()));
             wrong(
+                config,
                 "component.digest",
                 message.advise("update the pin if you trust it"),
             )

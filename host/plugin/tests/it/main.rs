@@ -1,5 +1,6 @@
 //! Sinks of every kind, good and bad, in the real runtime.
 
+mod baseline;
 mod calls;
 mod capability;
 mod compat;

@@ -171,7 +171,8 @@ impl Guest<'_> {
         Self::load(&bytes, &engine, Limits::default())
     }
 
-    fn load(bytes: &[u8], engine: &Engine, limits: Limits) -> PluginSink {
+    /// A sink of this component.
+    pub fn load(bytes: &[u8], engine: &Engine, limits: Limits) -> PluginSink {
         let dir = tempfile::tempdir().expect("a directory");
         let file = save(dir.path(), bytes);
         let component = SinkComponent::load(engine, &file).expect("a sink");
