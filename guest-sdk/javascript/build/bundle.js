@@ -9,6 +9,7 @@ import { build } from 'esbuild';
 import { withoutProperties } from './expressions.js';
 import { usageOf } from './features.js';
 import { withLineTable } from './lines.js';
+import { localeWarnings } from './locale.js';
 import { NodeOnlyImports } from './node_only.js';
 import { Refusal } from './refusal.js';
 import { CONTRACT as LATEST, worldText } from './world.js';
@@ -66,6 +67,7 @@ export async function bundle(project) {
     code: withLineTable(withoutProperties(code), sourceMap, project.folder),
     map: sourceMap,
     features: usage.features,
+    warnings: localeWarnings(own),
     wit: worldText({ ...project, exported }, [...paths]),
   };
 }

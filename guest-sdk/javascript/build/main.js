@@ -27,6 +27,7 @@ async function main() {
   const out = resolve(parsed.values.out ?? `${project.name}.wasm`);
   await checkTypes(project);
   const bundled = await bundle(project);
+  for (const warning of bundled.warnings) console.error(`warning: ${warning}`);
   const cache = await buildCache(project, bundled, out);
   if (await cache.isCurrent()) return;
   try {

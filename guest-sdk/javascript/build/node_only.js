@@ -9,7 +9,7 @@ const REMEDY = 'a sink runs without Node: use fetch, and packages that also run 
  * @param {string} path
  * @returns {string | undefined} The name of the installed package that a file belongs to.
  */
-function packageOf(path) {
+export function packageOf(path) {
   const names = [...path.replaceAll('\\', '/').matchAll(/node_modules\/((?:@[^/]+\/)?[^/]+)/g)];
   return names.at(-1)?.[1];
 }

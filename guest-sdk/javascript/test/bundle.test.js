@@ -129,3 +129,20 @@ test('a frame of the bundle is shown with its line in the source', async () => {
   (0, eval)(code.trimEnd().split('\n').at(-1));
   assert.deepEqual(framesOf(`encode@sink.js:${line}:10\nother@initializer.js:1:1`), ['encode (sink.js:5)']);
 });
+
+test('each use of Intl is reported with its place, and a package only once', async () => {
+  const { warnings } = await bundled({
+    'node_modules/dates/index.js': 'export default () => [Intl.DateTimeFormat(), Intl.Locale];',
+    'sink.js': `import dates from 'dates'; // Intl
+      export default (at, price) => [dates(), at.toLocaleDateString('en-US', { timeZone: 'America/Chicago' }),
+        price?.['toLocaleString']('en-US'), new Intl.NumberFormat(), at.toISOString()];`,
+  });
+  const expected = [
+    /^the package dates uses Intl/,
+    /^sink.js:2:\d+: toLocaleDateString .* moment-timezone/,
+    /^sink.js:3:\d+: toLocaleString .* currency.js/,
+    /^sink.js:3:\d+: Intl does not exist/,
+  ];
+  assert.equal(warnings.length, expected.length, warnings.join('\n'));
+  expected.forEach((pattern, index) => assert.match(warnings[index], pattern));
+});

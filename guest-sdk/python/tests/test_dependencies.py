@@ -90,6 +90,19 @@ class DependenciesTest(unittest.TestCase):
         (warning,) = found.warnings()
         self.assertIn("`driver` opens sockets", warning)
 
+    def test_the_locale_and_local_time_are_reported_with_their_line(self) -> None:
+        for source, expected in [
+            ("import os, locale", "babel"),
+            ("from locale import currency", "babel"),
+            ("at.astimezone()", "always UTC"),
+            ("datetime.datetime.fromtimestamp(1)", "always UTC"),
+            ("time.localtime(1)", "always UTC"),
+        ]:
+            (warning,) = self.found(source).warnings()
+            self.assertRegex(warning, f"py:1: .*{expected}")
+        source = "at.astimezone(zone); datetime.now(tz=UTC); clock.now()  # import locale"
+        self.assertEqual(list(self.found(source).warnings()), [])
+
     def test_time_zones_are_bundled_only_for_zoneinfo(self) -> None:
         self.assertTrue(self.found("from zoneinfo import ZoneInfo").has("tzdata"))
         self.assertFalse(self.found("import datetime").has("tzdata"))

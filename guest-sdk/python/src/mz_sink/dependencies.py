@@ -16,7 +16,7 @@ from functools import cached_property
 from importlib import metadata
 from pathlib import Path
 
-from mz_sink import transports
+from mz_sink import local_settings, transports
 from mz_sink.compat import missing
 
 SDK = ("mz_sink", "componentize_py", "componentize_py_types", "wit_world")
@@ -217,7 +217,11 @@ class Dependencies:
         return found
 
     def warnings(self) -> Iterator[str]:
-        """What will fail if the sink reaches it at run time."""
+        """What will fail, or differ from a unit test, if the sink reaches it at run time."""
+        for package in self.own:
+            for name, path in package.files.items():
+                if path.suffix == ".py":
+                    yield from local_settings.warnings_for(name, path.read_bytes())
         for package in self._imported():
             if modules := package.native_modules:
                 yield (
