@@ -22,6 +22,7 @@ const OTHER_STEPS: &[&str] = &[
     "meilisearch::",
     "pgvector",
     "postgis",
+    crate::protocols::FILTER,
     pubsub::FILTER,
 ];
 

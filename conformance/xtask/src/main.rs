@@ -41,6 +41,7 @@ mod packages;
 mod pgvector;
 mod privileged;
 mod process;
+mod protocols;
 mod public_api;
 mod pubsub;
 mod released;

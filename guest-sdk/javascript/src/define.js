@@ -51,7 +51,7 @@ export function defineSink(definition) {
 function keyedSink(definition) {
   const { name, version = '0.1.0' } = definition;
   const [clear, list] = [definition.clear?.bind(definition), definition.list?.bind(definition)];
-  const schema = schemaOf({ ...definition.settings, overwrite_on_snapshot: OVERWRITE }, definition.typedValues);
+  const schema = schemaOf({ ...definition.settings, overwrite_on_snapshot: OVERWRITE }, definition);
   // Only `clear` can replace rows of another shape.
   const config = { ...schema, 'mz:leased': true, ...(clear && { 'mz:schema-changes': true }) };
   let settings = /** @type {Settings} */ ({});
@@ -88,6 +88,7 @@ function keyedSink(definition) {
       for (const changes of groupsOf(batch)) {
         const context = { settings, view: changes[0].view };
         const { put, delete: deleted } = rowsOf(batch, changes);
+        for (const rows of [put, deleted]) setDeclaredView(rows, context.view, definition.columns);
         // Deletes come first, because a new row may take a unique value from a deleted one.
         if (deleted.length > 0) {
           await deliver(batch, 'delete', (reject) => definition.delete(deleted, { ...context, reject }));
@@ -118,7 +119,7 @@ function keyedSink(definition) {
  */
 function eventSink(definition) {
   const { name, version = '0.1.0' } = definition;
-  const schema = schemaOf(definition.settings ?? {}, definition.typedValues);
+  const schema = schemaOf(definition.settings ?? {}, definition);
   const config = { ...schema, ...(definition.previousRows && { 'mz:previous-rows': true }) };
   const EventClass = definition.previousRows ? PairedEvent : SinkEvent;
   let settings = /** @type {Settings} */ ({});
@@ -136,6 +137,7 @@ function eventSink(definition) {
         const snapshot = batch.snapshotOf.includes(view);
         const resync = resyncOf.includes(view);
         const events = changes.map((change) => new EventClass(change, snapshot, resync));
+        setDeclaredView(events, view, definition.columns);
         await deliver(batch, 'send', (reject) => definition.send(events, { settings, view, reject }));
         batch.acknowledge?.(changes[0], changes.length);
       }
@@ -309,6 +311,20 @@ async function deliver(batch, method, call) {
   for (const rejection of rejections) batch.reject(...rejection);
 }
 
+/**
+ * Gives rows the name under which their view is declared, if the sink declares several.
+ *
+ * @param {ChangedRow[]} rows
+ * @param {View} view
+ * @param {object} [columns]
+ */
+function setDeclaredView(rows, { name }, columns = {}) {
+  if (typeof Object.values(columns)[0] !== 'object') return;
+  // In a real target, `test` and `dev` put the name of their run before that of the view.
+  const declared = { view: Object.hasOwn(columns, name) ? name : name.slice(name.indexOf('_') + 1) };
+  for (const row of rows) Object.assign(row, declared);
+}
+
 /** @param {View} view */
 function checkView({ name, key, columns }) {
   if (key.length === 0 || columns.some((column) => column.name === 'mz_id')) {
@@ -349,10 +365,10 @@ async function checked(method, call) {
 
 /**
  * @param {SettingTypes} settings
- * @param {boolean} [typedValues]
+ * @param {{ typedValues?: boolean, columns?: object }} definition
  * @returns {{ properties: Record<string, object>, [keyword: string]: unknown }}
  */
-function schemaOf(settings, typedValues) {
+function schemaOf(settings, { typedValues, columns }) {
   /** @type {Record<string, object>} */
   const properties = {};
   for (const [name, type] of Object.entries(settings)) {
@@ -365,6 +381,7 @@ function schemaOf(settings, typedValues) {
   }
   const required = Object.keys(properties).filter((name) => !('default' in properties[name]));
   const schema = { type: 'object', properties, required, additionalProperties: false };
+  if (columns) return { ...schema, 'mz:typed-values': true, 'mz:columns': columns };
   return typedValues ? { ...schema, 'mz:typed-values': true } : schema;
 }
 

@@ -249,3 +249,12 @@ test('with previousRows, an event has its kind and both rows', async () => {
   assert.deepEqual(json.map(fields), expected);
   assert.deepEqual(json[0].row, { id: 1, v: 'b' });
 });
+
+test('declared columns are in the schema, and rows name their declared view', async () => {
+  const columns = { items: { v: 'text' }, users: { v: 'text not null' } };
+  const { config } = defineSink({ name: 'test', columns, send() {} }).describe();
+  assert.deepEqual([config['mz:columns'], config['mz:typed-values']], [columns, true]);
+  const { sink, calls } = await recording({ columns }, { views: [items, { ...users, name: 'dev1_users' }] });
+  await sink.write([put({ id: 1 }), remove({ id: 2 }, { view: 'dev1_users' })]);
+  assert.deepEqual(calls.map(({ rows }) => rows[0].view), ['items', 'users']);
+});

@@ -1,4 +1,7 @@
 import type { Page, Row, Sink, TypedRow, View } from '../index.js';
+import type { ColumnTypes, Declared } from './columns.js';
+
+export type { ColumnTypes, RowOf } from './columns.js';
 
 interface Primitives {
   string: string;
@@ -30,7 +33,7 @@ export interface WriteContext<Types> extends CallContext<Types> {
    * Makes a dead letter of one row of this call; the others are still committed. Neither text may
    * contain a row value. Do not return the response that refused the row.
    */
-  reject(row: RowKey | SinkEvent | SinkEvent<true>, category: string, message: string): void;
+  reject(row: RowKey | Pick<SinkEvent, 'idempotencyKey'>, category: string, message: string): void;
 }
 
 type JsonRow<Typed> = Typed extends true ? TypedRow : Record<string, string | number | boolean | null>;
@@ -89,7 +92,7 @@ export interface SinkEvent<Typed = false> {
   readonly json: string;
 }
 
-interface SinkDefinition<Types, Typed> {
+interface SinkDefinition<Types, Typed, Columns> {
   /** A short name in lower case. */
   name: string;
   /** The default is `0.1.0`. */
@@ -97,14 +100,20 @@ interface SinkDefinition<Types, Typed> {
   settings?: Types;
   /** Whether the sink accepts typed values, which `source.typed_values` turns on. */
   typedValues?: Typed;
+  /**
+   * The columns that the sink reads, for all views or by the name of the view. The sink then gets only
+   * these and the key, as typed values.
+   */
+  columns?: Columns;
 }
 
 /** A leased sink. Each method must be idempotent, and finish only when its change is applied. */
-export interface KeyedSinkDefinition<Types, Typed = false> extends SinkDefinition<Types, Typed> {
+export interface KeyedSinkDefinition<Types, Typed = false, Columns = undefined>
+  extends SinkDefinition<Types, Typed, Columns> {
   /** Creates or replaces rows. */
-  put(rows: (KeyedRow<Typed> & Timestamped)[], context: WriteContext<Types>): unknown;
+  put(rows: Declared<KeyedRow<Typed> & Timestamped, Columns, 'put'>[], context: WriteContext<Types>): unknown;
   /** Deletes rows, which may not exist. */
-  delete(keys: (RowKey & Timestamped)[], context: WriteContext<Types>): unknown;
+  delete(keys: Declared<RowKey & Timestamped, Columns, 'delete'>[], context: WriteContext<Types>): unknown;
   /**
    * Deletes all rows of a view, which may have none. Called before every snapshot, including the
    * first, and by `retire`. Without it, any snapshot after the first attempt
@@ -122,11 +131,12 @@ export interface KeyedSinkDefinition<Types, Typed = false> extends SinkDefinitio
 }
 
 /** A sink that delivers every change at least once. */
-export interface EventSinkDefinition<Types, Typed = false> extends SinkDefinition<Types, Typed> {
+export interface EventSinkDefinition<Types, Typed = false, Columns = undefined>
+  extends SinkDefinition<Types, Typed, Columns> {
   /** Whether events have `kind`, `before`, `after` and `changed`. */
   previousRows?: boolean;
   /** Sends events, in their order. */
-  send(events: SinkEvent<Typed>[], context: WriteContext<Types>): unknown;
+  send(events: Declared<SinkEvent<Typed>, Columns, 'event'>[], context: WriteContext<Types>): unknown;
 }
 
 /**
@@ -140,6 +150,8 @@ export interface EventSinkDefinition<Types, Typed = false> extends SinkDefinitio
  * The write also fails if a method returns while a request is open, or after a 429, a 5xx or a lost
  * response that was not followed by a successful retry.
  */
-export function defineSink<const Types extends SettingTypes = Record<never, never>, Typed extends boolean = false>(
-  definition: KeyedSinkDefinition<Types, Typed> | EventSinkDefinition<Types, Typed>,
-): Sink;
+export function defineSink<
+  const Types extends SettingTypes = Record<never, never>,
+  Typed extends boolean = false,
+  const Columns extends ColumnTypes | Record<string, ColumnTypes> | undefined = undefined,
+>(definition: KeyedSinkDefinition<Types, Typed, Columns> | EventSinkDefinition<Types, Typed, Columns>): Sink;

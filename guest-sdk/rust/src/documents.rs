@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::columns::Columns;
 use crate::convergent::digest;
 use crate::guard::{Rejected, guarded, unknown_row};
 use crate::panics::report_panics;
@@ -66,12 +67,22 @@ impl<H: Http + Clock + Log> Host for H {}
 /// A row. It serializes as an object with its columns and `mz_id`.
 #[derive(Serialize)]
 pub struct Document<'a> {
-    /// The SHA-256 of the row's key in hexadecimal, which is a valid id in any target.
+    /// The row's [id](DocumentStore::document_id).
     #[serde(rename = "mz_id")]
     pub id: String,
     /// The values, as in [`Batch::next_json`].
     #[serde(flatten)]
     pub columns: BTreeMap<String, &'a RawValue>,
+}
+
+impl Document<'_> {
+    /// The declared columns.
+    ///
+    /// # Errors
+    /// [`Error::Permanent`] if a value does not fit its field.
+    pub fn parse<C: Columns>(&self) -> Result<C> {
+        C::from_row(&self.columns)
+    }
 }
 
 /// A target with one collection for each view. Each method must be idempotent, and return only when its
@@ -81,6 +92,12 @@ pub trait DocumentStore: DeserializeOwned + JsonSchema {
     const NAME: &str;
     /// Its version.
     const VERSION: &str = "0.1.0";
+
+    /// The id of the document with this key, which is a JSON array of strings and nulls. Different keys
+    /// need different ids. The default is the key's SHA-256 in hexadecimal, which is valid in any target.
+    fn document_id(&self, key: &str) -> Result<String> {
+        Ok(digest(key))
+    }
 
     /// Creates or replaces documents.
     fn put(&self, host: &impl Host, view: &str, documents: &[Document]) -> Result;
@@ -217,7 +234,7 @@ impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
             let view = &self.views[rows[0].view];
             let (mut puts, mut deletes) = (Vec::new(), Vec::new());
             for row in rows {
-                let id = digest(&row.key(view)?);
+                let id = self.store.document_id(&row.key(view)?)?;
                 match row.op {
                     Op::Put => puts.push(Document {
                         id,

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use crate::columns::Columns;
 use crate::documents::{Host, for_each_call};
 use crate::guard::guarded;
 use crate::panics::report_panics;
@@ -36,6 +37,16 @@ pub struct Event<'a> {
     pub idempotency_key: String,
     /// The columns, as in [`Batch::next_json`].
     pub row: &'a RawValue,
+}
+
+impl Event<'_> {
+    /// The declared columns. A delete has only its key, so parse it into a struct of those columns.
+    ///
+    /// # Errors
+    /// [`Error::Permanent`](crate::Error::Permanent) if a value does not fit its field.
+    pub fn parse<C: Columns>(&self) -> Result<C> {
+        C::from_row(&serde_json::from_str(self.row.get())?)
+    }
 }
 
 fn op_name<S: Serializer>(op: &Op, serializer: S) -> Result<S::Ok, S::Error> {

@@ -75,6 +75,7 @@ mod backoff;
 mod batch;
 mod capability;
 mod chunk;
+pub mod columns;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod component;

@@ -22,7 +22,7 @@ use super::registry::Registry;
 use super::secrets::SecretSource;
 use super::signing::SigningSection;
 use super::source::SourceSection;
-use super::test::Test;
+use super::test::TestSection;
 use super::values::{bytes, duration};
 use super::verify::VerifySettings;
 
@@ -76,7 +76,7 @@ pub(super) struct File {
     #[serde(default)]
     pub(super) sink: toml::Table,
     #[serde(default)]
-    pub(super) test: Test,
+    pub(super) test: TestSection,
 }
 
 /// What to do when all retries of a write have failed.

@@ -168,6 +168,7 @@ pub struct Config {
     default_dead_letters: Option<PathBuf>,
     named_component: Option<ComponentPlace>,
     source_section: source::SourceSection,
+    test_samples: toml::Table,
     runner: mz_sink_core::recovery::Runner,
     /// The patterns of a tenant's objects.
     allowed_objects: Option<Vec<String>>,
@@ -312,7 +313,8 @@ impl Config {
                 .map_err(|message| wrong("component.image".into(), message))?,
             component: file.component.into(),
             sink: Value::Object(sink),
-            test: file.test,
+            test_samples: file.test.samples.clone(),
+            test: file.test.into(),
             provenance: provenance::Provenance::default(),
             file: path.to_owned(),
             operator_file: None,

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError, Validator};
+use mz_sink_core::declared::{self, Declaration};
 use serde_json::Value;
 
 use super::error::{ConfigError, correction};
@@ -117,8 +118,13 @@ pub(super) fn validator(schema_json: &str, config: &Value) -> Result<Validator, 
             schema_json.len()
         )));
     }
-    let schema: Value = serde_json::from_str(schema_json)
+    let mut schema: Value = serde_json::from_str(schema_json)
         .map_err(|error| unusable(format!("invalid JSON: {error}")))?;
+    Declaration::parse(schema_json).map_err(unusable)?;
+    // The names of columns, such as `id`, must not be taken for keywords.
+    if let Some(keywords) = schema.as_object_mut() {
+        keywords.remove(declared::KEYWORD);
+    }
     effort::check(&schema, config).map_err(unusable)?;
     let patterns = PatternOptions::fancy_regex()
         .backtrack_limit(BACKTRACKS)

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::Deserialize;
+use toml::Value;
+
+use crate::{Config, ConfigError};
 
 /// What `mz-wasm-sink test` does in another way than `run`. Nothing else reads this.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -25,6 +28,67 @@ pub struct Test {
     /// The URLs of the servers in memory that run, by the URLs that they take over. No file has this.
     #[serde(skip)]
     pub stand_ins: BTreeMap<String, String>,
+}
+
+/// `[test]` as it is written. [`Test`] is exhaustive and released, so it cannot gain a field.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a table")]
+pub(crate) struct TestSection {
+    emulate: BTreeMap<String, Emulator>,
+    sink: toml::Table,
+    read: Option<Vec<String>>,
+    prepare: Option<Vec<String>>,
+    clean: Option<Vec<String>>,
+    pub(crate) scenarios: Option<PathBuf>,
+    pub(crate) samples: toml::Table,
+}
+
+impl From<TestSection> for Test {
+    fn from(section: TestSection) -> Self {
+        Self {
+            emulate: section.emulate,
+            sink: section.sink,
+            read: section.read,
+            prepare: section.prepare,
+            clean: section.clean,
+            scenarios: section.scenarios,
+            stand_ins: BTreeMap::new(),
+        }
+    }
+}
+
+impl Config {
+    /// `[test.samples]` by `COLUMN` or `VIEW.COLUMN`, in Materialize's text form. Internal.
+    #[doc(hidden)]
+    pub fn test_samples(&self) -> Result<BTreeMap<String, Vec<String>>, ConfigError> {
+        let text = |value: &Value| match value {
+            Value::String(text) => Some(text.clone()),
+            Value::Integer(number) => Some(number.to_string()),
+            Value::Float(number) => Some(number.to_string()),
+            Value::Boolean(flag) => Some(if *flag { "t" } else { "f" }.into()),
+            _ => None,
+        };
+        let mut pending = Vec::from_iter(self.test_samples.clone());
+        let mut samples = BTreeMap::new();
+        while let Some((name, value)) = pending.pop() {
+            let values: Option<Vec<_>> = match value {
+                Value::Table(columns) => {
+                    let qualify = |(column, value)| (format!("{name}.{column}"), value);
+                    pending.extend(columns.into_iter().map(qualify));
+                    continue;
+                }
+                Value::Array(values) => values.iter().map(text).collect(),
+                value => text(&value).map(|text| vec![text]),
+            };
+            let Some(values) = values.filter(|values| !values.is_empty()) else {
+                let message = "expected one or more strings, numbers or booleans; write other \
+                               values as strings in Materialize's text form, such as \"{a,b}\"";
+                return Err(self.wrong(&format!("test.samples.{name}"), message));
+            };
+            samples.insert(name, values);
+        }
+        Ok(samples)
+    }
 }
 
 /// A server in memory.

@@ -146,12 +146,19 @@ impl Object {
             shard: self.shard.clone(),
             envelope,
             key: view.key_names(),
-            columns: self
+            columns: view
                 .columns
                 .iter()
-                .map(|(c, ty)| (c.name.clone(), ty.clone()))
+                .map(|column| (column.name.clone(), self.delivered_type(column).into()))
                 .collect(),
         }
+    }
+
+    /// The SQL type in which a sink gets a column. A declaration can make it wider than the object's.
+    fn delivered_type<'a>(&'a self, column: &'a Column) -> &'a str {
+        let mut columns = self.columns.iter();
+        let own = columns.find(|(own, _)| own.name == column.name && own.ty == column.ty);
+        own.map_or(column.ty.sql_name(), |(_, sql)| sql)
     }
 }
 

@@ -7,6 +7,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use serde::Deserialize;
 
 pub use crate::checkpoint::settings::{StoredSettings, address};
@@ -14,6 +16,7 @@ pub use crate::checkpoint::settings::{StoredSettings, address};
 use crate::admission::Templates;
 use crate::catalog::{CatalogError, Change, Object, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
+use crate::declared::Declaration;
 use crate::session::SessionConfig;
 use crate::typed::{KEYWORD, SETTING, ValueForm, is_same_type, lacks_element_types};
 use crate::types::{Guarantee, View};
@@ -45,6 +48,9 @@ pub struct SchemaPolicy {
     pub(crate) value_form: ValueForm,
     /// The types that the sink stores in the same way in both forms.
     pub(crate) native_types: Vec<String>,
+    /// The columns that the sink reads, if it declares them. Internal.
+    #[doc(hidden)]
+    pub columns: Option<Arc<Declaration>>,
 }
 
 impl SchemaPolicy {
@@ -71,6 +77,10 @@ impl SchemaPolicy {
             templates: Templates::of(settings),
             value_form: ValueForm::Text,
             native_types: Vec::deserialize(&schema["mz:native-types"]).unwrap_or_default(),
+            // A component with an invalid declaration is refused when it is loaded.
+            columns: Declaration::parse(config_schema)
+                .unwrap_or_default()
+                .map(Arc::new),
         }
     }
 
@@ -256,7 +266,7 @@ impl SchemaPolicy {
 }
 
 /// Whether the SQL type `to` holds every value of `from`.
-fn widens(from: &str, to: &str) -> bool {
+pub(crate) fn widens(from: &str, to: &str) -> bool {
     let wider: &[&str] = match from {
         "smallint" => &["integer", "real"],
         "integer" => &["bigint", "double precision"],

@@ -27,6 +27,8 @@ pub mod classify;
 mod compat;
 pub mod cut;
 pub mod dead_letter;
+#[doc(hidden)]
+pub mod declared;
 pub mod decode;
 #[doc(hidden)]
 pub mod duplicates;

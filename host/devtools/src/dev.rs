@@ -1,6 +1,7 @@
 //! The session behind `mz-wasm-sink dev`.
 
 mod isolation;
+mod tables;
 mod tracebacks;
 
 use std::sync::Arc;
@@ -11,14 +12,17 @@ use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::message::Message;
 use mz_sink_core::session::SessionError;
-use mz_sink_core::types::{Guarantee, View};
+use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::{ReadBack as _, Sink as _};
+use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Deployment, Failure, Worker, WorkerContext, load, random_seed};
+use mz_sink_sandbox::Engine;
 use mz_sink_source::Session;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::declared;
 use crate::emulation::{Emulation, Server};
 use crate::read_back::ReadableSink;
 
@@ -31,7 +35,10 @@ const PAGE_ROWS: u32 = 100;
 /// A simulated Materialize with a sink that reads it, across restarts of its worker.
 pub struct DevSession {
     component: ComponentPlace,
+    engine: Engine,
     deployment: Deployment,
+    /// The lines of the banner about the tables that the sink declares.
+    tables: String,
     /// The views for which a real target was found unused.
     claimed: Option<Vec<View>>,
     running: Option<WorkerTask>,
@@ -61,6 +68,9 @@ impl DevSession {
         let run = format!("dev{:06x}", random_seed() & 0xff_ffff);
         let folder = tempfile::tempdir().map_err(|error| Failure::failed("emulator", error))?;
         let (mut config, servers) = emulation.start(&run).await?;
+        let engine = load::development_engine(&config)?;
+        let loaded = load_component(&component, &config, Some(&engine)).await?;
+        let declared = declared::tables(&config, &loaded.1)?;
         isolation::isolate(&mut config, &run, folder.path());
         config.materialize.url = materialize.url();
         config.source.allow_short_retention = true;
@@ -73,8 +83,21 @@ impl DevSession {
         let connect = connect.map_err(|error| Failure::failed("emulator", error))?;
         let session = Session::connect(&connect).await;
         let session = session.map_err(|error| Failure::failed("emulator", error))?;
+        let (mut tables, mut views) = (String::new(), config.source.views());
+        for (view, table) in views.iter_mut().zip(&declared) {
+            tables += &tables::create(&session, &view.object, table).await;
+            // Unlike the real view, a table has no key that could be inferred.
+            if config.source.envelope != Some(Envelope::Diff) {
+                view.key.clone_from(&table.key);
+            }
+        }
+        if !tables.is_empty() {
+            (config.source.object, config.source.views) = (None, views);
+        }
         Ok(Self {
-            deployment: Deployment::load(&component, config, None).await?,
+            deployment: Deployment::with(loaded, config)?,
+            engine,
+            tables,
             component,
             claimed: None,
             running: None,
@@ -89,6 +112,12 @@ impl DevSession {
     /// The configuration after isolation.
     pub fn config(&self) -> &Config {
         &self.deployment.config
+    }
+
+    /// Example statements for the tables that the session has created, if any. Internal.
+    #[doc(hidden)]
+    pub fn example_statements(&self) -> Option<&str> {
+        (!self.tables.is_empty()).then_some(&self.tables)
     }
 
     /// A connection to the simulated Materialize.
@@ -182,8 +211,15 @@ impl DevSession {
             isolation::claim(&self.deployment, &views).await?;
             self.claimed = Some(views);
         }
-        self.running =
-            Some(WorkerTask::start(&self.component, self.config(), self.on_failure).await?);
+        self.running = Some(
+            WorkerTask::start(
+                &self.component,
+                self.config(),
+                &self.engine,
+                self.on_failure,
+            )
+            .await?,
+        );
         Ok(None)
     }
 
@@ -193,10 +229,16 @@ impl DevSession {
     /// When the sink cannot be instantiated.
     pub async fn rows(&self) -> Result<String, Failure> {
         let emulated = self.emulated_rows();
-        if !emulated.is_empty() {
+        // A sink for one view need not begin its keys with the view's name, as the emulator expects.
+        let reads_itself = !self.tables.is_empty() && self.deployment.loaded().0.has_read_back();
+        if !emulated.is_empty() && !reads_itself {
             return Ok(emulated);
         }
-        let Some(views) = &self.claimed else {
+        let views = match &self.claimed {
+            None if reads_itself => isolation::views(&self.deployment).await.ok(),
+            claimed => claimed.clone(),
+        };
+        let Some(views) = &views else {
             return Ok("no rows to show\n".into());
         };
         let mut sink = isolation::readable(&self.deployment)?;
@@ -254,10 +296,14 @@ impl WorkerTask {
     async fn start(
         component: &ComponentPlace,
         config: &Config,
+        engine: &Engine,
         on_failure: fn(Failure),
     ) -> Result<Self, Failure> {
-        let mut worker =
-            Worker::prepare(component, config.clone(), WorkerContext::default()).await?;
+        let context = WorkerContext {
+            engine: Some(engine.clone()),
+            ..WorkerContext::default()
+        };
+        let mut worker = Worker::prepare(component, config.clone(), context).await?;
         worker.interpose(Arc::new(tracebacks::Tracebacks::default()));
         let (shutdown, asked) = watch::channel(false);
         let task = tokio::spawn(async move {

@@ -4,6 +4,7 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+mod declared;
 mod dev;
 mod emulation;
 mod hooks;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mz_sink_config::{ComponentPlace, Config, Emulator};
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::types::View;
-use mz_sink_kit::{Facts, Target};
+use mz_sink_kit::{DeclaredTable, Facts, Target};
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::previous_rows::{envelope, pairs_rows};
 use mz_sink_runtime::{Failure, Sandboxed, checkpoints, load};
@@ -15,8 +15,8 @@ use mz_sink_sandbox::interpose::Interposer;
 use mz_sink_sandbox::{Capabilities, Limits, PluginOptions, PluginSink, SinkComponent};
 
 use crate::emulation::{Emulation, Server};
-use crate::hooks;
 use crate::read_back::{ReadableSink, Reader};
+use crate::{declared, hooks};
 
 /// The time limits of one call. A run needs a fraction of this.
 const CALL: Duration = Duration::from_secs(30);
@@ -41,6 +41,7 @@ pub struct SinkUnderTest {
     schema_policy: SchemaPolicy,
     config_schema: String,
     pairs_rows: bool,
+    tables: Vec<DeclaredTable>,
     emulation: Emulation,
     scenarios: Option<PathBuf>,
 }
@@ -62,8 +63,10 @@ impl SinkUnderTest {
     ) -> Result<Self, Failure> {
         let emulation = Emulation::read(file, target)?;
         let config = emulation.config()?;
-        let (component, inspection) = load_component(place, &config, None).await?;
+        let engine = load::development_engine(&config)?;
+        let (component, inspection) = load_component(place, &config, Some(&engine)).await?;
         Ok(Self {
+            tables: declared::tables(&config, &inspection)?,
             name: format!("{} {}", inspection.name, inspection.version),
             is_leased: checkpoints::is_leased(&inspection),
             pairs_rows: pairs_rows(&config, &inspection),
@@ -111,6 +114,10 @@ impl Target for SinkUnderTest {
 
     fn schema_policy(&self) -> SchemaPolicy {
         self.schema_policy.clone()
+    }
+
+    fn declared_tables(&self) -> &[DeclaredTable] {
+        &self.tables
     }
 
     fn pairs_rows(&self) -> bool {
@@ -188,6 +195,9 @@ impl Target for SinkUnderTest {
         sink.set_pairs_rows(self.pairs_rows);
         let is_typed = self.schema_policy.value_form().is_typed();
         sink.set_typed_values(is_typed);
+        if let Some(declaration) = &self.schema_policy.columns {
+            sink.set_declaration(declaration.clone(), self.facts.envelope);
+        }
         sink.interpose(interposer);
         let reader = match &config.test.read {
             Some(command) => Reader::Command {

@@ -96,10 +96,14 @@ pub(crate) async fn see(
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
 ) -> Result<Seen, SessionError> {
-    use CatalogError::{NoKey, NoKeyColumn, Unknown, UnknownInput};
+    use CatalogError::{DeclaredColumns, NoKey, NoKeyColumn, Unknown, UnknownInput};
     let seen = match see_any_environment(source, writer, config).await {
         Err(SessionError::Catalog(
-            error @ (Unknown(_) | UnknownInput(_) | NoKey { .. } | NoKeyColumn { .. }),
+            error @ (Unknown(_)
+            | UnknownInput(_)
+            | NoKey { .. }
+            | NoKeyColumn { .. }
+            | DeclaredColumns { .. }),
         )) => {
             let views = written_views(writer, config).await.ok_or(error.clone())?;
             let environment = run(source, statements::ENVIRONMENT).await?.rows.concat();

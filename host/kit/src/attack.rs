@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use mz_sink_core::session::FailedCall;
 use mz_sink_core::types::Guarantee;
 
+use crate::declared;
 use crate::error::Unusable;
 use crate::fault::{Fault, Point};
 use crate::finding::{Finding, Leftover, Test};
@@ -60,9 +61,24 @@ pub struct Progress {
     /// Runs so far.
     pub runs: AtomicU64,
     leftovers: Mutex<Vec<Leftover>>,
+    skipped: Mutex<Vec<(String, &'static str)>>,
 }
 
 impl Progress {
+    /// The scenarios that do not apply to the declared columns, each with the reason. Internal.
+    #[doc(hidden)]
+    pub fn skipped(&self) -> Vec<(String, &'static str)> {
+        self.skipped
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    fn skip(&self, scenario: &str, reason: &'static str) {
+        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        skipped.push((scenario.into(), reason));
+    }
+
     /// What the runs so far could not remove from the target.
     pub fn leftovers(&self) -> Vec<Leftover> {
         let leftovers = self.leftovers.lock();
@@ -97,7 +113,9 @@ impl<T: Target> Arena<T> {
         };
         // A sink may stop at what its target cannot hold, if it takes the rest.
         let (what, rest) = match *call {
-            "open" => ("does not accept these views", Scenario::plain()),
+            "open" if self.target.declared_tables().is_empty() => {
+                ("does not accept these views", Scenario::plain())
+            }
             _ => (
                 "fails on a row instead of rejecting it",
                 scenario.with_first_row(),
@@ -206,11 +224,24 @@ impl<T: Target> Arena<T> {
             knows_conflicts.set(knows_conflicts.get() && (has_passed || test.id != CONFLICT));
             add(test)
         };
-        for scenario in &options.scenarios {
-            let mut scenario = scenario.clone();
+        let adapted = declared::adapt(self.target.declared_tables(), &options.scenarios)?;
+        for (Scenario { name, .. }, adapted) in options.scenarios.iter().zip(adapted) {
+            let chosen = Chosen::of(&options.only, name);
+            let mut scenario = match adapted {
+                Ok(scenario) => scenario,
+                Err(reason) if options.only.is_empty() => {
+                    self.progress.skip(name, reason);
+                    continue;
+                }
+                Err(reason) if chosen.is_any() => {
+                    return Err(
+                        Unusable::Selection(format!("{name} does not apply: {reason}")).into(),
+                    );
+                }
+                Err(_) => continue,
+            };
             scenario.has_faults &= knows_conflicts.get() || !options.only.is_empty();
             let scenario = &scenario;
-            let chosen = Chosen::of(&options.only, &scenario.name);
             if scenario.changes_schema() && !self.target.schema_policy().sink_follows {
                 if chosen.is_any() && !options.only.is_empty() {
                     let reason = format!(
@@ -237,7 +268,7 @@ impl<T: Target> Arena<T> {
             add(self.at_random(seeds, is_for_events, options.jobs).await?)?;
         }
         for seed in select::seeds(&options.only) {
-            let (scenario, points) = random::scenario(seed, is_for_events);
+            let (scenario, points) = self.random_scenario(seed, is_for_events);
             let mut chosen = Chosen::of(&options.only, &scenario.name);
             if chosen.is_whole && !points.is_empty() {
                 chosen.points.push(points);
@@ -368,6 +399,14 @@ impl<T: Target> Arena<T> {
         self.many(name, about, runs, jobs).await
     }
 
+    fn random_scenario(&self, seed: u64, is_for_events: bool) -> (Scenario, Vec<Point>) {
+        let (scenario, points) = random::scenario(seed, is_for_events);
+        (
+            declared::adapt_random(self.target.declared_tables(), scenario),
+            points,
+        )
+    }
+
     async fn at_random(
         &self,
         seeds: std::ops::Range<u64>,
@@ -375,7 +414,7 @@ impl<T: Target> Arena<T> {
         jobs: usize,
     ) -> Result<Test, Unusable> {
         let about = format!("Random changes and faults, from seed {}.", seeds.start);
-        let runs = seeds.map(|seed| random::scenario(seed, is_for_events));
+        let runs = seeds.map(|seed| self.random_scenario(seed, is_for_events));
         self.many("random".into(), about, runs, jobs).await
     }
 

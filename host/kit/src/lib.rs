@@ -14,6 +14,7 @@
 //! neither files nor arguments, and no component: [`Target`] gives it instances of a sink.
 
 mod attack;
+mod declared;
 mod described;
 mod error;
 mod events;
@@ -38,6 +39,8 @@ mod watched;
 mod words;
 
 pub use attack::{Options, Progress, attack};
+#[doc(hidden)]
+pub use declared::{DeclaredTable, ordinary_value};
 pub use error::Unusable;
 pub use fault::{Fault, Point};
 pub use finding::{Finding, Leftover, Test};

@@ -7,6 +7,8 @@ use mz_sink_core::types::{Envelope, Guarantee, View};
 use mz_sink_driver::{ReadBack, Retire};
 use mz_sink_sandbox::interpose::Interposer;
 
+use crate::declared::DeclaredTable;
+
 /// What a component says of itself.
 #[derive(Clone, Debug)]
 pub struct Facts {
@@ -47,6 +49,12 @@ pub trait Target: Send + Sync + 'static {
     #[doc(hidden)]
     fn pairs_rows(&self) -> bool {
         false
+    }
+
+    /// The configured views, if the sink declares its columns. Scenarios then use these. Internal.
+    #[doc(hidden)]
+    fn declared_tables(&self) -> &[DeclaredTable] {
+        &[]
     }
 
     /// What the sink declares about schema changes. Only one that follows gets the scenarios for them.

@@ -2,15 +2,17 @@
 
 mod page_size;
 mod recording;
+mod views;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::declared::Declaration;
 use mz_sink_core::json::RowWriter;
 use mz_sink_core::message::Message;
 use mz_sink_core::pairing;
-use mz_sink_core::types::{Frontier, View};
+use mz_sink_core::types::{Envelope, Frontier, View};
 use wasmtime_wasi::I32Exit;
 
 use crate::bindings::exports::materialize::sink::sink::Context;
@@ -23,7 +25,7 @@ use crate::failed_call::FailureRecorder;
 use crate::host::{Account, Counts};
 use crate::interpose::Interposer;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
-use crate::state::{State, Stop};
+use crate::state::{RequiredColumns, State, Stop};
 use crate::text::shown;
 use mz_sink_scheduler::Share;
 use page_size::PageSize;
@@ -73,6 +75,7 @@ pub struct PluginSink {
     page_sizes: HashMap<u32, PageSize>,
     pairs_rows: bool,
     typed_values: bool,
+    declaration: Option<(Arc<Declaration>, Envelope)>,
     recorder: Option<Arc<dyn FailureRecorder>>,
 }
 
@@ -89,42 +92,15 @@ impl PluginSink {
             page_sizes: HashMap::new(),
             pairs_rows: false,
             typed_values: false,
+            declaration: None,
             recorder: None,
         }
-    }
-
-    /// Sets whether the sink's views get the columns of paired rows. Internal.
-    #[doc(hidden)]
-    pub fn set_pairs_rows(&mut self, pairs_rows: bool) {
-        self.pairs_rows = pairs_rows;
-    }
-
-    /// Sets whether the sink gets typed values. Internal.
-    #[doc(hidden)]
-    pub fn set_typed_values(&mut self, typed_values: bool) {
-        self.typed_values = typed_values;
     }
 
     /// Sets what keeps the details of failed calls. Internal.
     #[doc(hidden)]
     pub fn set_recorder(&mut self, recorder: Arc<dyn FailureRecorder>) {
         self.recorder = Some(recorder);
-    }
-
-    /// The views as the component sees them.
-    fn sink_views(&self, views: &[View]) -> Result<Vec<RowWriter>, SinkError> {
-        let extend = |view: &View| match pairing::reserved_column(view) {
-            _ if !self.pairs_rows => Ok(RowWriter::new(view, self.typed_values)),
-            None => Ok(RowWriter::paired(view, self.typed_values)),
-            Some(column) => Err(SinkError::Permanent(host_failure(
-                "reserved-column",
-                &format!(
-                    "{} has a column {column}, whose name is needed for previous rows; rename it",
-                    view.name
-                ),
-            ))),
-        };
-        views.iter().map(extend).collect()
     }
 
     /// Lets the sink go on with the counts of earlier workers, and take turns at the processor with the
@@ -180,6 +156,9 @@ impl PluginSink {
                 .collect(),
         };
         state.set_views(sink_views);
+        if let Some((declaration, envelope)) = &self.declaration {
+            state.required_columns = RequiredColumns::new(declaration, *envelope, views);
+        }
         let call = instance.sink.call_open(&mut instance.store, &context);
         let result = clocks.run(call).await;
         convert::checkpoint(self.end_call("open", instance, result)?)

@@ -11,6 +11,7 @@
 
 mod acknowledged;
 mod growth;
+mod not_null;
 mod refused;
 mod rows;
 mod stdio;
@@ -34,6 +35,7 @@ use crate::limits::{Exceeded, Limits};
 use wasi_context::WasiContext;
 
 use growth::Growth;
+pub(crate) use not_null::RequiredColumns;
 use rows::Lent;
 
 /// Why the host stopped a guest, apart from a limit.
@@ -58,6 +60,7 @@ pub(crate) struct State {
     next_checkpoint: String,
     /// JSON is this many times as long as the columns: an estimate from the views, then measured.
     json_factor: usize,
+    pub(crate) required_columns: RequiredColumns,
     pub(crate) growth: Growth,
     /// Random bytes that this call has taken.
     random: u64,
@@ -83,6 +86,7 @@ impl State {
             views: Vec::new(),
             batch: None,
             next_checkpoint: String::new(),
+            required_columns: RequiredColumns::default(),
             json_factor: 1,
             growth: Growth::new(limits.memory, account.usage.clone()),
             random: 0,

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use crate::declare::{self, SourceView};
 use crate::error::Error;
 use crate::language::{Form, Language, install};
 use crate::{name, template};
@@ -29,6 +30,16 @@ pub fn create(folder: &Path, language: Language) -> Result<Created, Error> {
 /// Like [`create`], with a sink of this form.
 #[doc(hidden)]
 pub fn create_with(folder: &Path, language: Language, form: Form) -> Result<Created, Error> {
+    create_for(folder, language, form, &[])
+}
+
+/// Like [`create_with`]. A sink in the short form declares the columns of `views`, if there are any.
+pub fn create_for(
+    folder: &Path,
+    language: Language,
+    form: Form,
+    views: &[SourceView],
+) -> Result<Created, Error> {
     if !form.exists_in(language) {
         return Err(Error::NoShortForm(language));
     }
@@ -52,7 +63,8 @@ pub fn create_with(folder: &Path, language: Language, form: Form) -> Result<Crea
         let path = folder.join(&file.path);
         let parent = path.parent().unwrap_or(folder);
         fs::create_dir_all(parent).map_err(Error::file(parent))?;
-        fs::write(&path, &*file.text).map_err(Error::file(&path))?;
+        let adapted = declare::adapt(&file.path, &file.text, language, views);
+        fs::write(&path, adapted.as_deref().unwrap_or(&file.text)).map_err(Error::file(&path))?;
     }
     let mut next = Vec::new();
     if folder != Path::new(".") {

@@ -13,6 +13,7 @@ mod build;
 mod compiled;
 mod component;
 mod create;
+mod declare;
 mod error;
 mod inputs;
 mod language;
@@ -27,4 +28,8 @@ pub use create::{Created, create, create_with, quoted};
 pub use error::Error;
 pub use language::{Form, Language};
 #[doc(hidden)]
-pub use stale::StaleBuild;
+pub use {
+    create::create_for,
+    declare::{SourceColumn, SourceView},
+    stale::StaleBuild,
+};

@@ -24,7 +24,7 @@ use crate::last_failure::FailureFile;
 use crate::materialize::Materialize;
 use crate::sandbox::Sandboxed;
 use crate::state::State;
-use crate::{checkpoints, fetch, load, previous_rows};
+use crate::{checkpoints, declared_columns, fetch, load, previous_rows};
 
 /// The component in the sandbox, with its checkpoint.
 pub type DeployedSink = Checkpointed<Sandboxed, Checkpoints>;
@@ -114,6 +114,10 @@ impl Deployment {
         if self.declares("mz:ignores-response-bodies") {
             sink.capabilities_mut()
                 .update(HttpClient::make_bodies_optional);
+        }
+        if let Some(declaration) = declared_columns::of(&self.inspection)? {
+            let envelope = previous_rows::envelope(config, &self.inspection);
+            sink.set_declaration(Arc::new(declaration), envelope);
         }
         if let Some((counts, processor, limiter)) = self.accounting.clone() {
             sink.join_others(counts, processor);
@@ -212,6 +216,7 @@ pub async fn load_component(
         .await
         .map_err(|e| Failure::usage_with("component", e.message()))?;
     config.check_sink(&inspection.config_schema)?;
+    declared_columns::check(config, &inspection)?;
     Ok((component, inspection))
 }
 
@@ -241,7 +246,12 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
 
 fn value_form(config: &Config, inspection: &Inspection) -> ValueForm {
     let is_declared = previous_rows::declares(config, inspection, typed::KEYWORD);
-    ValueForm::resolve(config.typed_values(), is_declared)
+    // The types that the SDKs derive from declared columns are those of typed values.
+    let is_implied = is_declared && matches!(declared_columns::of(inspection), Ok(Some(_)));
+    ValueForm::resolve(
+        config.typed_values().or(is_implied.then_some(true)),
+        is_declared,
+    )
 }
 
 /// The connection options for Materialize.

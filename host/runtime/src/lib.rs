@@ -21,6 +21,8 @@ pub mod checkpoint_ops;
 pub mod checkpoints;
 mod compiler;
 pub mod dead_letters;
+#[doc(hidden)]
+pub mod declared_columns;
 pub mod deployment;
 pub mod escape;
 mod failure;

@@ -115,10 +115,29 @@ fn route(
     match (method.as_str(), key) {
         ("GET", Some(key)) => value(shared, &store, &key),
         ("GET", None) => page(shared, &store, query),
-        ("PATCH", None) => change(shared, &store, &condition(headers)?, body),
-        ("POST", None) => change(shared, &store, &Condition::Any, body),
-        (_, Some(_)) => Err(Refusal::method("GET")),
-        (_, None) => Err(Refusal::method("GET, PATCH and POST")),
+        ("PATCH", None) => change(shared, &store, &condition(headers)?, json(body)?),
+        ("POST", None) => change(shared, &store, &Condition::Any, json(body)?),
+        ("PUT", Some(key)) => {
+            let set = [(key, Some(json(body)?))].into();
+            change(
+                shared,
+                &store,
+                &Condition::Any,
+                Change {
+                    set,
+                    ..Change::default()
+                },
+            )
+        }
+        ("DELETE", key) => {
+            let deletion = Change {
+                delete_prefix: Vec::from_iter(key.is_none().then(String::new)),
+                set: key.into_iter().map(|key| (key, None)).collect(),
+            };
+            change(shared, &store, &Condition::Any, deletion)
+        }
+        (_, Some(_)) => Err(Refusal::method("GET, PUT and DELETE")),
+        (_, None) => Err(Refusal::method("GET, PATCH, POST and DELETE")),
     }
 }
 
@@ -165,9 +184,8 @@ fn change(
     shared: &Shared,
     store: &str,
     condition: &Condition,
-    body: &[u8],
+    change: Change,
 ) -> Result<Answer, Refusal> {
-    let change: Change = json(body)?;
     match shared.stores().apply(store, condition, change) {
         Ok(version) => Ok(respond(StatusCode::NO_CONTENT, Some(version), Vec::new())),
         Err(version) => Err(Refusal {

@@ -10,6 +10,8 @@
 //! | `GET /stores/STORE?prefix=P&after=KEY&limit=N` | 200 and `{"items": [{"key", "value"}], "next": KEY or null}`, in the order of keys; `next` is the `after` of the next page |
 //! | `PATCH /stores/STORE` | 204; the body is a change, see below |
 //! | `POST /stores/STORE` | the same without a condition, for sinks that use no compare-and-set |
+//! | `PUT /stores/STORE/KEY` | 204; the body is the value |
+//! | `DELETE /stores/STORE/KEY`, `DELETE /stores/STORE` | 204; deletes the key, or all keys, if there are any |
 //! | `POST /faults` | 204; the body is a JSON list of [`FaultRule`] |
 //! | `DELETE /faults` | 204; removes all rules |
 //!

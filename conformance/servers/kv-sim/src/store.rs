@@ -29,9 +29,9 @@ pub(crate) enum Condition {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Change {
-    delete_prefix: Vec<String>,
+    pub(crate) delete_prefix: Vec<String>,
     /// `None` deletes the key.
-    set: BTreeMap<String, Option<Box<RawValue>>>,
+    pub(crate) set: BTreeMap<String, Option<Box<RawValue>>>,
 }
 
 /// The requested part of a store.

@@ -17,7 +17,11 @@ struct Guest {
     component: &'static str,
 }
 
-const GUESTS: [Guest; 20] = [
+const GUESTS: [Guest; 21] = [
+    Guest {
+        package: "declared-sink",
+        component: "declared",
+    },
     Guest {
         package: "kv-sink",
         component: "kv-rust",

@@ -5,12 +5,22 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 from itertools import chain, repeat
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Generic, Protocol
 
 from mz_sink.chunk import Chunk, Layout
 from mz_sink.keys import digest
 from mz_sink.sink import Context, View
 from mz_sink.transition import Transition
+
+if TYPE_CHECKING:
+    # `typing` has defaults only from Python 3.13 on. Type checkers bring this module along.
+    from typing_extensions import TypeVar
+
+    Row_co = TypeVar("Row_co", covariant=True, default=dict[str, Any])
+else:
+    from typing import TypeVar
+
+    Row_co = TypeVar("Row_co", covariant=True)
 
 CHUNK = 1 << 20
 """How much is pulled at once by default, in bytes."""
@@ -116,8 +126,8 @@ def _changes(chunk: Chunk) -> list[Change]:
     return changes
 
 
-class Change:
-    """One change of one row."""
+class Change(Generic[Row_co]):
+    """One change of one row. In `Change[Customer]`, `row` has the sink's `row_type`."""
 
     __slots__ = ("op", "view", "json", "_index", "_chunk")
 
@@ -130,12 +140,12 @@ class Change:
     _chunk: Chunk
 
     @property
-    def row(self) -> dict[str, Any]:
+    def row(self) -> Row_co:
         """The exact values by column name: `int`, `float`, `Decimal`, `bytes`, and `date`, `time`
         or `datetime` for years that Python supports. With typed values, arrays, lists, maps,
         records and `jsonb` are `list` and `dict`. Everything else is text."""
         chunk = self._chunk
-        row = chunk.values[self._index].copy()
+        row: Any = chunk.values[self._index].copy()
         for name, read in chunk.layout.readers:
             if row[name] is not None:
                 row[name] = read(row[name])

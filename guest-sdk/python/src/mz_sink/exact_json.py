@@ -2,6 +2,8 @@
 
 import json
 import re
+from binascii import b2a_base64
+from datetime import date, time
 from decimal import Decimal
 from typing import Any
 
@@ -29,7 +31,7 @@ def loads(text: str | bytes) -> Any:
 def dumps(value: Any, *, ensure_ascii: bool = True) -> str:
     # The built-in encoder is much faster, but ignores the `repr` of a float's subclass.
     if not (is_enabled and _has_long_floats):
-        return json.dumps(value, ensure_ascii=ensure_ascii)
+        return json.dumps(value, ensure_ascii=ensure_ascii, default=_string)
     if isinstance(value, LongFloat):
         return value.digits
     if isinstance(value, list | tuple):
@@ -41,7 +43,18 @@ def dumps(value: Any, *, ensure_ascii: bool = True) -> str:
             for name, item in value.items()
         )
         return f"{{{', '.join(members)}}}"
-    return json.dumps(value, ensure_ascii=ensure_ascii)
+    return json.dumps(value, ensure_ascii=ensure_ascii, default=_string)
+
+
+def _string(value: object) -> str:
+    """The exact string for a value of `Change.row` that JSON has no type for."""
+    if isinstance(value, Decimal):
+        return f"{value:f}"
+    if isinstance(value, date | time):
+        return value.isoformat().replace("+00:00", "Z")
+    if isinstance(value, bytes):
+        return b2a_base64(value, newline=False).decode()
+    raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
 
 
 def _parse_float(digits: str) -> float:

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterator, Mapping, ValuesView
-from typing import Any, ClassVar
+from typing import Any, ClassVar, TypeVar
 
-from mz_sink import exchanges
+from mz_sink import columns, exchanges
 from mz_sink.batch import Batch, Change
 from mz_sink.errors import Permanent, Retryable, SinkError, Unknown, describe, report_traceback
 from mz_sink.http_errors import library_error, response_error
@@ -28,6 +28,8 @@ JSON_TYPES = {
     dict: "object",
 }
 
+Row = TypeVar("Row")
+
 
 class _SimpleSink:
     name: ClassVar[str]
@@ -37,6 +39,9 @@ class _SimpleSink:
     """The type or JSON Schema of each setting in `[sink]`. Those without a `default` are required."""
     typed_values: ClassVar[bool] = False
     """Whether the sink accepts typed values, which `source.typed_values` turns on."""
+    row_type: ClassVar[type | Mapping[str, type] | None] = None
+    """A `TypedDict` of the columns that the sink reads, or one for each view by its name. The sink
+    then gets only these and the key, as typed values."""
 
     config: dict[str, Any]
     """The values of the settings."""
@@ -51,11 +56,19 @@ class _SimpleSink:
     def checkpoint(self) -> None:
         """The host keeps it."""
 
-    def reject(self, change: Change, category: str, message: str) -> None:
+    def reject(self, change: Change[Any], category: str, message: str) -> None:
         """Makes one change of the current call a dead letter; the others are still committed.
         Neither text may contain a row value."""
         exchanges.current().resolve_server_error()
         self.__rejections.append((change, category, message))
+
+    def changes_of(self, row_type: type[Row], changes: list[Change[Any]]) -> list[Change[Row]]:
+        """Returns `changes` if the current view is declared with `row_type`, and otherwise none."""
+        declared, name = self.row_type, self.view.name
+        if isinstance(declared, Mapping):
+            # In a real target, `test` and `dev` put the name of their run before that of the view.
+            declared = declared[name if name in declared else name.partition("_")[2]]
+        return changes if declared is row_type else []
 
     def _deliver(self, method: str, batch: Batch, changes: list[Change]) -> None:
         self.__rejections: list[tuple[Change, str, str]] = []
@@ -92,12 +105,17 @@ class _SimpleSink:
             if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
                 raise TypeError(f"{method} must not be async: a sink has no event loop")
         properties = self._properties()
+        keywords: dict[str, Any] = {}
+        if self.row_type is not None:
+            keywords["mz:columns"] = columns.declaration(self.row_type)
+        if self.typed_values or keywords:
+            keywords["mz:typed-values"] = True
         return {
             "type": "object",
             "properties": properties,
             "required": [name for name, schema in properties.items() if "default" not in schema],
             "additionalProperties": False,
-        } | ({"mz:typed-values": True} if self.typed_values else {})
+        } | keywords
 
     def _call(self, method: str, view: View, *arguments: object) -> Any:
         """Calls a method of the author. Raises the error for what it raises or returns."""

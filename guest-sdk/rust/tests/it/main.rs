@@ -1,6 +1,7 @@
 //! Tests of the SDK's public interface.
 
 mod chunk;
+mod columns;
 mod documents;
 mod embeddings;
 mod events;

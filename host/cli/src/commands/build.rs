@@ -7,6 +7,7 @@ use mz_sink_core::message::Message;
 use mz_sink_runtime::{Failure, load};
 
 use crate::commands::inspect;
+use crate::commands::phase::Phase;
 use crate::config::Config;
 use crate::output::{self, one_line};
 
@@ -42,7 +43,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         std::env::var(name).ok().or(unused)
     };
     let config = Config::load(&config, env).ok();
+    let phase = Phase::compiling();
     let component = load::component_only(&built.component, config.as_ref())?;
+    drop(phase);
     let inspection = inspect::ask(&component)?;
     inspect::check_schema(&inspection)?;
     output::print(&format!(

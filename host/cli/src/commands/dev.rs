@@ -14,9 +14,10 @@ use tokio::sync::mpsc;
 
 use crate::commands::confirm::confirm;
 use crate::commands::emulated;
+use crate::commands::phase::Phase;
 use crate::commands::runtime::block_on;
 use crate::commands::test::locate;
-use crate::config::{ComponentPlace, Config, Emulator};
+use crate::config::{ComponentPlace, Emulator};
 use crate::output::{self, one_line};
 use crate::signals;
 use crate::telemetry::{self, LogFormat};
@@ -72,8 +73,10 @@ async fn interact(
             error.code()
         ));
     };
+    let phase = Phase::compiling();
     let mut session = DevSession::start(component, emulation, on_failure).await?;
-    output::print(&greeting(session.config(), &session.targets()?))?;
+    drop(phase);
+    output::print(&greeting(&session, &session.targets()?))?;
     // A script's standard input holds its statements, and it has chosen its configuration.
     let is_sure = is_sure || !std::io::stdin().is_terminal();
     let question = "send your test rows to the REAL server? This cannot be undone.";
@@ -89,7 +92,10 @@ async fn interact(
         output::print("The data written by this session remains in the target.\n")?;
     }
     result?;
-    output::print(&session.emulated_rows())
+    if session.emulated_rows().is_empty() {
+        return Ok(());
+    }
+    output::print(&session.rows().await?)
 }
 
 async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
@@ -125,14 +131,19 @@ async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
     Ok(())
 }
 
-fn greeting(config: &Config, targets: &str) -> String {
+fn greeting(session: &DevSession, targets: &str) -> String {
+    let config = session.config();
     let views = config.source.views();
     let objects: Vec<_> = views.iter().map(|view| view.object.as_str()).collect();
     let name = objects[0].rsplit('.').next().unwrap_or_default();
+    let generic = format!(
+        "  CREATE TABLE {name} (id int, name text) WITH (RETAIN HISTORY FOR '1h');\n  INSERT INTO \
+         {name} VALUES (1, 'tea');\n"
+    );
+    let examples = session.example_statements().unwrap_or(&generic);
     format!(
-        "A simulated Materialize is listening on {}\n{}The sink reads {}. Type SQL, such as\n  \
-         CREATE TABLE {name} (id int, name text) WITH (RETAIN HISTORY FOR '1h');\n  INSERT INTO \
-         {name} VALUES (1, 'tea');\nand `rows;` to show the target's contents.\n",
+        "A simulated Materialize is listening on {}\n{}The sink reads {}. Type SQL, such as\n\
+         {examples}and `rows;` to show the target's contents.\n",
         config.materialize.url,
         targets,
         objects.join(", "),

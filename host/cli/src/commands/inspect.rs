@@ -143,10 +143,35 @@ fn as_text(inspection: &Inspection, config: Option<&Config>) -> String {
             more => text += &format!("  and {more} more\n"),
         }
     }
+    text += &columns_text(inspection);
     let schema: serde_json::Value =
         serde_json::from_str(&inspection.config_schema).unwrap_or_default();
     text += "\nsettings in [sink]\n";
     text + &settings::list(&schema)
+}
+
+/// The declared columns. [`check_schema`] reports an invalid declaration.
+fn columns_text(inspection: &Inspection) -> String {
+    let declaration = mz_sink_runtime::declared_columns::of(inspection).unwrap_or_default();
+    let mut text = String::new();
+    for view in declaration
+        .iter()
+        .flat_map(|declaration| &declaration.views)
+    {
+        text += &format!(
+            "\ncolumns of {}\n",
+            one_line(view.name.as_deref().unwrap_or("every view"))
+        );
+        for column in &view.columns {
+            let constraint = if column.nullable { "" } else { " not null" };
+            text += &format!(
+                "  {} {}{constraint}\n",
+                one_line(&column.name),
+                one_line(&column.sql_type)
+            );
+        }
+    }
+    text
 }
 
 /// What the component may ask for, a line each, and what is granted of it.

@@ -27,6 +27,8 @@ pub mod inspect;
 pub mod new;
 pub mod operate;
 mod overrides;
+#[cfg(not(server_only))]
+mod phase;
 pub mod plan;
 #[cfg(not(server_only))]
 pub mod record;

@@ -26,7 +26,7 @@ use crate::json_schema::AnyTable;
 use crate::ledger::LedgerStore;
 use crate::signing::SigningSection;
 use crate::source::{Source, SourceSection};
-use crate::{ComponentPlace, Config, HttpRate, Image, Test, VerifySettings, parse, registry};
+use crate::{ComponentPlace, Config, HttpRate, Image, VerifySettings, parse, registry};
 
 /// A setting that tenants may not make. It is named here so that the error says who may.
 #[derive(Debug, Default)]
@@ -286,7 +286,7 @@ impl SinkFile {
                 fetched_dir: Some(serve.fetched_dir(&name.tenant)),
             },
             sink: self.sink,
-            test: Test::default(),
+            test: Default::default(),
         };
         Ok(Config {
             runner: mz_sink_core::recovery::Runner::Supervisor,

@@ -97,6 +97,9 @@ pub enum CatalogError {
         /// Which.
         difference: String,
     },
+    /// The object does not have the columns that the sink declares.
+    #[doc(hidden)]
+    DeclaredColumns { object: String, difference: String },
     /// A column's new type does not hold all values of its old one.
     Narrowed {
         /// The name of the view.

@@ -96,6 +96,10 @@ impl CatalogError {
                 "cannot read the element types of {object}: {message}"
             ))
             .advise("check that the role can select from it"),
+            Self::DeclaredColumns { object, difference } => Message::new(format!(
+                "{object} does not have the columns that the sink reads: {difference}"
+            ))
+            .advise("add or cast the column in the view, or change the sink's declaration"),
             Self::NotHeld(name) => Message::new(format!(
                 "{name} is not stored, so it has no history of its own to resume from"
             ))

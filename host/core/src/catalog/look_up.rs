@@ -224,6 +224,11 @@ impl BatchLookUp {
             }
         }
         if is_stable || self.restarts > MAX_RESTARTS {
+            for (result, name) in self.results.iter_mut().zip(&self.names) {
+                if let (Ok(found), Some(declaration)) = (result, &name.declaration) {
+                    found.set_declaration(declaration.clone());
+                }
+            }
             return Some(std::mem::take(&mut self.results));
         }
         self.restarts += 1;

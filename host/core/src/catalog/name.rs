@@ -1,8 +1,10 @@
 //! Object names: parsing, and resolution against the catalog and the search path.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::{CatalogError, LookUpResult, ResolvedObject, Table};
+use crate::declared::Declaration;
 use crate::statements::literals;
 use crate::view_identity::view_shard;
 
@@ -109,6 +111,7 @@ impl ObjectRef {
             parts: parts.ok_or_else(|| CatalogError::BadName(self.label().into()))?,
             query,
             needs_element_types: false,
+            declaration: None,
         })
     }
 }
@@ -121,6 +124,8 @@ pub struct ObjectName {
     parts: Vec<String>,
     pub(super) query: Option<String>,
     pub(super) needs_element_types: bool,
+    /// The columns that the sink reads, which the lookup passes on to its result.
+    pub(crate) declaration: Option<Arc<Declaration>>,
 }
 
 impl ObjectName {

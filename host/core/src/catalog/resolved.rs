@@ -1,8 +1,10 @@
 //! An object with its refresh schedule and the keys that Materialize has proved unique.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{CatalogError, Object, Table};
+use crate::declared::Declaration;
 use crate::types::{Envelope, Frontier, View};
 
 /// The history window of an object without `RETAIN HISTORY`. Views and queries get it too, because an
@@ -46,6 +48,8 @@ pub struct ResolvedObject {
     pub(super) named_inputs: Vec<Object>,
     /// The catalog ids of the stored objects that a plain view or a query reads.
     pub(super) stored_inputs: Vec<String>,
+    /// The columns that the sink reads, if it declares them.
+    declaration: Option<Arc<Declaration>>,
 }
 
 impl ResolvedObject {
@@ -60,6 +64,7 @@ impl ResolvedObject {
             keys: Vec::new(),
             named_inputs: Vec::new(),
             stored_inputs: Vec::new(),
+            declaration: None,
         }
     }
 
@@ -76,6 +81,17 @@ impl ResolvedObject {
             columns: Vec::new(),
         };
         Self::new(object, kind)
+    }
+
+    /// Restricts [`Self::view`] to the columns that a sink declares.
+    pub(super) fn set_declaration(&mut self, declaration: Arc<Declaration>) {
+        // A declaration does not distinguish these types, so neither may the checkpoint.
+        for (_, sql) in &mut self.object.columns {
+            if sql == "character varying" {
+                "text".clone_into(sql);
+            }
+        }
+        self.declaration = Some(declaration);
     }
 
     /// Whether its frontier jumps ahead of the clock, to the next refresh.
@@ -141,7 +157,7 @@ impl ResolvedObject {
     /// The view that a sink sees. Without `key`, the upsert envelope uses the proved key.
     ///
     /// # Errors
-    /// As [`Object::view`].
+    /// As [`Object::view`], or if the object lacks a column that the sink declares.
     pub fn view(
         &self,
         name: Option<&str>,
@@ -151,8 +167,12 @@ impl ResolvedObject {
         let name = name.unwrap_or(&self.object.full_name[2]);
         let infers = key.is_empty() && envelope == Envelope::Upsert;
         let inferred = self.proved_key().filter(|_| infers);
-        self.object
-            .view(name, inferred.as_deref().unwrap_or(key), envelope)
+        let key = inferred.as_deref().unwrap_or(key);
+        let view = self.object.view(name, key, envelope)?;
+        match &self.declaration {
+            Some(declaration) => declaration.project(&self.object, &view),
+            None => Ok(view),
+        }
     }
 }
 

@@ -177,8 +177,13 @@ impl SinkSpec {
 
     /// What to look up, or the first malformed name or query.
     pub fn object_names(&self) -> Result<Vec<ObjectName>, CatalogError> {
-        let is_typed = self.settings.schema.value_form().is_typed();
-        let parse = |object: &ObjectRef| Ok(object.parse()?.with_element_types(is_typed));
+        let schema = &self.settings.schema;
+        let needs_elements = schema.value_form().is_typed() || schema.columns.is_some();
+        let parse = |object: &ObjectRef| {
+            let mut name = object.parse()?.with_element_types(needs_elements);
+            name.declaration.clone_from(&schema.columns);
+            Ok(name)
+        };
         self.settings.objects.iter().map(parse).collect()
     }
 

@@ -304,7 +304,7 @@ pub enum Notice {
     /// Materialize has not proved the configured key unique, so it is watched. Internal.
     #[doc(hidden)]
     KeyWatched { object: String, key: Vec<String> },
-    /// Some columns stay in text form. Internal.
+    /// Some columns stay in text form, or might be NULL although the sink declares otherwise. Internal.
     #[doc(hidden)]
     TextValues { object: String, warning: String },
     /// The object retains too little history, so the host holds it while it runs.

@@ -181,6 +181,7 @@ impl SessionError {
                 CatalogError::SchemaMismatch { .. }
                 | CatalogError::SchemaChangePending { .. }
                 | CatalogError::Narrowed { .. }
+                | CatalogError::DeclaredColumns { .. }
                 | CatalogError::CannotFollow { .. } => "schema-mismatch",
                 CatalogError::SettingsChanged { .. }
                 | CatalogError::SettingsChangedInViews { .. } => "settings-changed",

@@ -2,6 +2,7 @@
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::declared::UNEXPECTED_NULL;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Guarantee, View};
 use mz_sink_core::verify::{Difference, Fault, Form, Rejections};
@@ -71,6 +72,10 @@ impl<T: Target> Run<'_, T> {
             )));
         }
         rows(&verified, when, &self.record)?;
+        if when == When::AtEnd && !self.target.declared_tables().is_empty() {
+            self.notes
+                .extend(verified.iter().filter_map(uncompared_columns));
+        }
         if !self.record.has_kept_checkpoints() {
             let text =
                 "the sink returned a checkpoint that is not identical to any that the host wrote";
@@ -152,7 +157,8 @@ impl<T: Target> Run<'_, T> {
 
     /// Whether the sink has rejected rows that it should not.
     fn rejections(&self) -> Result<(), Problem> {
-        let is_of_sink = |entry: &Entry| entry.category != "key-violation";
+        let is_of_sink =
+            |entry: &Entry| !["key-violation", UNEXPECTED_NULL].contains(&entry.category.as_str());
         let entries = self.letters.entries();
         let mut of_sink = entries.iter().filter(|entry| is_of_sink(entry)).peekable();
         if self.scenario.may_reject || self.record.may_give_up() || of_sink.peek().is_none() {
@@ -267,6 +273,17 @@ fn unreadable() -> Problem {
          prints the rows of a view"
             .into(),
     )
+}
+
+/// A sink that renames columns would otherwise pass without a check of their values.
+fn uncompared_columns(verified: &Verified) -> Option<String> {
+    let names = verified.form.left_out().join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "the values of {names} were not compared: to check them, return them from `list` or \
+             `test.read` under these names"
+        )
+    })
 }
 
 fn rows(verified: &[Verified], when: When, record: &Record) -> Result<(), Problem> {

@@ -7,7 +7,7 @@ mod parse;
 mod values;
 mod write;
 
-use crate::materialize::{Change, Column};
+use crate::materialize::{Change, Column, Key, Op};
 use crate::responses::ItemError;
 use crate::rules::Rule;
 
@@ -23,6 +23,28 @@ pub(crate) struct ViewSpec {
     pub(crate) columns: Vec<Column>,
     /// The places of the key columns.
     pub(crate) key: Vec<usize>,
+}
+
+impl ViewSpec {
+    /// The key of a whole row.
+    pub(crate) fn key_of(&self, row: &[Option<String>]) -> Key {
+        self.key.iter().map(|at| row[*at].clone()).collect()
+    }
+
+    pub(crate) fn change(&self, op: Op, row: Vec<Option<String>>) -> Change {
+        Change {
+            view: self.name.clone(),
+            op,
+            row: row.into(),
+        }
+    }
+
+    /// Deletes the key of a whole row.
+    pub(crate) fn deletion(&self, row: Vec<Option<String>>) -> Change {
+        // A change with a value for every column is read in the order of the columns.
+        let is_all_key = self.key.len() == row.len();
+        self.change(Op::Delete, if is_all_key { row } else { self.key_of(&row) })
+    }
 }
 
 /// One thing that happens.

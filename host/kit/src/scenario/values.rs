@@ -42,7 +42,7 @@ impl Column {
         }
     }
 
-    fn check(&self, value: Option<&str>) -> Result<(), String> {
+    pub(crate) fn check(&self, value: Option<&str>) -> Result<(), String> {
         let Self { name, ty, .. } = self;
         let Some(value) = value else {
             return match self.nullable {

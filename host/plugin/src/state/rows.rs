@@ -5,11 +5,13 @@ use std::sync::Arc;
 use mz_sink_core::batch::{Access, BatchRows, PullError};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::chunk::Chunk;
+use mz_sink_core::declared::UNEXPECTED_NULL;
 use mz_sink_core::json::RowWriter;
 use sha2::{Digest, Sha256};
 use wasmtime::component::Resource;
 
 use super::acknowledged::AcknowledgedRows;
+use super::not_null::WithheldRows;
 use super::refused::Refused;
 use super::{State, Stop};
 use crate::bindings::BatchHandle;
@@ -42,7 +44,12 @@ pub(super) struct Lent {
     /// Some rows were read but could not be given to the guest. The guest must rewind first, because
     /// the next pull would skip them.
     has_gap: bool,
+    withheld: WithheldRows,
+    /// The result of the next pull, if its rows had to be checked for NULLs first.
+    checked: Option<NextRows>,
 }
+
+type NextRows = Result<Option<(u64, Arc<Chunk>)>, PullError>;
 
 /// Pulled rows, and the position of the first of them.
 pub(super) type Pulled = (u64, Held<Arc<Chunk>>);
@@ -79,6 +86,8 @@ impl State {
             furthest: 0,
             rewinds: 0,
             has_gap: false,
+            withheld: WithheldRows::default(),
+            checked: None,
         });
         Ok(Resource::new_own(handle))
     }
@@ -106,6 +115,48 @@ impl State {
         }
     }
 
+    /// Waits for the rows of the next pull, and makes dead letters of those with an unexpected NULL.
+    async fn prepare_pull(
+        &mut self,
+        handle: &Resource<BatchHandle>,
+        max: usize,
+    ) -> wasmtime::Result<()> {
+        let required = self.required_columns.clone();
+        loop {
+            self.wait_for_rows(handle, Access::Next(max)).await;
+            let lent = match self.open(handle) {
+                Ok(lent) if !required.is_empty() && lent.checked.is_none() => lent,
+                _ => return Ok(()),
+            };
+            let (first_row, chunk) = match lent.rows.next(max.max(1)) {
+                Ok(Some(next)) => next,
+                other => {
+                    lent.checked = Some(other);
+                    return Ok(());
+                }
+            };
+            let (kept, violations) = required.split(chunk);
+            for (index, message) in violations {
+                let row = first_row + index as u64;
+                let rejected = self
+                    .reject_row(handle, row, UNEXPECTED_NULL, message, None)
+                    .await?;
+                let lent = self.open(handle)?;
+                if let Err(error) = rejected {
+                    // The error stays until a rewind, because the chunk has been consumed.
+                    lent.checked = Some(Err(error));
+                    return Ok(());
+                }
+                lent.withheld.insert(row);
+            }
+            if kept.rows() > 0 {
+                let lent = self.open(handle)?;
+                lent.checked = Some(Ok(Some((lent.withheld.guest_position(first_row), kept))));
+                return Ok(());
+            }
+        }
+    }
+
     pub(super) fn pull(
         &mut self,
         handle: &Resource<BatchHandle>,
@@ -124,7 +175,11 @@ impl State {
                     .to_owned(),
             ));
         }
-        let Some((first_row, chunk)) = lent.rows.next(max)? else {
+        if let Some(Err(error)) = &lent.checked {
+            return Err(error.clone());
+        }
+        let next = lent.checked.take().unwrap_or_else(|| lent.rows.next(max));
+        let Some((first_row, chunk)) = next? else {
             return Ok(None);
         };
         if let Err(exceeded) = permit.resize(chunk.byte_len()) {
@@ -197,7 +252,7 @@ impl State {
         Ok(Held::new(permit, text))
     }
 
-    async fn reject_row(
+    async fn reject_for_guest(
         &mut self,
         batch: Resource<BatchHandle>,
         row: u64,
@@ -205,15 +260,31 @@ impl State {
         message: &str,
         server_message: Option<&str>,
     ) -> wasmtime::Result<Result<(), changes::PullError>> {
-        if self
+        self.host.reporter.requests().resolve_all();
+        let row = self
             .open(&batch)
+            .map_or(row, |lent| lent.withheld.batch_position(row));
+        let rejected = self.reject_row(&batch, row, category, message, server_message);
+        Ok(rejected.await?.map_err(convert::pull_error))
+    }
+
+    async fn reject_row(
+        &mut self,
+        batch: &Resource<BatchHandle>,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: Option<&str>,
+    ) -> wasmtime::Result<Result<(), PullError>> {
+        if self
+            .open(batch)
             .is_ok_and(|lent| !lent.refused.contains(row))
         {
-            self.wait_for_rows(&batch, Access::Reject(row)).await;
+            self.wait_for_rows(batch, Access::Reject(row)).await;
         }
-        match self.refuse(&batch, row, category, message, server_message) {
+        match self.refuse(batch, row, category, message, server_message) {
             Ok(()) => Ok(Ok(())),
-            Err(RefuseError::Told(error)) => Ok(Err(convert::pull_error(error))),
+            Err(RefuseError::Told(error)) => Ok(Err(error)),
             Err(RefuseError::Stop(error)) => Err(error),
         }
     }
@@ -226,7 +297,6 @@ impl State {
         message: &str,
         server_message: Option<&str>,
     ) -> Result<(), RefuseError> {
-        self.host.reporter.requests().resolve_all();
         let responses = self.host.reporter.responses();
         let account = self.host.account.clone();
         let limits = &account.limits;
@@ -308,7 +378,7 @@ impl changes::HostBatch for State {
         max_bytes: u32,
     ) -> wasmtime::Result<Result<Option<types::Chunk>, changes::PullError>> {
         let max = (max_bytes as usize).min(self.host.account.limits.pull_bytes);
-        self.wait_for_rows(&batch, Access::Next(max)).await;
+        self.prepare_pull(&batch, max).await?;
         let pulled = self.pull(&batch, max_bytes as usize).and_then(|next| {
             next.map(|(first_row, chunk)| convert::chunk(first_row, self.host.hand_over(chunk)))
                 .transpose()
@@ -322,8 +392,7 @@ impl changes::HostBatch for State {
         max_bytes: u32,
     ) -> wasmtime::Result<Result<Option<String>, changes::PullError>> {
         let max = (max_bytes as usize).min(self.host.account.limits.pull_bytes);
-        self.wait_for_rows(&batch, Access::Next(max / self.json_factor))
-            .await;
+        self.prepare_pull(&batch, max / self.json_factor).await?;
         Ok(self
             .pull_json(&batch, max_bytes as usize)
             .map_err(convert::pull_error))
@@ -349,7 +418,8 @@ impl changes::HostBatch for State {
         if let Ok(lent) = self.open(&batch) {
             // A guest cannot have delivered rows that it has not pulled.
             let end = first_row.saturating_add(rows).min(lent.furthest);
-            lent.rows.acknowledge(first_row..end);
+            let [from, to] = [first_row, end].map(|row| lent.withheld.batch_position(row));
+            lent.rows.acknowledge(from..to);
             if lent.acknowledged.insert(first_row..end) {
                 self.clocks.progress();
             }
@@ -362,6 +432,7 @@ impl changes::HostBatch for State {
         if let Ok(lent) = self.open(&batch) {
             lent.rows.rewind();
             lent.has_gap = false;
+            lent.checked = None;
             lent.rewinds = lent.rewinds.saturating_add(1);
         }
         Ok(())
@@ -374,7 +445,8 @@ impl changes::HostBatch for State {
         category: String,
         message: String,
     ) -> wasmtime::Result<Result<(), changes::PullError>> {
-        self.reject_row(batch, row, &category, &message, None).await
+        self.reject_for_guest(batch, row, &category, &message, None)
+            .await
     }
 
     async fn reject_with_server_message(
@@ -385,7 +457,7 @@ impl changes::HostBatch for State {
         message: String,
         server_message: String,
     ) -> wasmtime::Result<Result<(), changes::PullError>> {
-        self.reject_row(batch, row, &category, &message, Some(&server_message))
+        self.reject_for_guest(batch, row, &category, &message, Some(&server_message))
             .await
     }
 

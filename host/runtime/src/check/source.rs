@@ -122,11 +122,34 @@ pub(super) async fn check(
                 if let Some(finding) = finding {
                     report.add(finding)?;
                 }
-                views.push(view);
+                views.extend(declared_view(&found, view, session, spec, report)?);
             }
         }
     }
     Ok((views.len() == session.views.len()).then_some((objects, views)))
+}
+
+/// Compares the object with the columns that the sink declares, and returns the view that it gets.
+fn declared_view(
+    found: &ResolvedObject,
+    whole: View,
+    session: &SessionConfig,
+    spec: &SinkSpec,
+    report: &mut Report,
+) -> Result<Option<View>, Failure> {
+    let Some(declaration) = &spec.settings().schema.columns else {
+        return Ok(Some(whole));
+    };
+    let name = found.object.name();
+    let view = found.view(Some(&whole.name), &whole.key_names(), session.envelope);
+    report.add(
+        match view.as_ref().map(|view| declaration.null_warning(view)) {
+            Ok(None) => Finding::ok("columns", &name, "has the columns that the sink declares"),
+            Ok(Some(warning)) => Finding::bad("columns", &name, Level::Warning, warning),
+            Err(error) => check::failed("columns", &name, &error.clone().into()),
+        },
+    )?;
+    Ok(view.ok())
 }
 
 /// Whether a key is unique now.

@@ -54,6 +54,8 @@ pub(super) struct Catalog {
     source: Materialize,
     cluster: String,
     role: String,
+    /// Whether lookups resolve the element types of lists, maps and records.
+    pub(super) needs_element_types: bool,
 }
 
 impl Catalog {
@@ -84,6 +86,7 @@ impl Catalog {
         let mut catalog = Self {
             cluster: cluster.map_err(failure)?,
             role: String::new(),
+            needs_element_types: false,
             source,
         };
         catalog.role = catalog.value("SELECT current_user").await?;
@@ -111,7 +114,9 @@ impl Catalog {
 
     /// Looks up objects and their proved keys.
     pub(super) async fn find(&mut self, objects: &[ObjectRef]) -> Result<Vec<Found>, Failure> {
-        let names: Result<Vec<_>, _> = objects.iter().map(ObjectRef::parse).collect();
+        let parse =
+            |object: &ObjectRef| Ok(object.parse()?.with_element_types(self.needs_element_types));
+        let names: Result<Vec<_>, CatalogError> = objects.iter().map(parse).collect();
         let names = names.map_err(failure)?;
         let results = look_up::look_up_all(&mut self.source, &names, &self.cluster).await;
         let mut found = Vec::new();

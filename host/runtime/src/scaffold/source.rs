@@ -126,6 +126,40 @@ impl SourceObject {
         found
     }
 
+    /// Looks up the objects of `new --from` with their element types. Returns the SQL name, the catalog
+    /// entry and the key of each. `keys` has the values of `--key`. Internal.
+    #[doc(hidden)]
+    pub async fn describe(
+        names: &[String],
+        keys: &[String],
+    ) -> Result<Vec<(String, Object, Vec<String>)>, Failure> {
+        let mut catalog = Catalog::connect(options_from_environment("--from")?, None).await?;
+        catalog.needs_element_types = true;
+        let objects: Vec<_> = names.iter().cloned().map(ObjectRef::Named).collect();
+        let sources = match catalog
+            .find(&objects)
+            .await?
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()
+        {
+            Ok(sources) => sources,
+            Err(error) => return Err(catalog.explain(error).await),
+        };
+        catalog.close().await;
+        let described =
+            sources
+                .iter()
+                .zip(keys_by_source(&sources, keys)?)
+                .map(|(source, given)| {
+                    Ok((
+                        sql_name(source.full_name()),
+                        source.resolved.object.clone(),
+                        source.key(&given)?,
+                    ))
+                });
+        described.collect()
+    }
+
     /// Whether one of them needs slices. The check that follows reports errors.
     pub(super) async fn is_any_large(sources: &[Self], config: &Config) -> bool {
         let Ok(options) = connect_options(config) else {

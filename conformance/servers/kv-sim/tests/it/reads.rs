@@ -49,7 +49,7 @@ async fn what_is_not_there_is_told() {
     world.change(None, "{}").await;
     let found = world.get("/stores/s/k").await;
     assert_eq!((found.status, found.tag.as_deref()), (404, Some("\"1\"")));
-    let found = answer(world.request("PUT", "/stores/s/k")).await;
+    let found = answer(world.request("PATCH", "/stores/s/k")).await;
     assert_eq!(found.expect("an answer").status, 405);
 }
 

@@ -275,12 +275,11 @@ fn completed(excerpt: &str) -> String {
 #[test]
 fn the_guide_shows_the_sources_of_the_examples() {
     let page = read("README.md")
-        + &read("host/docs/writing-a-sink.md")
         + &read("host/docs/embedding.md")
         + &read("guest-sdk/python/README.md")
         + &read("guest-sdk/rust/README.md");
     let excerpts: Vec<_> = page.split("<!-- ").skip(1).collect();
-    assert_eq!(excerpts.len(), 5);
+    assert_eq!(excerpts.len(), 4);
     for excerpt in excerpts {
         let (path, (_, code)) = (before(excerpt, " -->"), blocks(excerpt).next().unwrap());
         assert!(read(path).contains(code), "{path} differs");

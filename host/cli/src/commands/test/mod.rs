@@ -13,6 +13,7 @@ use mz_sink_runtime::{Failure, load, random_seed};
 
 use crate::commands::build::project_message;
 use crate::commands::emulated;
+use crate::commands::phase::Phase;
 use crate::commands::runtime::block_on;
 use crate::config::{ComponentPlace, Emulator};
 use crate::output;
@@ -111,11 +112,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 #[allow(clippy::disallowed_methods, reason = "released `Unusable`")]
 fn once(arguments: &Arguments) -> Result<(), Failure> {
     let (component, config) = locate(&arguments.sink, arguments.config.as_deref())?;
+    let phase = Phase::compiling();
     let bench = block_on(SinkUnderTest::prepare(
         &component,
         &config,
         arguments.target,
     ))?;
+    drop(phase);
     let scenarios = scenarios(arguments, bench.scenarios())?;
     let name = bench.name();
     let jobs = std::thread::available_parallelism().map_or(2, |it| 2 * it.get());
@@ -160,6 +163,7 @@ pub(super) fn locate(
     sink: &Path,
     config: Option<&Path>,
 ) -> Result<(ComponentPlace, PathBuf), Failure> {
+    let _phase = Phase::building();
     let component = match sink.is_dir().then(|| mz_sink_project::build(sink, None)) {
         None => sink.to_owned(),
         Some(Ok(built)) => built.component,

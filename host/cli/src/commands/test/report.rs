@@ -1,6 +1,6 @@
 //! Shows results as they come, and the mistakes at the end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 use std::sync::Arc;
@@ -122,10 +122,11 @@ impl Shown {
         let runs = self.progress.runs.load(Relaxed);
         let took = self.started.elapsed().as_secs_f64();
         let leftovers = self.progress.leftovers();
+        let skipped = self.progress.skipped();
         if self.is_json {
             let json = serde_json::json!({
                 "tests": tests, "runs": runs, "seconds": (took * 1000.0).round() / 1000.0,
-                "left": leftovers,
+                "left": leftovers, "skipped": BTreeMap::from_iter(skipped),
             });
             output::print(&output::json(&format!("{json}\n")))?;
         } else {
@@ -140,6 +141,7 @@ impl Shown {
             for note in notes {
                 let _ = write!(text, "\nnote: {}\n", one_line(note));
             }
+            text += &not_applicable(&skipped);
             text += &left_behind(&leftovers);
             let total = counted(tests.len(), "test", "tests");
             let verdict = match findings.len() {
@@ -164,6 +166,22 @@ impl Shown {
             }
         }
     }
+}
+
+/// The scenarios that were skipped for the declared columns, grouped by the reason.
+fn not_applicable(skipped: &[(String, &str)]) -> String {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (scenario, reason) in skipped {
+        groups.entry(reason).or_default().push(scenario.as_str());
+    }
+    let mut text = String::new();
+    if !groups.is_empty() {
+        text += "\nthese scenarios do not apply:\n";
+    }
+    for (reason, scenarios) in groups {
+        let _ = writeln!(text, "  {}: {reason}", scenarios.join(", "));
+    }
+    text
 }
 
 /// What is still in the target, and how to avoid that.

@@ -301,6 +301,7 @@ impl Reader {
                         _ => self.spec.settings.on_history_loss,
                     },
                 });
+            let seen = found.view(view.name.as_deref(), &view.key, self.config.envelope);
             let key = if !self.spec.relies_on_key(&self.config, view) {
                 None
             } else if view.key.is_empty() {
@@ -308,7 +309,7 @@ impl Reader {
                     .proved_key()
                     .map(|key| Notice::KeyInferred { object, key })
             } else {
-                let is_valid = found.view(None, &view.key, self.config.envelope).is_ok();
+                let is_valid = seen.is_ok();
                 let (settings, key) = (&self.spec.settings, view.key.clone());
                 if !is_valid || settings.key_check == KeyCheck::Trust || found.proves(&key) {
                     None
@@ -319,8 +320,15 @@ impl Reader {
                     Some(Notice::KeyNotProved { object, key })
                 }
             };
-            let warning = self.spec.settings.schema.text_form_warning(&found.object);
-            let text = warning.map(|warning| Notice::TextValues {
+            let schema = &self.spec.settings.schema;
+            let nulls = seen
+                .ok()
+                .and_then(|view| schema.columns.as_ref()?.null_warning(&view));
+            let warnings = schema
+                .text_form_warning(&found.object)
+                .into_iter()
+                .chain(nulls);
+            let text = warnings.map(|warning| Notice::TextValues {
                 object: found.object.name(),
                 warning,
             });

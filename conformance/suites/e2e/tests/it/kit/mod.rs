@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 mod corpus;
+mod declared_columns;
 mod dev;
 mod files;
 mod mistakes;

@@ -57,7 +57,7 @@ async fn the_readme_of_a_new_project_leads_to_a_running_sink() {
 }
 
 /// The language and contents of each fenced block.
-fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
     let blocks = page.split("```").skip(1).step_by(2);
     blocks.map(|block| block.split_once('\n').unwrap())
 }

@@ -15,6 +15,7 @@ mod projects;
 mod python;
 mod python_vendors;
 mod redis;
+mod tutorial;
 
 /// Makes a test of each function for each language. The function gets the name of the component.
 macro_rules! in_each_language {

@@ -1,0 +1,149 @@
+//! The sinks of the tutorial, and `new --from` in the other languages.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::path::PathBuf;
+
+use e2e::{Ended, Host, World, edited};
+
+use super::first_sink::blocks;
+use super::projects::{BUILD, SHORT_TEST, shell};
+
+const TUTORIAL: &str = include_str!("../../../../../../host/docs/writing-a-sink.md");
+
+/// Names and types that need special syntax in a declaration.
+const ODD: &str = r#"CREATE TABLE odd (id uuid NOT NULL, "Due At" timestamp, type varchar, class int list,
+    date date, rates map[text=>float8], doc jsonb, raw bytea, span int4range, flags bool[])"#;
+
+fn block(language: &str, index: usize) -> &'static str {
+    blocks(TUTORIAL)
+        .filter(|(kind, _)| *kind == language)
+        .nth(index)
+        .unwrap()
+        .1
+}
+
+struct Project {
+    world: World,
+    folder: PathBuf,
+}
+
+impl Project {
+    async fn new(options: &str) -> Self {
+        let (world, _) = World::controlled().await.unwrap();
+        world
+            .sql(&Vec::from_iter(
+                block("sql", 0).split_terminator(";\n").chain([ODD]),
+            ))
+            .await
+            .unwrap();
+        let project = Self {
+            folder: world.file("crm"),
+            world,
+        };
+        fs::create_dir(&project.folder).unwrap();
+        let created = project
+            .run(&format!("new . --from customers --key id --lang {options}"))
+            .await;
+        for line in created
+            .assert_clean()
+            .lines()
+            .filter(|line| line.contains(" install"))
+        {
+            shell(&project.folder, line);
+        }
+        project
+    }
+
+    async fn run(&self, line: &str) -> Ended {
+        let words: Vec<_> = line.split_whitespace().map(OsStr::new).collect();
+        let variables = [("MATERIALIZE_URL", self.world.url())];
+        let host = Host::start_from(&self.folder, &words, &self.world.file(""), &variables);
+        host.unwrap().end(BUILD).await.unwrap()
+    }
+
+    async fn test(&self, source: &str, options: &str, code: i32, expected: &str) {
+        fs::write(self.folder.join("src/sink.ts"), source).unwrap();
+        let ended = self.run(&format!("test --fail-fast {options}")).await;
+        assert!(
+            ended.code == Some(code) && ended.output.contains(expected),
+            "{}",
+            ended.output
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
+async fn the_rest_sink_passes_and_a_misspelled_column_fails_the_type_check() {
+    let (project, source) = (Project::new("typescript").await, block("ts", 0));
+    project
+        .test(
+            &edited(source, "values.id", "values.di"),
+            "",
+            2,
+            "'di' does not exist",
+        )
+        .await;
+    project
+        .test(source, &SHORT_TEST.join(" "), 0, "tests passed")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
+async fn slow_both_sinks_pass_and_fail_without_a_status_check_or_an_await() {
+    let (rest, chat) = (block("ts", 0), block("ts", 1));
+    let unchecked_chat = edited(chat, "if (!response.ok)", "// ");
+    for (options, source, unchecked, unawaited) in [
+        (
+            "typescript",
+            rest,
+            &edited(rest, "(body) });", "(body) }).then(() => {});"),
+            edited(rest, "rows.map", "rows.forEach"),
+        ),
+        (
+            "typescript --events",
+            chat,
+            &unchecked_chat,
+            edited(&unchecked_chat, "await ", ""),
+        ),
+    ] {
+        let project = Project::new(options).await;
+        project.test(source, "", 0, "ok   random").await;
+        project
+            .test(
+                unchecked,
+                "--only changes/unauthorized",
+                1,
+                "(check-answers)",
+            )
+            .await;
+        project.test(&unawaited, "", 1, "(await)").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components and their compilers"]
+async fn slow_a_new_project_for_two_views_passes_its_tests_in_each_language() {
+    for (options, unit_test) in [
+        (
+            "typescript --events",
+            Some("node --import mz-wasm-sink-sdk/typescript --test test/sink.test.ts"),
+        ),
+        (
+            "python",
+            Some(".venv/bin/python -m unittest discover tests -p test_sink.py"),
+        ),
+        ("rust", None),
+    ] {
+        let project = Project::new(&format!("{options} --from odd")).await;
+        if let Some(line) = unit_test {
+            shell(&project.folder, line);
+        }
+        project
+            .run("test --calls=2 --random=5")
+            .await
+            .assert_clean();
+    }
+}

@@ -1,0 +1,163 @@
+//! The scenarios about values and keys, for the declared types.
+
+use std::collections::HashSet;
+
+use mz_sink_core::typed::Type;
+
+use super::{Adapted, DeclaredTable, values};
+use crate::materialize::{Column, Op};
+use crate::scenario::{Scenario, Step, ViewSpec};
+
+type Values = Vec<Option<String>>;
+
+/// What is hard about the values of a scenario.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Theme {
+    Nulls,
+    Texts,
+    Numbers,
+    Extremes,
+    Nested,
+    Large,
+    SimilarKeys,
+    LongKeys,
+    NullKeys,
+}
+
+impl Theme {
+    pub(super) fn of(scenario: &str) -> Option<Self> {
+        Some(match scenario {
+            "null-values" => Self::Nulls,
+            "texts" => Self::Texts,
+            "numbers" => Self::Numbers,
+            "all-types" => Self::Extremes,
+            "nested-types" => Self::Nested,
+            "large-values" => Self::Large,
+            "whole-key" => Self::SimilarKeys,
+            "long-keys" => Self::LongKeys,
+            "null-key" => Self::NullKeys,
+            _ => return None,
+        })
+    }
+
+    fn is_about_keys(self) -> bool {
+        matches!(self, Self::SimilarKeys | Self::LongKeys | Self::NullKeys)
+    }
+
+    fn values(self, table: &DeclaredTable, column: &Column) -> Values {
+        let long = |length: usize, suffix: &str| Some("x".repeat(length) + suffix);
+        let texts = match (self, table.unsampled_type(column)) {
+            (Self::Nulls | Self::NullKeys, _) if column.nullable => return vec![None],
+            (Self::Large, Some(Type::Text)) => return vec![long(50_000, ""), long(1_000_000, "")],
+            (Self::LongKeys, Some(Type::Text)) => {
+                return vec![long(80, "a"), long(80, "b"), long(600, "a"), long(600, "b")];
+            }
+            (Self::Nested, Some(ty)) => return values::nested(&ty).into_iter().map(Some).collect(),
+            (Self::Texts, Some(Type::Text)) => values::TEXTS,
+            (Self::Numbers, Some(ty)) => values::precise(&ty),
+            (Self::Extremes, Some(ty)) => values::extreme(&ty),
+            (Self::SimilarKeys, Some(ty)) => values::similar_keys(&ty),
+            _ => &[],
+        };
+        texts.iter().map(|text| Some((*text).to_owned())).collect()
+    }
+
+    /// For each row, the positions and the values that replace ordinary ones.
+    fn overrides(
+        self,
+        table: &DeclaredTable,
+        spec: &ViewSpec,
+    ) -> Vec<Vec<(usize, Option<String>)>> {
+        let mut rows = Vec::new();
+        let columns = spec.columns.iter().enumerate();
+        let columns = columns.filter(|(at, _)| spec.key.contains(at) == self.is_about_keys());
+        for (at, column) in columns {
+            let mut values = self.values(table, column);
+            if self == Self::SimilarKeys {
+                values.push(Some(table.value(&column.name, &column.ty, 2)));
+            }
+            // Keys differ in one column at a time, and a sink may depend on one NULL without another.
+            let is_alone = self.is_about_keys() || matches!(self, Self::Nulls | Self::Large);
+            let first = if is_alone { rows.len() } else { 0 };
+            rows.resize(rows.len().max(first + values.len()), Vec::new());
+            for (row, value) in rows[first..].iter_mut().zip(values) {
+                row.push((at, value));
+            }
+        }
+        if matches!(self, Self::Nulls | Self::NullKeys) && rows.len() > 1 {
+            rows.push(rows.concat());
+        }
+        if self == Self::SimilarKeys {
+            rows.extend(ambiguous_keys(table, spec));
+        }
+        rows
+    }
+
+    /// After a snapshot with an ordinary row, the hard rows arrive, and then change or are deleted.
+    pub(super) fn scenario(self, tables: &[DeclaredTable], original: &Scenario) -> Adapted {
+        let [mut snapshot, mut hard, mut afterwards] = [const { Vec::new() }; 3];
+        let mut number = 0;
+        let mut next = || {
+            number += 1;
+            number
+        };
+        for table in tables {
+            let spec = table.spec();
+            let first = table.row(&spec, 1, next());
+            let mut keys = HashSet::from([spec.key_of(&first)]);
+            snapshot.push(spec.change(Op::Insert, first));
+            for (index, overrides) in self.overrides(table, &spec).into_iter().enumerate() {
+                let key = if self.is_about_keys() { 1 } else { index + 2 };
+                let mut row = table.row(&spec, key, next());
+                for (at, value) in overrides {
+                    row[at] = value;
+                }
+                if !keys.insert(spec.key_of(&row)) {
+                    continue;
+                }
+                hard.push(spec.change(Op::Replace, row.clone()));
+                if self.is_about_keys() {
+                    afterwards.extend((index % 2 == 0).then(|| spec.deletion(row)));
+                } else {
+                    afterwards.push(spec.change(Op::Replace, table.row(&spec, key, next())));
+                }
+            }
+        }
+        if hard.is_empty() {
+            return Err("no declared column has such values");
+        }
+        // A sink that merges updates must also replace a value by NULL.
+        let again = (self == Self::Nulls).then(|| hard.clone());
+        let batches = [snapshot, hard, afterwards].into_iter().chain(again);
+        Ok(Scenario {
+            views: tables.iter().map(DeclaredTable::spec).collect(),
+            steps: batches.map(|changes| Step::Batch(vec![changes])).collect(),
+            ..original.clone()
+        })
+    }
+}
+
+/// Keys that become equal if two of their columns are joined without escaping.
+fn ambiguous_keys(table: &DeclaredTable, spec: &ViewSpec) -> Vec<Vec<(usize, Option<String>)>> {
+    let mut rows = Vec::new();
+    for pair in spec.key.windows(2) {
+        let types = [pair[0], pair[1]].map(|at| table.unsampled_type(&spec.columns[at]));
+        let holds_digits = |ty| matches!(ty, &Some(Type::Text | Type::Int32 | Type::Int64));
+        let separators: &[_] = match &types {
+            [Some(Type::Text), Some(Type::Text)] => &["", "/", ",", ":", "-"],
+            _ if types.iter().all(holds_digits) => &[""],
+            _ => &[],
+        };
+        for separator in separators {
+            rows.push(vec![
+                (pair[0], Some(format!("1{separator}2"))),
+                (pair[1], Some("3".into())),
+            ]);
+            rows.push(vec![
+                (pair[0], Some("1".into())),
+                (pair[1], Some(format!("2{separator}3"))),
+            ]);
+        }
+    }
+    rows
+}

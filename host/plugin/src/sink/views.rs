@@ -1,0 +1,48 @@
+//! The form in which a component gets its views and their rows.
+
+use std::sync::Arc;
+
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::declared::Declaration;
+use mz_sink_core::json::RowWriter;
+use mz_sink_core::pairing;
+use mz_sink_core::types::{Envelope, View};
+
+use super::PluginSink;
+use crate::convert::host_failure;
+
+impl PluginSink {
+    /// Sets whether the sink's views get the columns of paired rows. Internal.
+    #[doc(hidden)]
+    pub fn set_pairs_rows(&mut self, pairs_rows: bool) {
+        self.pairs_rows = pairs_rows;
+    }
+
+    /// Sets whether the sink gets typed values. Internal.
+    #[doc(hidden)]
+    pub fn set_typed_values(&mut self, typed_values: bool) {
+        self.typed_values = typed_values;
+    }
+
+    /// Sets the declared columns, so that rows with an unexpected NULL are rejected. Internal.
+    #[doc(hidden)]
+    pub fn set_declaration(&mut self, declaration: Arc<Declaration>, envelope: Envelope) {
+        self.declaration = Some((declaration, envelope));
+    }
+
+    /// The views as the component sees them.
+    pub(super) fn sink_views(&self, views: &[View]) -> Result<Vec<RowWriter>, SinkError> {
+        let extend = |view: &View| match pairing::reserved_column(view) {
+            _ if !self.pairs_rows => Ok(RowWriter::new(view, self.typed_values)),
+            None => Ok(RowWriter::paired(view, self.typed_values)),
+            Some(column) => Err(SinkError::Permanent(host_failure(
+                "reserved-column",
+                &format!(
+                    "{} has a column {column}, whose name is needed for previous rows; rename it",
+                    view.name
+                ),
+            ))),
+        };
+        views.iter().map(extend).collect()
+    }
+}

@@ -1,0 +1,37 @@
+//! Checks a configuration against the columns that its sink declares. Internal.
+
+use mz_sink_config::{Config, SourceView};
+use mz_sink_core::catalog::split_name;
+use mz_sink_core::declared::Declaration;
+use mz_sink_core::typed;
+use mz_sink_sandbox::Inspection;
+
+use crate::failure::Failure;
+use crate::previous_rows::declares;
+
+/// The columns that a component declares, or an error if its declaration is invalid.
+pub fn of(inspection: &Inspection) -> Result<Option<Declaration>, Failure> {
+    Declaration::parse(&inspection.config_schema)
+        .map_err(|problem| Failure::usage("component", problem))
+}
+
+/// The name under which the sink sees a view.
+pub fn view_name(view: &SourceView) -> String {
+    let own = || split_name(&view.object)?.pop();
+    view.name.clone().or_else(own).unwrap_or_default()
+}
+
+pub(crate) fn check(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
+    let Some(declaration) = of(inspection)? else {
+        return Ok(());
+    };
+    if config.typed_values() == Some(false) && declares(config, inspection, typed::KEYWORD) {
+        let message = "a sink that declares its columns needs typed values; remove this setting";
+        return Err(config.wrong(typed::SETTING, message).into());
+    }
+    let names: Vec<_> = config.source.views().iter().map(view_name).collect();
+    declaration.check_names(&names).map_err(|problem| {
+        let message = format!("{problem}; set the view's `name` to one of those, or declare it");
+        config.wrong("source", message).into()
+    })
+}
