@@ -9,9 +9,7 @@ use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::declared::Declaration;
-use mz_sink_core::json::RowWriter;
 use mz_sink_core::message::Message;
-use mz_sink_core::pairing;
 use mz_sink_core::types::{Envelope, Frontier, View};
 use wasmtime_wasi::I32Exit;
 
