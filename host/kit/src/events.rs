@@ -32,8 +32,8 @@ pub(crate) struct Sent {
 enum Kind<'a> {
     /// A column of a view.
     Column(&'a str, usize),
-    /// Changes that others of the same key follow in the same batch.
-    Passing,
+    /// A column of a view, in changes that others of the same key follow in the same batch.
+    Passing(&'a str, usize),
     Deletions,
 }
 
@@ -210,7 +210,7 @@ fn marks_of<'a>(of: &'a Move, words: &Words<'_>) -> Vec<Mark<'a>> {
     for (at, text) in row.iter().enumerate() {
         let Some(text) = text else { continue };
         let column = match of.is_passing {
-            true => Kind::Passing,
+            true => Kind::Passing(&of.view, at),
             false => Kind::Column(&of.view, at),
         };
         let is_key = of.key.iter().flatten().any(|value| value == text);
@@ -332,6 +332,28 @@ mod tests {
             lines[0].ends_with("no event has 9007199254740993"),
             "{lines:?}"
         );
+    }
+
+    #[test]
+    fn a_column_may_also_be_omitted_from_changes_that_others_follow() {
+        let text = "view v (id integer, a text, b text) key (id)\nbatch\n\
+            + v [1, \"first\", \"omitted\"]\nthen\n= v [1, \"second\", \"hidden\"]";
+        let scenario = Scenario::parse("s", text).expect("a scenario");
+        let (world, view) = (World::new(), &scenario.views[0]);
+        world.create(&view.name, &view.columns, &view.key);
+        let Step::Batch(times) = &scenario.steps[0] else {
+            panic!("no batch")
+        };
+        world.advance(times);
+        let batches = [Sent {
+            from: 0,
+            moves: world.moves(0),
+        }];
+        let deliveries = ["first", "second"].map(|text| Delivery {
+            text: text.into(),
+            is_accepted: true,
+        });
+        judge(&scenario, Envelope::Upsert, &batches, &deliveries).expect("one of two columns");
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl Theme {
 
     /// After a snapshot with an ordinary row, the hard rows arrive, and then change or are deleted.
     pub(super) fn scenario(self, tables: &[DeclaredTable], original: &Scenario) -> Adapted {
-        let [mut snapshot, mut hard, mut afterwards] = [const { Vec::new() }; 3];
+        let [mut snapshot, mut hard, mut afterwards, mut again] = [const { Vec::new() }; 4];
         let mut number = 0;
         let mut next = || {
             number += 1;
@@ -108,10 +108,14 @@ impl Theme {
             snapshot.push(spec.change(Op::Insert, first));
             for (index, overrides) in self.overrides(table, &spec).into_iter().enumerate() {
                 let key = if self.is_about_keys() { 1 } else { index + 2 };
-                let mut row = table.row(&spec, key, next());
-                for (at, value) in overrides {
-                    row[at] = value;
-                }
+                let hard_row = |number| {
+                    let mut row = table.row(&spec, key, number);
+                    for (at, value) in &overrides {
+                        row[*at].clone_from(value);
+                    }
+                    row
+                };
+                let row = hard_row(next());
                 if !keys.insert(spec.key_of(&row)) {
                     continue;
                 }
@@ -121,13 +125,17 @@ impl Theme {
                 } else {
                     afterwards.push(spec.change(Op::Replace, table.row(&spec, key, next())));
                 }
+                // A sink that merges updates must also replace a value by NULL. The other values are
+                // new, because events are recognized by them.
+                if self == Self::Nulls {
+                    again.push(spec.change(Op::Replace, hard_row(next())));
+                }
             }
         }
         if hard.is_empty() {
             return Err("no declared column has such values");
         }
-        // A sink that merges updates must also replace a value by NULL.
-        let again = (self == Self::Nulls).then(|| hard.clone());
+        let again = (!again.is_empty()).then_some(again);
         let batches = [snapshot, hard, afterwards].into_iter().chain(again);
         Ok(Scenario {
             views: tables.iter().map(DeclaredTable::spec).collect(),

@@ -21,7 +21,8 @@ pub fn ordinary_value(column: &str, sql_type: &str, is_key: bool, number: usize)
     let bound = |ty| quoted(&of_type(&ty, "", number));
     match (Type::parse(sql_type), sql_type) {
         (Type::Int32 | Type::Int64 | Type::Uint32 | Type::Uint64 | Type::Numeric, _) if is_key => {
-            (70_000_000 + number).to_string()
+            // Fewer digits could appear in an idempotency key by chance.
+            (2_137_000_000 + number).to_string()
         }
         (_, "int4range" | "int8range" | "numrange") => format!("[{number},)"),
         (_, "daterange") => format!("[{},)", bound(Type::Date)),
@@ -121,8 +122,8 @@ pub(super) fn extreme(ty: &Type) -> &'static [&'static str] {
         Type::Uint16 => &["0", "65535"],
         Type::Uint32 => &["0", "4294967295"],
         Type::Uint64 | Type::MzTimestamp => &["0", "18446744073709551615"],
-        Type::Float32 => &["-0.5", "100"],
-        Type::Float64 => &["-1e-10", "1e+100"],
+        Type::Float32 => &["-0.5", "100", "NaN"],
+        Type::Float64 => &["-1e-10", "1e+100", "NaN"],
         Type::Numeric => &[
             "-99999999999999999999999999999.9999999999",
             "99999999999999999999999999999.9999999999",

@@ -265,10 +265,14 @@ fn view(text: &str) -> Parsed<ViewSpec> {
         }
     }
     let place = |name: &str| {
-        let place = columns.iter().position(|column| column.name == name.trim());
+        let place = columns
+            .iter()
+            .position(|column| column.name == unquoted(name.trim()));
         place.ok_or_else(|| format!("the key has {name:?}, which is not a column"))
     };
-    let key = key.split(',').filter(|name| !name.trim().is_empty());
+    let key = parts(key)
+        .into_iter()
+        .filter(|name| !name.trim().is_empty());
     Ok(ViewSpec {
         name: name.trim().into(),
         key: key.map(place).collect::<Parsed<_>>()?,
@@ -276,11 +280,14 @@ fn view(text: &str) -> Parsed<ViewSpec> {
     })
 }
 
-/// The parts between commas, except for those in parentheses.
+/// The parts between commas, except for those in parentheses or quotes.
 fn parts(text: &str) -> Vec<&str> {
     let (mut depth, mut from, mut parts) = (0, 0, Vec::new());
+    let mut is_quoted = false;
     for (at, letter) in text.char_indices() {
         match letter {
+            '"' => is_quoted = !is_quoted,
+            _ if is_quoted => {}
             '(' => depth += 1,
             ')' => depth -= 1,
             ',' if depth == 0 => {
@@ -294,6 +301,14 @@ fn parts(text: &str) -> Vec<&str> {
     parts
 }
 
+/// The name of a column, which may be quoted as in SQL.
+fn unquoted(name: &str) -> String {
+    let inner = name
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
+    inner.map_or_else(|| name.into(), |inner| inner.replace("\"\"", "\""))
+}
+
 /// `NAME TYPE [not null]`. The type is as the catalog of Materialize has it.
 fn column(text: &str) -> Parsed<Column> {
     let text = text.trim();
@@ -301,14 +316,18 @@ fn column(text: &str) -> Parsed<Column> {
         Some(text) => (text, false),
         None => (text, true),
     };
-    let named = text.split_once(' ');
+    let mut is_quoted = false;
+    let named = text.split_once(|letter| {
+        is_quoted ^= letter == '"';
+        letter == ' ' && !is_quoted
+    });
     let (name, ty) = named.ok_or_else(|| format!("{text:?} has no type"))?;
     let ty = ty.trim();
     // The scale is in the type modifier, as in PostgreSQL.
     let scale = ty.strip_prefix("numeric(39,");
     let scale = scale.and_then(|scale| scale.strip_suffix(')')?.trim().parse::<i64>().ok());
     let column = Column {
-        name: name.into(),
+        name: unquoted(name),
         ty: if scale.is_some() { "numeric" } else { ty }.into(),
         type_mod: scale.map_or(-1, |scale| (39 << 16) + scale + 4),
         nullable,

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use mz_sink_core::statements::identifier;
+
 use super::{Scenario, Step, ViewSpec};
 use crate::materialize::{Change, Column, Op};
 
@@ -50,7 +52,7 @@ impl fmt::Display for Scenario {
 impl fmt::Display for ViewSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns: Vec<_> = self.columns.iter().map(Column::to_string).collect();
-        let key = self.key.iter().map(|at| self.columns[*at].name.as_str());
+        let key = self.key.iter().map(|at| quoted(&self.columns[*at].name));
         let (columns, key) = (columns.join(", "), key.collect::<Vec<_>>().join(", "));
         write!(f, "{} ({columns}) key ({key})", self.name)
     }
@@ -58,7 +60,7 @@ impl fmt::Display for ViewSpec {
 
 impl fmt::Display for Column {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.name, self.ty)?;
+        write!(f, "{} {}", quoted(&self.name), self.ty)?;
         if self.type_mod >= 0 {
             write!(f, "(39,{})", (self.type_mod - 4) & 0x7ff)?;
         }
@@ -79,6 +81,15 @@ impl fmt::Display for Change {
             .map(|value| written(value.as_deref()))
             .collect();
         writeln!(f, "{op} {} [{}]", self.view, values.join(", "))
+    }
+}
+
+/// Quotes the name of a column if it needs that.
+fn quoted(name: &str) -> String {
+    if name.contains([' ', ',', '"', '(', ')']) {
+        identifier(name)
+    } else {
+        name.into()
     }
 }
 
@@ -103,7 +114,11 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_as_the_same() {
-        for scenario in Scenario::all() {
+        let name = r#""Order ""Id"", (a""#;
+        let text = format!("# Odd.\nview v ({name} uuid not null, b text) key ({name})\nbatch");
+        let odd = Scenario::parse("odd", &text).expect("a scenario");
+        assert_eq!(odd.views[0].columns[0].name, "Order \"Id\", (a");
+        for scenario in Scenario::all().into_iter().chain([odd]) {
             let text = scenario.to_string();
             let read = Scenario::parse(&scenario.name, &text);
             let read = read.unwrap_or_else(|error| panic!("{error}:\n{text}"));

@@ -92,10 +92,10 @@ fn readme(text: &str, views: &[SourceView], language: Language) -> String {
         .iter()
         .map(|view| format!("`{}`", view.object))
         .collect();
-    let declaration = match language {
-        Language::Python => "row_type",
-        Language::Rust => "columns!",
-        _ => "columns",
+    let (declaration, accessor) = match language {
+        Language::Python => ("row_type", "row"),
+        Language::Rust => ("columns!", "parse()"),
+        _ => ("columns", "values"),
     };
     let next_row = "| the sink's settings";
     splice(text, "Create the table", "Then start", "")
@@ -104,7 +104,7 @@ fn readme(text: &str, views: &[SourceView], language: Language) -> String {
         .replace(
             next_row,
             &format!(
-                "| the columns that it reads | `{declaration}` in the same file |\n{next_row}"
+                "| the columns that it reads | `{declaration}` in the same file, which types each change's `{accessor}` |\n{next_row}"
             ),
         )
 }

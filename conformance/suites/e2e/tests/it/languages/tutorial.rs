@@ -99,7 +99,7 @@ async fn slow_both_sinks_pass_and_fail_without_a_status_check_or_an_await() {
         (
             "typescript",
             rest,
-            &edited(rest, "(body) });", "(body) }).then(() => {});"),
+            &edited(rest, "exact) });", "exact) }).then(() => {});"),
             edited(rest, "rows.map", "rows.forEach"),
         ),
         (

@@ -172,6 +172,7 @@ async fn mariadb_equals_the_view_after_kills_and_lost_history() {
     site.world.lose_history(ORDERS).await.unwrap();
     let (mut first, mut second) = (start(), start());
     equals("1z,4x").await;
+    change(&site, "w", 4).await;
     let either = async {
         tokio::select! { status = first.wait() => status, status = second.wait() => status }
     };
@@ -183,7 +184,6 @@ async fn mariadb_equals_the_view_after_kills_and_lost_history() {
             .code(),
         Some(1)
     );
-    change(&site, "w", 4).await;
     equals("1w").await;
 }
 
