@@ -169,7 +169,8 @@ async fn mariadb_equals_the_view_after_kills_and_lost_history() {
     program.kill().await.unwrap();
 
     change(&site, "z", 3).await;
-    site.world.lose_history(ORDERS).await.unwrap();
+    let present = site.control.frontier(ORDERS).unwrap().unwrap() - 1;
+    site.control.compact(ORDERS, present).unwrap();
     let (mut first, mut second) = (start(), start());
     equals("1z,4x").await;
     change(&site, "w", 4).await;
