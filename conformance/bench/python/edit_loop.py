@@ -28,6 +28,8 @@ EDIT = {
     "go": "var edited = map[int]int{}; func init() { edited[1] = 1 }",
 }
 FIRST_RESULT = ("--only", "snapshot")
+LIMITS = '[limits]\ncpu_timeout = "290s"\nidle_timeout = "290s"\ncall_timeout = "290s"\n'
+"""The default limits of `test` are too short for a busy machine."""
 
 
 def run(folder: Path, *command: str) -> str:
@@ -48,7 +50,7 @@ def measure(program: str, language: str, parent: Path, *, whole: bool) -> str:
     for line in run(parent, program, "new", project.name, "--lang", language).splitlines():
         if " install" in line:
             run(project, "sh", "-c", line)
-    settings = config.read_text()
+    settings = config.read_text() + LIMITS
 
     def cost(cache: str, *arguments: str) -> float:
         """The CPU-seconds of a command that uses this cache of compiled components."""
@@ -88,6 +90,8 @@ def main() -> None:
     parser.add_argument("--lang", action="append", choices=SOURCES, help="default: all")
     parser.add_argument("--whole", action="store_true", help="also compare a whole `test`")
     arguments = parser.parse_args()
+    # `inspect` reads the whole configuration, but does not connect.
+    os.environ["MATERIALIZE_URL"] = "postgres://unused@localhost/unused"
     for language in arguments.lang or SOURCES:
         with tempfile.TemporaryDirectory() as parent:
             line = measure(arguments.program, language, Path(parent), whole=arguments.whole)

@@ -58,7 +58,7 @@ const OMITS_DELETIONS: &str =
     "no event reports a deleted row: unless this is intended, the sink loses deletions";
 
 /// Some targets want Base64 or compressed bodies.
-const UNREADABLE: &str = "no event contains a value of its row as plain text: the test only \
+pub(crate) const UNREADABLE: &str = "no event contains a value of its row as plain text: the test only \
                           verified that each batch produced events";
 
 /// Checks that each change was sent with its values, and that the last one of each key came last. Returns

@@ -83,6 +83,9 @@ impl DeclaredTable {
     pub fn value(&self, column: &str, sql_type: &str, number: usize) -> String {
         let samples = self.samples.get(column);
         match samples.and_then(|samples| samples.get(number.checked_rem(samples.len())?)) {
+            Some(sample) if sql_type == "text" => {
+                sample.replace("{n}", &values::long_number(number))
+            }
             Some(sample) => sample.replace("{n}", &number.to_string()),
             None => {
                 let is_key = self.key.iter().any(|name| name == column);

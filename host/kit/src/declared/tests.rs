@@ -50,7 +50,7 @@ fn samples_replace_hard_values_but_not_null() {
         table.set_samples("email", &["u{n}@a.test".into()]),
         Ok(true)
     );
-    assert_eq!(table.value("email", "text", 7), "u7@a.test");
+    assert_eq!(table.value("email", "text", 7), "u2137000007@a.test");
     assert!(table.set_samples("id", &["seven".into()]).is_err());
     assert_eq!(
         table.set_samples("id", &["1", "2", "3", "4"].map(String::from)),

@@ -16,13 +16,17 @@ pub(super) const TEXTS: &[&str] = &[
     "{\"b\": null, \"a\": 1.0}",
 ];
 
+/// A number that counts as a word. Fewer digits could appear in an idempotency key by chance.
+pub(super) fn long_number(number: usize) -> String {
+    (2_137_000_000 + number).to_string()
+}
+
 /// An unremarkable value. Different numbers give different values, as far as the type has them.
 pub fn ordinary_value(column: &str, sql_type: &str, is_key: bool, number: usize) -> String {
     let bound = |ty| quoted(&of_type(&ty, "", number));
     match (Type::parse(sql_type), sql_type) {
         (Type::Int32 | Type::Int64 | Type::Uint32 | Type::Uint64 | Type::Numeric, _) if is_key => {
-            // Fewer digits could appear in an idempotency key by chance.
-            (2_137_000_000 + number).to_string()
+            long_number(number)
         }
         (_, "int4range" | "int8range" | "numrange") => format!("[{number},)"),
         (_, "daterange") => format!("[{},)", bound(Type::Date)),

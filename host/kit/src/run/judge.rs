@@ -9,6 +9,7 @@ use mz_sink_core::verify::{Difference, Fault, Form, Rejections};
 use mz_sink_driver::{
     ReadBack as _, Sink as _, Verified, VerifyFailure, VerifyOptions, VerifyProgress,
 };
+use mz_sink_sandbox::Hazard;
 use tokio::time::timeout;
 
 use super::worker::PATIENCE;
@@ -26,6 +27,9 @@ const TRIES: usize = 5;
 
 /// Letters of a value that are shown.
 const VALUE: usize = 40;
+
+const NEEDS_UNIQUE_VALUES: &str = "the test recognizes an event only by a value that is unique to its \
+    row: send the key or a text column, and put {n} into any samples of that column";
 
 impl<T: Target> Run<'_, T> {
     /// Compares the target with the views. After a crash, a target without transactions may have rows
@@ -98,6 +102,14 @@ impl<T: Target> Run<'_, T> {
         deliveries.truncate(self.delivered);
         let envelope = self.target.facts().envelope;
         let note = events::judge(self.scenario, envelope, &batches, &deliveries)?;
+        if note == Some(events::UNREADABLE) && !self.target.declared_tables().is_empty() {
+            if self.record.warning(Hazard::RequestFailed).is_some() {
+                let text =
+                    "the sink ignored a failed request, and no value shows that its event arrived";
+                return Err(Problem::NotSent(vec![text.into()]));
+            }
+            self.notes.push(NEEDS_UNIQUE_VALUES.into());
+        }
         self.notes.extend(note.map(str::to_owned));
         Ok(())
     }

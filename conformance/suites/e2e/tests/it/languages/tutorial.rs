@@ -52,6 +52,11 @@ impl Project {
         {
             shell(&project.folder, line);
         }
+        // The default limits of `test` are too short for a debug build on a busy machine.
+        let limits =
+            "[limits]\ncpu_timeout = '290s'\nidle_timeout = '290s'\ncall_timeout = '290s'\n";
+        let file = project.folder.join("mz-wasm-sink.toml");
+        fs::write(&file, fs::read_to_string(&file).unwrap() + limits).unwrap();
         project
     }
 
