@@ -48,7 +48,7 @@ pub(super) fn read(text: &str) -> Result<Url, String> {
     let rest = rest.strip_prefix('/').unwrap_or(rest);
     let sent = &url[Position::BeforePath..][1..];
     if !percent_decode_str(rest).eq(percent_decode_str(sent)) {
-        return wrong("has . or .. in its path, or a trailing space; use the normalized URL");
+        return wrong("has a dot segment in its path, or a trailing space; use the normalized URL");
     }
     Ok(url)
 }
