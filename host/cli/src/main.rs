@@ -233,10 +233,10 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let error = error.for_audience(&match format {
+            let error = error.for_audience(&reader::with_sink_id(match format {
                 LogFormat::Text => invocation.audience(),
                 LogFormat::Json => invocation.log_audience(),
-            });
+            }));
             report(&error, format);
             if format == LogFormat::Text {
                 for note in invocation.notes(&error) {

@@ -3,13 +3,14 @@
 
 use std::sync::OnceLock;
 
-use mz_sink_core::message::{Audience, Form, Message, Part};
+use mz_sink_core::message::{Audience, Form, Message, Part, shell_word};
 use mz_sink_core::redact::HIDDEN;
 
 use crate::output::one_line;
 
 static AUDIENCE: OnceLock<Audience> = OnceLock::new();
 static LOG_AUDIENCE: OnceLock<Audience> = OnceLock::new();
+static SINK_ID: OnceLock<String> = OnceLock::new();
 
 /// Sets the readers of this process's reports and of its log.
 pub fn set(of_reports: Audience, of_log: Audience) {
@@ -22,14 +23,27 @@ pub fn set(of_reports: Audience, of_log: Audience) {
     }
 }
 
+/// Notes the id that flags have given the sink. Commands such as `resume` take the id, and not the flags.
+pub fn set_sink_id(sink_id: &str) {
+    SINK_ID.get_or_init(|| sink_id.into());
+}
+
+/// Makes `audience` select the running sink by the id of [`set_sink_id`], if there is one.
+pub fn with_sink_id(mut audience: Audience) -> Audience {
+    if let Some(sink_id) = SINK_ID.get() {
+        audience.running = format!(" {}", shell_word(&format!("run/{sink_id}")));
+    }
+    audience
+}
+
 /// The reader of the reports that this process prints.
 pub fn audience() -> Audience {
-    AUDIENCE.get().cloned().unwrap_or_default()
+    with_sink_id(AUDIENCE.get().cloned().unwrap_or_default())
 }
 
 /// The reader of this process's log.
 pub fn log_audience() -> Audience {
-    LOG_AUDIENCE.get().cloned().unwrap_or_default()
+    with_sink_id(LOG_AUDIENCE.get().cloned().unwrap_or_default())
 }
 
 /// A message as one escaped line for `audience`.

@@ -69,7 +69,8 @@ fn lex(text: &str) -> Result<Vec<Token>, Excess> {
             _ => 1,
         };
         if count > MAX_TOKENS {
-            let why = "the configuration has too many tables and values; remove some";
+            let why = "the configuration has too many tables and values for the limit of 2 million \
+                       tokens; remove some";
             return Err((token.span().start(), why));
         }
         tokens.push(token);

@@ -268,6 +268,18 @@ impl Message {
         self
     }
 
+    /// Keeps text that has names from looking like one of our commands, or being parsed into one.
+    pub(crate) fn without_commands_in_text(mut self) -> Self {
+        for part in self.problem.iter_mut().chain(&mut self.remedy) {
+            if let Part::Text(text) = part
+                && text.contains(commands::PROGRAM)
+            {
+                *text = text.replace('`', "'");
+            }
+        }
+        self
+    }
+
     /// Adds the remedy of `other`, unless this message has one.
     #[must_use]
     pub fn or_remedy_of(self, other: Self) -> Self {

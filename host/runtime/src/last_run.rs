@@ -53,7 +53,11 @@ pub struct LastRun {
     /// Whether the process still exists.
     #[serde(skip)]
     pub is_alive: bool,
-    /// A digest of the flags that the sink was derived from.
+    /// Random, because two runs can start in the same millisecond.
+    id: u64,
+    /// A digest of where its checkpoint and its Materialize are.
+    places: Option<Hex<8>>,
+    /// A digest of the flags that the sink was derived from, or of the path of its file.
     flags: Option<Hex<8>>,
     #[serde(skip)]
     path: PathBuf,
@@ -63,26 +67,44 @@ fn path_of(config: &Config) -> PathBuf {
     failure_file::path(config).with_extension(failure_file::RUN_EXTENSION)
 }
 
+fn places_of(config: &Config) -> Hex<8> {
+    let (checkpoint, server) = (address::of_checkpoint(config), address::of_server(config));
+    address::digest(&format!("{checkpoint} {server}"))
+}
+
 impl LastRun {
-    /// The last run of this sink, if it has a readable record.
+    /// The last run of this sink, if it has a readable record. A run with other settings counts if
+    /// it had the same checkpoint, as when a file was edited or a `--set` is left out.
     pub fn of(config: &Config) -> Option<Self> {
-        Self::read(path_of(config))
+        let (own, places) = (path_of(config), places_of(config));
+        let files = own
+            .parent()?
+            .read_dir()
+            .ok()?
+            .flatten()
+            .map(|entry| entry.path());
+        let records = files.filter(|file| file.extension() == own.extension());
+        Self::latest(records, |run| run.places == Some(places))
     }
 
-    /// The last run with these flags. Deriving their configuration would need Materialize.
+    /// The last run with these flags. Its configuration may need Materialize, or variables that are not set.
     pub fn with_flags(flags: &str) -> Option<Self> {
         let digest = address::digest(flags);
-        Self::latest(|run| run.flags == Some(digest))
+        Self::latest(failure_file::all_runs(), |run| run.flags == Some(digest))
     }
 
     /// The last run with this sink id, whichever target it had.
     pub fn with_id(sink_id: &str) -> Option<Self> {
-        Self::latest(|run| run.sink_id == sink_id)
+        Self::latest(failure_file::all_runs(), |run| run.sink_id == sink_id)
     }
 
-    fn latest(is_wanted: impl Fn(&Self) -> bool) -> Option<Self> {
-        let runs = failure_file::all_runs().into_iter().filter_map(Self::read);
-        runs.filter(is_wanted).max_by_key(|run| run.started_at)
+    fn latest(
+        files: impl IntoIterator<Item = PathBuf>,
+        is_wanted: impl Fn(&Self) -> bool,
+    ) -> Option<Self> {
+        let runs = files.into_iter().filter_map(Self::read);
+        runs.filter(is_wanted)
+            .max_by_key(|run| (run.is_alive, run.started_at))
     }
 
     fn read(path: PathBuf) -> Option<Self> {
@@ -116,13 +138,14 @@ pub struct RunRecorder {
 }
 
 impl RunRecorder {
-    /// `flags` identifies the arguments of a sink that has no file.
+    /// `flags` identifies the sink's arguments, for [`LastRun::with_flags`].
     pub fn start(config: &Config, route: Route, flags: Option<&str>) -> Self {
         Self::restart(LastRun {
             sink_id: config.sink_id.clone(),
             route,
             flags: flags.map(address::digest),
             path: path_of(config),
+            places: Some(places_of(config)),
             ..LastRun::default()
         })
     }
@@ -130,6 +153,7 @@ impl RunRecorder {
     /// Starts the record of another run of the same sink.
     pub fn restart(earlier: LastRun) -> Self {
         let run = LastRun {
+            id: crate::random_seed(),
             started_at: now_ms(),
             epoch: None,
             end: None,
@@ -140,6 +164,11 @@ impl RunRecorder {
             recorder.write();
         }
         recorder
+    }
+
+    /// Replaces the route by that of the loaded component, from the next write on.
+    pub fn set_route(&mut self, route: &Route) {
+        self.run.route.clone_from(route);
     }
 
     /// Notes the worker's epoch. A claim takes the record over from a predecessor.
@@ -162,7 +191,7 @@ impl RunRecorder {
 
     fn has_other_owner(&self) -> bool {
         let stored = LastRun::read(self.run.path.clone());
-        stored.is_some_and(|stored| stored.is_alive && stored.started_at != self.run.started_at)
+        stored.is_some_and(|stored| stored.is_alive && stored.id != self.run.id)
     }
 
     /// False once `retire` has deleted the record, or a successor has claimed the sink.

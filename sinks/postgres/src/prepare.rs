@@ -29,6 +29,8 @@ impl<H: Postgres + Log> TableSink<H> {
         let stored = self.checkpoint()?;
         let former = StoredView::all(stored.as_deref());
         match table::check_settings(&self.config, &self.views) {
+            // Without views, the host only reads the checkpoint.
+            Err(_) if !former.is_empty() && self.views.is_empty() => {}
             Err(error) if !former.is_empty() => self.host.log(Level::Warn, &error.to_string(), &[]),
             checked => checked?,
         }

@@ -124,6 +124,8 @@ impl<'a> Invocation<'a> {
             } else {
                 Form::File
             },
+            // `status` starts no sink, so its errors must not advise starting one again.
+            restarts: self.command == "status",
             ..Audience::default()
         };
         if !SELECTING.contains(&self.command) {

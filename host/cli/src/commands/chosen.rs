@@ -59,11 +59,13 @@ impl ChosenSink {
     /// The last run on this machine, for a sink whose configuration cannot be derived or found.
     pub fn last_run(&self) -> Option<LastRun> {
         let NamedSink { component, scope } = &self.named;
-        if let Some(flags) = self
-            .endpoints
-            .identity(component.as_ref(), &scope.overrides)
-        {
-            return LastRun::with_flags(&flags);
+        if !scope.is_named(component.as_ref(), &self.endpoints) {
+            let flags = self.endpoints.identity(
+                component.as_ref(),
+                scope.config.as_deref(),
+                &scope.overrides,
+            );
+            return LastRun::with_flags(&flags?);
         }
         let name = locate::as_name(component.as_ref()?).filter(|_| scope.is_empty())?;
         LastRun::with_id(name.strip_prefix("run/").unwrap_or(name))

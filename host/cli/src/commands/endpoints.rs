@@ -63,12 +63,22 @@ impl Endpoints {
         self.to.is_some()
     }
 
-    /// Identifies the sink that these flags derive, without asking Materialize. It can hold secrets.
+    /// Identifies the sink of these flags, or else of its file, without loading it. It can hold secrets.
     pub fn identity(
         &self,
         component: Option<&ComponentPlace>,
+        config: Option<&Path>,
         overrides: &OverrideArguments,
     ) -> Option<String> {
+        if !self.is_given() {
+            let file = locate::component_and_file(component, config)
+                .1
+                .canonicalize()
+                .ok()?;
+            return Some(
+                serde_json::json!((file.to_string_lossy(), overrides.identity())).to_string(),
+            );
+        }
         let materialize = std::env::var("MATERIALIZE_URL").unwrap_or_default();
         let servers = [self.to.as_deref()?, &materialize].map(mz_sink_core::evolution::address);
         let source = (&self.from, &self.query, &self.name);
@@ -116,6 +126,7 @@ impl Endpoints {
         if let Some(reason) = preset.needs_file {
             return Err(Failure::usage_with("arguments", Message::parse(reason)));
         }
+        crate::reader::set_sink_id(&found.config.sink_id);
         let sink = LocatedSink::derived(component.clone(), found.config, found.document.text());
         Ok(Some((sink, found.summary)))
     }

@@ -84,6 +84,9 @@ impl OverrideArguments {
         let (component, file) = locate::component_and_file(argument, config);
         let found =
             block_on_thread(async || scaffold::load_with(&file, component, &overrides).await)?;
+        if let Some(sink_id) = &self.sink_id {
+            crate::reader::set_sink_id(sink_id);
+        }
         let sink = LocatedSink::edited(component.cloned(), found.config, &found.document);
         Ok((sink, found.summary))
     }

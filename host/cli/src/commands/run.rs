@@ -65,7 +65,10 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
     let log = telemetry::start_with_recent(arguments.log_format);
     let named = arguments.component.as_ref();
     let (component, file) = locate::component_and_file(named, None);
-    let flags = arguments.endpoints.identity(named, &arguments.overrides);
+    let flags =
+        arguments
+            .endpoints
+            .identity(named, arguments.config.as_deref(), &arguments.overrides);
     let derived = arguments
         .endpoints
         .derive(named, &arguments.overrides)
@@ -116,9 +119,9 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
         };
         let route = Route::of(&config, &component::name(&component));
         let mut recorder = RunRecorder::start(&config, route, flags.as_deref());
-        let counters = OnceLock::new();
+        let started = OnceLock::new();
         let on_start = |worker: &mut Worker| {
-            counters.get_or_init(|| worker.progress());
+            started.get_or_init(|| (worker.route(), worker.progress()));
             worker.spawn_observer(progress::show(worker.progress(), style));
             if let Some(has_finished) = &has_finished {
                 worker.set_once(has_finished.clone());
@@ -136,11 +139,10 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
         ));
         let result = loop {
             let ended = tokio::time::timeout(EPOCH_INTERVAL, &mut running).await;
-            recorder.set_epoch(
-                counters
-                    .get()
-                    .and_then(|counters| counters.snapshot().epoch),
-            );
+            if let Some((route, progress)) = started.get() {
+                recorder.set_route(route);
+                recorder.set_epoch(progress.snapshot().epoch);
+            }
             if let Ok(result) = ended {
                 break result;
             }

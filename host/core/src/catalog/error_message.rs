@@ -58,8 +58,13 @@ fn replacement(object: &str, from: &str, to: &str) -> Message {
 impl CatalogError {
     /// What is wrong, and what to do. Internal.
     #[doc(hidden)]
-    #[allow(clippy::disallowed_methods, reason = "released `CatalogError`")]
     pub fn message(&self) -> Message {
+        // Whoever can create an object in Materialize chooses its names.
+        self.unchecked_message().without_commands_in_text()
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "released `CatalogError`")]
+    fn unchecked_message(&self) -> Message {
         let of_object = |problem: String| Message::new(problem).about("source.object");
         match self {
             Self::BadName(name) => of_object(format!(

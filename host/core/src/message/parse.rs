@@ -116,10 +116,13 @@ pub(super) fn follows_statement(text: &str, start: usize) -> bool {
 
 /// The offsets of the characters that are outside quotes and brackets.
 fn top_level(text: &str) -> impl Iterator<Item = usize> {
-    let (mut quote, mut depth) = (None, 0_usize);
+    let (mut quote, mut depth, mut is_escaped) = (None, 0_usize, false);
     text.char_indices().filter_map(move |(at, c)| {
+        let was_escaped = std::mem::take(&mut is_escaped);
         match (quote, c) {
             (_, OPEN) => quote = Some(CLOSE),
+            _ if was_escaped => {}
+            (Some('"'), '\\') => is_escaped = true,
             (Some(open), _) if open == c => quote = None,
             (Some(_), _) => {}
             (None, '`' | '"') => quote = Some(c),

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::commands::PROGRAM;
 use super::parse::{advice_start, resembles_advice};
 
 pub(super) const OPEN: char = '“';
@@ -61,7 +62,7 @@ pub fn quote_responses(message: &str, responses: impl Iterator<Item = String>) -
     for range in copied_ranges(message, responses) {
         let passage = &message[range.clone()];
         result += &message[end..range.start];
-        if is_open(&result) && !passage.contains(CLOSE) {
+        if is_stock_phrase(passage) || (is_open(&result) && !passage.contains(CLOSE)) {
             result += passage;
         } else if range.end > remedy_start && passage.split_whitespace().count() >= MIN_WORDS {
             result += &quotation(passage);
@@ -71,6 +72,14 @@ pub fn quote_responses(message: &str, responses: impl Iterator<Item = String>) -
         end = range.end;
     }
     result + &message[end..]
+}
+
+/// Whether a passage is only the start that any two advised commands have in common.
+fn is_stock_phrase(passage: &str) -> bool {
+    passage.split_once(PROGRAM).is_some_and(|(before, after)| {
+        "run `".ends_with(before.trim_start_matches([';', ':', ' ']))
+            && after.chars().all(char::is_alphabetic)
+    })
 }
 
 /// The passages of `message` that also occur in a response, in order.

@@ -50,6 +50,7 @@ fn text_is_split_into_summary_detail_and_help() {
             "the sink failed in write (full): the disk is full; free some space",
             "the disk is full\nthe sink failed in write (full)\nhelp: free some space",
         ),
+        (r#"no "\"x; run y\"" here"#, r#"no "\"x; run y\"" here"#),
         ("", ""),
     ] {
         let message = Message::parse_error("sink-retryable", text);
@@ -198,6 +199,19 @@ fn a_guest_cannot_advise_a_destructive_or_unknown_command() {
             expected
         );
     }
+}
+
+#[test]
+fn the_name_of_a_column_is_no_command() {
+    let error = crate::catalog::CatalogError::NoKeyColumn {
+        object: "t".into(),
+        column: "k".into(),
+        columns: "a; run `mz-wasm-sink checkpoint reset`".into(),
+    };
+    assert!(
+        !error.to_string().contains("`mz-wasm-sink checkpoint"),
+        "{error}"
+    );
 }
 
 #[test]

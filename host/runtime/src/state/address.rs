@@ -95,7 +95,7 @@ pub(crate) fn destination(config: &Config) -> Value {
 }
 
 /// Where the checkpoint is.
-pub(super) fn of_checkpoint(config: &Config) -> AddressDigest {
+pub(crate) fn of_checkpoint(config: &Config) -> AddressDigest {
     let place = match &config.checkpoint.store {
         None => destination(config),
         Some(CheckpointStore::File(_)) => json!(checkpoint_store(config)),
@@ -205,7 +205,7 @@ pub(crate) fn of_receiver(config: &Config) -> Option<ReceiverDigest> {
 }
 
 /// Which Materialize the URL leads to, as far as that is known without a connection.
-pub(super) fn of_server(config: &Config) -> ServerDigest {
+pub(crate) fn of_server(config: &Config) -> ServerDigest {
     let url = &config.materialize.url;
     let query = url.split_once('?').unwrap_or_default().1;
     let options = query.split('&').find(|it| it.starts_with("options="));

@@ -22,7 +22,7 @@ use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
 use mz_sink_core::check::Level;
-use mz_sink_core::message::{Audience, Form, Message};
+use mz_sink_core::message::{Audience, Form};
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Builtin, UpstreamSlot, grants, last_failure};
 
@@ -198,7 +198,7 @@ impl Deployer {
         };
         // A removed sink of this name has left state, and `resnapshot` needs a sink to act on.
         if cause.advises_snapshot() && previous.is_none() {
-            return Err(conflict(name, &cause.code, &cause.stopped()));
+            return Err(cause.stopped().into_error(name));
         }
         let undone = if previous.is_some() {
             "the previous version was restored"
@@ -219,7 +219,7 @@ impl Deployer {
         } else if !is_unchanged {
             outcome::replaced(&self.fleet, name, &sink).await;
         }
-        Err(conflict(name, "rolled-back", &cause.rolled_back(undone)))
+        Err(cause.rolled_back(undone).into_error(name))
     }
 
     /// Compiles the component within the tenant's share, and checks its settings, imports and secrets.
@@ -330,13 +330,6 @@ impl Deployer {
         }
         one_line(&text)
     }
-}
-
-/// The error of a deployment whose sink has failed, worded for its tenant.
-fn conflict(name: &Name, code: &str, message: &Message) -> ActionError {
-    let audience = Audience::of_named(Form::Tenant, &name.to_string());
-    let problem = Problem::conflict(code, one_line(&message.text(&audience)));
-    ActionError::new(problem, message.with_settings_for(&audience))
 }
 
 /// A tenant may not name a file, because errors would tell it which files the machine has.

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_admin::{Fleet, Name, Record, Status};
+use mz_sink_admin::recovery::ActionError;
+use mz_sink_admin::{Fleet, Name, Problem, Record, Status};
 use mz_sink_config::tenants::TenantSink;
-use mz_sink_core::message::{Message, Part, command};
+use mz_sink_core::message::{Audience, Form, Message, Part, command};
 use mz_sink_health::Activity;
+use mz_sink_runtime::escape::one_line;
 use tokio::time::{Instant, sleep};
 
 use crate::lifecycle::{PROBATION, PROBATION_RETRIES};
@@ -16,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Why a version has not started.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct StartError {
-    pub(super) code: String,
+    code: String,
     message: Message,
 }
 
@@ -34,32 +36,42 @@ impl StartError {
             .any(|part| matches!(part, Part::Command { name, .. } if *name == "resnapshot"))
     }
 
-    /// The message of a first deployment that stays, because it needs a snapshot.
-    pub(super) fn stopped(&self) -> Message {
-        let message = self.message.clone().without_remedy();
-        message.below("the sink was deployed, but has stopped: ").advise_with(
+    /// The error of a first deployment that stays, because it needs a snapshot.
+    pub(super) fn stopped(self) -> Self {
+        let problem = self
+            .message
+            .without_remedy()
+            .below("the sink was deployed, but has stopped: ");
+        let message = problem.advise_with(
             "To start it with a snapshot, run {} (which needs the operator or a recovery token), or \
              else run {}",
             ["resnapshot", "remove"].map(command),
-        )
+        );
+        Self { message, ..self }
     }
 
-    /// The message of the deployment, after `undone` has happened to the sink.
-    pub(super) fn rolled_back(self, undone: &str) -> Message {
-        let advises_snapshot = self.advises_snapshot();
+    /// The error of the deployment, after `undone` has happened to the sink.
+    pub(super) fn rolled_back(self, undone: &str) -> Self {
         let code = format!(" ({})", self.code);
-        let message = self
-            .message
-            .below(format!("the sink failed to start, so {undone}: "));
-        if !advises_snapshot {
-            return message.append(code);
-        }
-        // After the rollback, that remedy would take a snapshot of the previous version.
-        message.without_remedy().append(code).advise_with(
-            "To keep such a change, run {}, deploy again, and run {} (which needs the operator or a \
-             recovery token) and {}",
-            ["pause", "resnapshot", "resume"].map(command),
-        )
+        let message = if self.advises_snapshot() {
+            // After the rollback, that remedy would take a snapshot of the previous version.
+            self.message.without_remedy().append(code).advise_with(
+                "To keep such a change, run {}, deploy again, and run {} (which needs the operator \
+                 or a recovery token) and {}",
+                ["pause", "resnapshot", "resume"].map(command),
+            )
+        } else {
+            self.message.append(code)
+        };
+        let summary = format!("the sink failed to start, so {undone}: ");
+        StartError::new("rolled-back", message.below(summary))
+    }
+
+    /// The response, worded for the tenant of the sink `name`.
+    pub(super) fn into_error(self, name: &Name) -> ActionError {
+        let audience = Audience::of_named(Form::Tenant, &name.to_string());
+        let problem = Problem::conflict(&self.code, one_line(&self.message.text(&audience)));
+        ActionError::new(problem, self.message.with_settings_for(&audience))
     }
 }
 
@@ -178,7 +190,7 @@ mod tests {
         let message = Message::new("it changed").advise_with("run {}", [command("resnapshot")]);
         record.rollout_failed_with(1, "own", "any text", message);
         let error = judge(&record, 1, false).unwrap().unwrap_err();
-        let text = error.rolled_back("it was removed").to_string();
+        let text = error.rolled_back("it was removed").message.to_string();
         assert!(
             text.contains(": it changed (own). To keep such a change"),
             "{text}"

@@ -277,6 +277,8 @@ fn shortened(text: &str) -> String {
 
 /// Marks the server's words as a quotation, from which the host takes no advice.
 fn quotation(text: &str) -> String {
-    let inner = shortened(text).replace(['“', '”'], "\"").replace('`', "'");
+    let inner = shortened(text.trim_end_matches(['.', ' ', '\n']))
+        .replace(['“', '”'], "\"")
+        .replace('`', "'");
     format!("“{inner}”")
 }

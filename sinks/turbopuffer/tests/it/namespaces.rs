@@ -114,7 +114,7 @@ fn stored_documents_with_other_types_are_told_with_the_servers_words_about_the_s
         .answers(refusal("cannot change type of attribute `x`"));
     let failure = permanent(sink.write(&mut one_row(), Some("A"), "B"));
     assert_eq!(failure.code, "schema-conflict");
-    for text in ["`docs-g0`", "view `v`", "attribute `x`", START_AGAIN] {
+    for text in ["`docs-g0`", "view `v`", "attribute 'x'", START_AGAIN] {
         assert!(failure.message.contains(text), "{}", failure.message);
     }
     assert!(!failure.message.contains("CANARY"));

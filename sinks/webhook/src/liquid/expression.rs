@@ -88,7 +88,10 @@ impl<'a> Cursor<'a> {
         if self.eat(token) {
             return Ok(());
         }
-        Err(format!("expected {token:?} before {:?}", self.0))
+        Err(format!(
+            "expected {token:?} before {:?}",
+            super::snippet(self.0)
+        ))
     }
 
     pub fn word(&mut self) -> &'a str {
@@ -127,7 +130,10 @@ impl<'a> Cursor<'a> {
             } else if let Some(operand) = self.operand(0)? {
                 terms.push(Term::Operand(operand));
             } else if terms.is_empty() {
-                return Err(format!("expected a value before {:?}", self.0));
+                return Err(format!(
+                    "expected a value before {:?}",
+                    super::snippet(self.0)
+                ));
             } else {
                 terms.extend(
                     pending
@@ -160,7 +166,7 @@ impl<'a> Cursor<'a> {
 
     pub fn required(&mut self, depth: usize) -> Result<Operand> {
         self.operand(depth)?
-            .ok_or_else(|| format!("expected a value before {:?}", self.0))
+            .ok_or_else(|| format!("expected a value before {:?}", super::snippet(self.0)))
     }
 
     pub fn operand(&mut self, depth: usize) -> Result<Option<Operand>> {

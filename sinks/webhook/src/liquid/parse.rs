@@ -79,7 +79,7 @@ impl<'a> Parser<'a> {
         } else {
             ("tag", inner.find("%}"))
         };
-        let end = end.ok_or_else(|| format!("{kind} \"{source:.32}\" not closed"))?;
+        let end = end.ok_or_else(|| format!("{kind} \"{}\" not closed", super::snippet(source)))?;
         let (content, after) = (&inner[..end], &inner[end + 2..]);
         self.rest = if content.ends_with('-') {
             after.trim_start_matches(is_space)
@@ -168,7 +168,10 @@ impl<'a> Parser<'a> {
     ) -> Result<Vec<Node>> {
         // `else if` would silently lose its condition.
         if matches!(end, "endif" | "endfor") && !cursor.rest().is_empty() {
-            return Err(format!("unexpected {:?} after {tag}", cursor.0));
+            return Err(format!(
+                "unexpected {:?} after {tag}",
+                super::snippet(cursor.0)
+            ));
         }
         if tag == "else" {
             Ok(self.block(&[end], depth)?.0)

@@ -177,7 +177,7 @@ fn error_codes() -> BTreeSet<String> {
     for path in files.iter().filter(|path| !path.contains("/tests")) {
         let source: String = read(path).split_whitespace().collect();
         let source = before(&source, "#[cfg(test)]modtests{");
-        for start in ["Failure::", "Problem::"] {
+        for start in ["Failure::", "Problem::", "StartError::"] {
             codes.extend(
                 source
                     .split(start)

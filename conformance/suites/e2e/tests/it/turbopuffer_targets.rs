@@ -293,7 +293,7 @@ async fn a_namespace_deleted_and_made_again_with_other_types_is_told_and_started
     let foreign = json!({"upsert_rows": [{"id": "a", "v": 1}]});
     asked(&world, "POST", &before.namespace, &foreign).await;
     change(&world, &table).await;
-    let says = ["(schema-conflict)", "attribute `v`", START_AGAIN];
+    let says = ["(schema-conflict)", "attribute 'v'", START_AGAIN];
     ended(world.host_with(&config).unwrap())
         .await
         .assert(1, &says);

@@ -65,6 +65,15 @@ pub struct Arguments {
 /// Returns an error if the target or Materialize cannot be read, or if `--check` fails.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
+    match show(arguments) {
+        Err(error) if arguments.check && error.exit_status() != 1 => {
+            Err(Failure::failed_with(error.code(), error.message().clone()))
+        }
+        result => result,
+    }
+}
+
+fn show(arguments: &Arguments) -> Result<(), Failure> {
     let (server, intent) = (&arguments.server, Intent::query("status"));
     let on_server = |sink: remote::ServedSink| {
         intent.announce(&sink.describe());
@@ -101,12 +110,18 @@ async fn on_this_machine(
             return Err(error);
         }
     };
-    let route = Route::of(&config, &deployment.inspection.name);
+    let configured = Route::of(&config, &deployment.inspection.name);
     let mut stale_check = StaleCheck::default();
     loop {
+        let last_run = LastRun::of(&config);
+        // A process keeps the settings that it was started with.
+        let alive = last_run
+            .as_ref()
+            .filter(|run| run.is_alive && run.epoch.is_some());
+        let route = alive.map_or(&configured, |run| &run.route).clone();
         let worker =
             remote::worker_report(sink_id, &route.target, config.admin.socket.clone()).await;
-        let (worker, last_run) = (worker.as_ref(), LastRun::of(&config));
+        let worker = worker.as_ref();
         let mut facts = Facts::new(worker, last_run, arguments.max_lag);
         let mut reading = Box::pin(Details::read(
             &deployment,
@@ -114,28 +129,29 @@ async fn on_this_machine(
             &mut stale_check,
             arguments.rows,
         ));
-        let mut printed = String::new();
+        let mut printed = None;
         let details = match tokio::time::timeout(SLOW_READ, &mut reading).await {
             Ok(details) => details,
             Err(_) => {
                 if !arguments.json && (worker.is_some() || facts.last_run.is_some()) {
-                    printed = facts.headline().text(&route, &audience);
-                    output::print(&printed)?;
+                    output::print(&printed.insert(facts.headline()).text(&route, &audience))?;
                 }
                 reading.await
             }
         };
         facts.position = details.as_ref().ok().map(Details::position);
+        facts.dead_letters = details.as_ref().map_or(0, Details::dead_letters);
         facts.unreadable = details.as_ref().err().map(|error| error.message().clone());
         let headline = facts.headline();
+        let route = facts.route_of_last_writer().unwrap_or(&route);
         let (fields, rows) = match &details {
             Ok(details) => (details.json(), details.text(&audience)),
             Err(error) => local_details(sink_id, worker, error),
         };
-        if printed == headline.text(&route, &audience) {
+        if printed.is_some_and(|printed| printed.has_state_of(&headline)) {
             output::print(&rows)?;
         } else {
-            print(&headline, &route, (fields, rows), &audience, arguments)?;
+            print(&headline, route, (fields, rows), &audience, arguments)?;
         }
         details?;
         if !arguments.watch {
@@ -151,16 +167,21 @@ fn without_configuration(error: Failure, arguments: &Arguments) -> Result<(), Fa
     let Some(run) = arguments.sink.last_run() else {
         return Err(error);
     };
+    reader::set_sink_id(&run.sink_id);
     if arguments.failure {
         return last_failure::print(run.last_failure()?, arguments.json, &reader::audience());
     }
-    block_on(print_local_facts(
+    let headline = block_on(print_local_facts(
         &run.sink_id,
         &run.route,
         Some(run.clone()),
         &error,
         arguments,
     ))?;
+    // Without `--check`, the id of a stopped sink keeps its released exit code.
+    if arguments.check && error.code() == "unknown-sink" {
+        return headline.exit(true);
+    }
     Err(error)
 }
 
@@ -170,18 +191,16 @@ async fn print_local_facts(
     last_run: Option<LastRun>,
     error: &Failure,
     arguments: &Arguments,
-) -> Result<(), Failure> {
+) -> Result<Headline, Failure> {
     let worker = remote::worker_report(sink_id, &route.target, None).await;
     let mut facts = Facts::new(worker.as_ref(), last_run, arguments.max_lag);
-    facts.unreadable = Some(error.message().clone());
-    let details = local_details(sink_id, worker.as_ref(), error);
-    print(
-        &facts.headline(),
-        route,
-        details,
-        &reader::audience(),
-        arguments,
-    )
+    facts.unreadable = (error.code() != "unknown-sink").then(|| error.message().clone());
+    let (headline, details) = (
+        facts.headline(),
+        local_details(sink_id, worker.as_ref(), error),
+    );
+    print(&headline, route, details, &reader::audience(), arguments)?;
+    Ok(headline)
 }
 
 /// The JSON fields and the table if `error` has kept the checkpoint from being read.
@@ -241,6 +260,8 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         rows.extend(stale::row(stale));
         rows.extend(verification::row(verified.as_ref()));
         rows.extend(worker_rows(&report, &audience));
+        let mut facts = Facts::new(Some(&report), None, arguments.max_lag);
+        facts.dead_letters = *letters.as_ref().unwrap_or(&0);
         let letters = letters.map_or_else(
             |error| format!("unknown: {error}"),
             |count| count.to_string(),
@@ -257,7 +278,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
                 .unwrap_or("a target that the server has not reported")
                 .into(),
         };
-        let headline = Facts::new(Some(&report), None, arguments.max_lag).headline();
+        let headline = facts.headline();
         print(
             &headline,
             &route,

@@ -91,6 +91,15 @@ fn notes(report: &WorkerReport, has_dead_letters: bool, audience: &Audience) -> 
              {why}; see `logs`"
         ));
     }
+    if report.lacks_view() && report.status.stuck.is_none() && !report.status.is_retrying() {
+        notes.extend(
+            report
+                .parts
+                .last_error
+                .as_ref()
+                .map(|error| error.text(audience)),
+        );
+    }
     notes.extend(problem(
         &report.status,
         report.parts.diagnostic_for(audience),

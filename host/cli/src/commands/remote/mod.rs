@@ -226,12 +226,16 @@ pub async fn worker_report(
     socket: Option<PathBuf>,
 ) -> Option<WorkerReport> {
     let place = ProcessArguments { socket, ..here() };
-    let sinks = place
-        .sinks()
+    let processes = place.processes().ok()?;
+    // One that does not respond has no report, and must not delay the others.
+    let requests = processes
+        .iter()
+        .map(|process| process.get::<Vec<WorkerReport>>("/api/v1/sinks"));
+    let sinks = futures::future::join_all(requests)
         .await
-        .ok()?
         .into_iter()
-        .map(|(_, report)| report);
+        .flatten()
+        .flatten();
     let own = sinks.filter(|WorkerReport { status, fields, .. }| {
         let has_target = fields["target"]
             .as_str()

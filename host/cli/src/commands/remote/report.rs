@@ -33,6 +33,27 @@ impl TryFrom<Value> for WorkerReport {
 }
 
 impl WorkerReport {
+    /// Whether the sink has not advanced since its last error. An error that it waits out is no retry.
+    pub fn has_current_error(&self) -> bool {
+        let Status {
+            last_error,
+            lag_ms,
+            frontier,
+            ..
+        } = &self.status;
+        last_error
+            .as_ref()
+            .is_some_and(|error| lag_ms.map_or(frontier.is_none(), |lag| error.ago_ms <= lag))
+    }
+
+    /// Whether the sink waits for a view that is gone.
+    pub fn lacks_view(&self) -> bool {
+        let code = self.status.last_error.as_ref().map(|error| &*error.code);
+        matches!(code, Some("object-dropped" | "unknown-object"))
+            && matches!(&*self.status.state, "starting" | "running")
+            && self.has_current_error()
+    }
+
     /// The worker's last comparison, with commands for `audience`.
     pub fn last_verification(&self, audience: &Audience) -> Option<LastVerification> {
         let mut last = LastVerification::deserialize(&self.fields["last_verification"]).ok()?;

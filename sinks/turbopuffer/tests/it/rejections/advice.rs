@@ -16,7 +16,7 @@ fn a_400_for_every_write_is_not_reported_as_a_schema_conflict() {
         });
         let failure = permanent(world.write(rows_at(95, &["a"])));
         assert_eq!(failure.code, "refused");
-        let end = format!("billing is overdue. {FIX_THE_CAUSE}");
+        let end = format!("billing is overdue”. {FIX_THE_CAUSE}");
         assert!(failure.message.ends_with(&end), "{failure}");
     }
 }
@@ -37,7 +37,7 @@ fn an_unexpected_status_for_rows_is_explained_by_a_probe() {
                 ))
             });
             let failure = permanent(world.write(rows_at(95, &["CANARY"])));
-            let end = format!(": no probe. {advice}");
+            let end = format!(": “no probe”. {advice}");
             assert!(failure.message.ends_with(&end), "{failure}");
         }
     }
@@ -86,7 +86,7 @@ fn advice_is_a_sentence_of_its_own() {
             let host = FakeHost::default();
             host.answers(raw(status, text, &[]));
             let failure = permanent(open(&host, json!({}), vec![titled()]));
-            let end = format!(": denied. {advice}");
+            let end = format!(": “denied”. {advice}");
             assert!(failure.message.ends_with(&end), "{failure}");
         }
     }

@@ -40,7 +40,7 @@ fn a_server_that_accepts_only_tombstones_stops_the_sink_and_no_document_is_hidde
                 is_over_quota.then(|| raw(400, "over quota.", &[]))
             });
             let failure = permanent(world.run(&mut batch));
-            let end = format!("over quota. {FIX_THE_CAUSE}");
+            let end = format!("over quota”. {FIX_THE_CAUSE}");
             assert!(failure.message.ends_with(&end), "{failure}");
             assert_eq!((rejected(&batch), world.active()), (vec![], before.clone()));
         }

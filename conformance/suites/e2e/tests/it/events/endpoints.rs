@@ -81,7 +81,12 @@ async fn an_endpoint_that_cannot_be_used_ends_the_sink_with_a_reason() {
             "200 response counts as 400",
         ),
         (Fault::Status(500), "", 3, "responded with 500"),
-        (Fault::large_answer(1 << 20), "", 3, "limits.http_response"),
+        (
+            Fault::large_answer(1 << 20),
+            "failure.field = '/error'",
+            3,
+            "limits.http_response",
+        ),
         (
             Fault::many_headers(100_000),
             "",

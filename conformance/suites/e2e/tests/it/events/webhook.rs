@@ -195,6 +195,7 @@ async fn settings_that_cannot_work_are_told_before_anything_is_sent() {
             "undefined variable: row.missing",
         ),
         ("body = '{{ row.k '", "not closed"),
+        ("body = '{{ row.k },key=secret'", "\"{{ row.k \" not closed"),
         (
             "body = '{% for i in (1..9000000) %}1{% endfor %}'",
             "render limit exceeded",

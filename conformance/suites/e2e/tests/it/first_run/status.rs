@@ -43,13 +43,19 @@ async fn status_names_each_state_of_a_run_also_while_materialize_is_down() {
     );
     shell.expect(&format!("run {sink} --once"), 0, &route).await;
     shell.status(sink, 0, "stopped", "--once").await;
+    shell.status("s", 0, "stopped", "--once").await;
 
     let host = shell.caught_up(sink).await;
     shell.status(sink, 0, "running", "up to date").await;
     shell.expect("pause s", 0, "").await;
     shell.status("s", 1, "paused", "operator").await;
+    shell
+        .expect(&format!("status {sink}"), 0, "`mz-wasm-sink resume run/s`")
+        .await;
     host.kill_9().unwrap();
     shell.status(sink, 1, "failed", "killed").await;
+    let other_settings = format!("{sink} --set sink.statuses.400=reject");
+    shell.status(&other_settings, 1, "failed", "killed").await;
 
     let host = shell.caught_up(sink).await;
     host.terminate().unwrap();
@@ -64,7 +70,7 @@ async fn status_names_each_state_of_a_run_also_while_materialize_is_down() {
         .unwrap();
     shell.expect(&format!("run {sink}"), 1, "403").await;
     shell.status(sink, 1, "failed", "403").await;
-    shell.status("s", 2, "failed", "403").await;
+    shell.status("s", 1, "failed", "403").await;
     shell
         .expect(&format!("status {sink} --json"), 0, r#""state":"failed""#)
         .await;
@@ -89,13 +95,17 @@ async fn status_names_each_state_of_a_run_also_while_materialize_is_down() {
 async fn a_dropped_view_is_named_at_once() {
     let (shell, receiver) = (Shell::new().await, Server::start().await.unwrap());
     let sink = &format!("webhook --from totals --to {}", receiver.url());
-    let _host = shell.caught_up(sink).await;
+    let mut host = shell.caught_up(sink).await;
     shell
         .world
         .sql(&["DROP MATERIALIZED VIEW totals"])
         .await
         .unwrap();
     shell.status(sink, 1, "stuck", "totals was dropped").await;
+    until(&mut host, async || {
+        shell.expect("sinks", 0, "").await.contains("dropped")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -132,7 +142,7 @@ async fn a_wrong_password_a_dotted_table_and_a_revoked_privilege_are_named() {
     let output = shell
         .expect(&format!("run {}", sink("wrong")), 1, "password")
         .await;
-    assert_eq!(output.matches(" INFO ").count(), 1, "{output}");
+    assert_eq!(output.matches(" sink_id=").count(), 1, "{output}");
     let output = shell
         .expect(&format!("check {}", sink("wrong")), 1, "password")
         .await;

@@ -111,6 +111,10 @@ impl<'a> Details<'a> {
         Ok(status)
     }
 
+    pub(super) fn dead_letters(&self) -> usize {
+        self.letters.as_ref().map_or(0, Vec::len)
+    }
+
     /// The facts that the headline depends on.
     pub(super) fn position(&self) -> Position {
         let found = self.found.as_ref();
@@ -121,10 +125,10 @@ impl<'a> Details<'a> {
             idle_interval: self.idle_interval,
             stale: self.stale["text"].as_str().map(String::from),
             missing: self.missing.as_ref().map(|error| match error {
-                CatalogError::Unknown(name) => {
-                    Message::new(format!("{name} was dropped or renamed in Materialize"))
-                        .advise("create it again")
-                }
+                CatalogError::Unknown(name) => Message::new(format!(
+                    "{name} was dropped or renamed in Materialize, or never existed"
+                ))
+                .advise("create it, or correct the name that the sink reads"),
                 other => other.message(),
             }),
         }

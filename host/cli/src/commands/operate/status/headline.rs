@@ -9,6 +9,7 @@ mod tests;
 use std::time::{Duration, UNIX_EPOCH};
 
 use mz_sink_core::message::{Audience, Message, command};
+use mz_sink_core::plural::counted;
 use mz_sink_core::redact::HIDDEN;
 use mz_sink_core::types::CLOSED;
 use mz_sink_runtime::Failure;
@@ -22,9 +23,6 @@ use crate::output::{self, one_line};
 
 /// How far Materialize's timestamps may be ahead of this machine's clock.
 const CLOCK_SKEW_MS: u64 = 2_000;
-
-/// The errors of a view that is gone. No retry fixes them, so the sink is stuck at once.
-const MISSING_VIEW: [&str; 2] = ["object-dropped", "unknown-object"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
@@ -73,6 +71,7 @@ pub(super) struct Facts<'a> {
     pub(super) position: Option<Position>,
     /// Why there is no position.
     pub(super) unreadable: Option<Message>,
+    pub(super) dead_letters: usize,
     max_lag: Duration,
     now: u64,
 }
@@ -100,6 +99,7 @@ impl<'a> Facts<'a> {
             last_run,
             position: None,
             unreadable: None,
+            dead_letters: 0,
             max_lag,
             now,
         }
@@ -134,6 +134,12 @@ impl<'a> Facts<'a> {
                 }
             }
         }
+        if self.dead_letters > 0 && headline.cause == Message::default() {
+            headline.reason += &format!(
+                "; it has {}",
+                counted(self.dead_letters, "dead letter", "dead letters")
+            );
+        }
         match &self.unreadable {
             Some(error) if matches!(headline.state, State::Running | State::Unknown) => {
                 headline.reason += ", but its checkpoint cannot be checked: ";
@@ -144,6 +150,12 @@ impl<'a> Facts<'a> {
             Some(_) => headline.healthy_if(false),
             None => headline,
         }
+    }
+
+    /// The route of the last run here, if nothing has claimed the sink since.
+    pub(super) fn route_of_last_writer(&self) -> Option<&Route> {
+        let (run, epoch) = (self.last_run.as_ref()?, self.position.as_ref()?.epoch?);
+        (run.epoch == Some(epoch)).then_some(&run.route)
     }
 
     fn state(&self, state: State, since: Option<u64>, reason: impl Into<String>) -> Headline {
@@ -184,8 +196,6 @@ impl<'a> Facts<'a> {
             self.state(State::Behind, since, reason)
                 .healthy_if(self.is_recent(current_at))
         };
-        let lacks_view = MISSING_VIEW.contains(&&*report.parts.code)
-            && (status.is_retrying() || status.state == "starting");
         match (&*status.state, stale) {
             ("failed", _) => self.state(State::Failed, entered, "").because(error),
             ("paused", _) if status.stuck.is_some() => self
@@ -198,12 +208,13 @@ impl<'a> Facts<'a> {
                     .because(resume)
             }
             ("finished", _) => self.finished(entered),
+            _ if report.lacks_view() => self
+                .state(State::Stuck, since, "")
+                .because(report.parts.last_error.clone().unwrap_or(error)),
             (_, Some(stale)) if report.parts.code == "silent" => {
                 self.state(State::Stuck, since, stale)
             }
-            _ if status.stuck.is_some() || lacks_view => {
-                self.state(State::Stuck, since, "").because(error)
-            }
+            _ if status.stuck.is_some() => self.state(State::Stuck, since, "").because(error),
             _ if status.is_retrying() => behind("retrying after an error: ").because(error),
             (_, Some(stale)) => behind(stale),
             ("running", _) => match status.lag_ms {
@@ -212,6 +223,9 @@ impl<'a> Facts<'a> {
                     entered,
                     format!("the target is up to date within {}", span(lag)),
                 ),
+                Some(_) if report.has_current_error() => {
+                    behind("waiting after an error: ").because(error)
+                }
                 Some(_) if status.memory_bytes + status.disk_bytes > 0 => {
                     behind("changes are waiting for the target")
                 }
@@ -275,7 +289,7 @@ impl<'a> Facts<'a> {
             None => self.state(
                 State::Failed,
                 frontier.map(|frontier| frontier.max(last_seen)),
-                "its process was killed or has crashed",
+                "its process was killed or has crashed, some time after its last commit",
             ),
         })
     }
@@ -328,10 +342,18 @@ impl<'a> Facts<'a> {
             Some(stale) if is_committing => self
                 .state(State::Behind, since, format!("{stale} ({local})"))
                 .healthy_if(is_recent),
+            _ if is_committing && is_unresponsive => self
+                .state(
+                    State::Unknown,
+                    None,
+                    format!("{local}, but it has committed recently"),
+                )
+                .healthy_if(is_recent),
             _ if is_committing => {
                 let age = span(self.now.saturating_sub(frontier));
-                let reason =
-                    format!("presumably, because its last commit is only {age} old; {local}");
+                let reason = format!(
+                    "presumably elsewhere, because its last commit is only {age} old ({local})"
+                );
                 self.state(State::Running, None, reason)
                     .healthy_if(is_recent)
             }
@@ -354,6 +376,10 @@ impl<'a> Facts<'a> {
 impl Headline {
     fn because(self, cause: Message) -> Self {
         Self { cause, ..self }
+    }
+
+    pub(super) fn has_state_of(&self, other: &Self) -> bool {
+        self.state == other.state
     }
 
     fn healthy_if(self, is_healthy: bool) -> Self {
