@@ -98,7 +98,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let active = self.control.incarnations().active.swap_remove(view);
         let is_snapshot = places[view].as_ref().is_some_and(|place| place.is_new);
         let failed = self.failed[view].iter().filter(|_| is_snapshot);
-        for index in active.iter().chain(failed) {
+        // A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
+        // target may also have changed its vector, so nothing is reused.
+        let info = batch.info();
+        let is_repair = info.committed == Some(info.upper) && info.snapshot_of.is_empty();
+        for index in active.iter().chain(failed).filter(|_| !is_repair) {
             self.reuse(index, table, chunk, &mut vectors)?;
         }
         if vectors.missing().next().is_some() {

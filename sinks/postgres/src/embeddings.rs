@@ -153,7 +153,13 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
         refused: &mut HashSet<String>,
     ) -> Result {
         let mut vectors = Vectors::new(&table.embedders, chunk);
-        self.copy_stored(table, chunk, &vectors)?;
+        // A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
+        // target may also have changed its vector, so nothing is reused.
+        let info = batch.info();
+        let is_repair = info.committed == Some(info.upper) && info.snapshot_of.is_empty();
+        if !is_repair {
+            self.copy_stored(table, chunk, &vectors)?;
+        }
         self.read(&mut vectors, "''")?;
         let missing = missing_hashes(&vectors);
         let outcome = vectors.compute(&self.host, batch);

@@ -1,44 +1,73 @@
 //! JSON in the text form of Materialize.
 
+use std::collections::BTreeMap;
+
 use serde_json::value::RawValue;
+
+/// An array or object whose closing bracket has not been read yet.
+enum Container {
+    Array,
+    Object {
+        /// The position of its first member in the output.
+        start: usize,
+        /// The key of each member, and the position at which the member begins.
+        members: Vec<(String, usize)>,
+    },
+}
 
 /// Writes a JSON value as Materialize would: without spaces, and with the keys in order. PostgreSQL
 /// has them in another order. Numbers keep their text.
+///
+/// This does not recurse, because PostgreSQL nests values deeper than the sandbox's stack allows.
 pub(crate) fn write(json: &RawValue, out: &mut String) -> Result<(), serde_json::Error> {
-    let text = json.get();
-    match text.as_bytes().first() {
-        Some(b'{') => {
-            let entries: std::collections::BTreeMap<String, &RawValue> =
-                serde_json::from_str(text)?;
-            out.push('{');
-            for (at, (key, value)) in entries.into_iter().enumerate() {
-                if at > 0 {
-                    out.push(',');
-                }
-                out.push_str(&serde_json::to_string(&key)?);
-                out.push(':');
-                write(value, out)?;
+    let (mut rest, mut open) = (json.get(), Vec::new());
+    while let Some(next) = rest.chars().next() {
+        if next == '"' {
+            let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
+            let text = strings.next().transpose()?.unwrap_or_default();
+            rest = &rest[strings.byte_offset()..];
+            let quoted = serde_json::to_string(&text)?;
+            if let Some(Container::Object { members, .. }) = open.last_mut()
+                && !out.ends_with(':')
+            {
+                members.push((text, out.len()));
             }
-            out.push('}');
+            out.push_str(&quoted);
+            continue;
         }
-        Some(b'[') => {
-            let values: Vec<&RawValue> = serde_json::from_str(text)?;
-            out.push('[');
-            for (at, value) in values.into_iter().enumerate() {
-                if at > 0 {
-                    out.push(',');
+        match next {
+            '[' => open.push(Container::Array),
+            '{' => open.push(Container::Object {
+                start: out.len() + 1,
+                members: Vec::new(),
+            }),
+            ']' | '}' => {
+                if let Some(Container::Object { start, members }) = open.pop()
+                    && !members.is_sorted_by(|a, b| a.0 < b.0)
+                {
+                    let sorted = sorted_members(&members, out);
+                    out.replace_range(start.., &sorted);
                 }
-                write(value, out)?;
             }
-            out.push(']');
+            _ => {}
         }
-        Some(b'"') => {
-            let text: String = serde_json::from_str(text)?;
-            out.push_str(&serde_json::to_string(&text)?);
+        if !next.is_ascii_whitespace() {
+            out.push(next);
         }
-        _ => out.push_str(text),
+        rest = &rest[next.len_utf8()..];
     }
     Ok(())
+}
+
+/// Joins the members at the end of `out` in the order of their keys.
+fn sorted_members(members: &[(String, usize)], out: &str) -> String {
+    // Each member but the last is followed by a comma.
+    let ends = members.iter().skip(1).map(|(_, start)| start - 1);
+    let members = members.iter().zip(ends.chain([out.len()]));
+    let sorted: BTreeMap<_, _> = members
+        .map(|((key, start), end)| (key, &out[*start..end]))
+        .collect();
+    Vec::from_iter(sorted.into_values()).join(",")
 }
 
 /// The position of the first `\u0000`, which stands for a character that PostgreSQL cannot store.
@@ -68,6 +97,14 @@ mod tests {
         write(serde_json::from_str(text).unwrap(), &mut out).unwrap();
         let expected = r#"{"aa":{"y":true,"z":null},"b":[1.50,9007199254740993,"é\n"]}"#;
         assert_eq!(out, expected);
+    }
+
+    #[test]
+    fn any_depth_is_written_without_recursion() {
+        let nested = |open: &str, close: &str| open.repeat(10_000) + &close.repeat(10_000);
+        let (text, mut out) = (nested(r#"{"b": "}:", "aa": ["#, "]}"), String::new());
+        write(serde_json::from_str(&text).unwrap(), &mut out).unwrap();
+        assert!(out == nested(r#"{"aa":["#, r#"],"b":"}:"}"#));
     }
 
     #[test]

@@ -204,3 +204,13 @@ fn real_server_finds_the_nearest_text() {
     let ids = [0, 1].map(|at| &found["hits"]["hits"][at]["_id"]);
     assert_eq!(ids, ["3", "2"], "{found}");
 }
+
+#[test]
+fn a_repair_does_not_trust_the_stored_vector() {
+    let (search, rows) = (Search::start(), [("1", Some("aab"))]);
+    let mut worker = Worker::start(&search, config());
+    worker.load(10, &rows);
+    worker.write(Some(20), &[], []).expect("written");
+    worker.change(20, &rows).expect("repaired");
+    assert_eq!(embedded(&search), ["aab", "aab"]);
+}

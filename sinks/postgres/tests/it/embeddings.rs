@@ -310,3 +310,15 @@ fn pgvector_finds_the_nearest_text() {
     let stored = "SELECT pg_typeof(meaning), meaning FROM t WHERE id = 1";
     assert_eq!(world.query(stored), ["halfvec|[3,1,0]"]);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_repair_restores_the_vector_with_its_text() {
+    let mut world = deployed(t(COLUMNS), config(), &["0 + 1|aab|0"]);
+    let original = world.query(VECTORS);
+    world.run("UPDATE t SET body = 'other', meaning = '{9,9}'");
+    world
+        .commit_with(&world.rows(&["0 + 1|aab|0"]), Vec::new(), 0)
+        .unwrap();
+    assert_eq!(world.query(VECTORS), original);
+}

@@ -83,7 +83,13 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             rows,
             made: Made::new(),
         };
-        self.queues.steps.push_back(if input.place.is_new {
+        // A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
+        // target may also have changed its vector, so nothing is reused.
+        let info = batch.info();
+        let is_repair = info.committed == Some(info.upper) && info.snapshot_of.is_empty();
+        self.queues.steps.push_back(if is_repair {
+            Step::Embed(part)
+        } else if input.place.is_new {
             Step::Lookup(Lookup::new(part, sources))
         } else if table.transforms.iter().any(is_native) {
             // A patch of an embedded attribute would have to embed it again.
