@@ -97,7 +97,7 @@ enum Command {
     /// Show whether a sink is running, behind, stuck, paused, stopped or failed, since when, and why.
     Status(commands::operate::StatusArguments),
     /// Take a new snapshot of objects, and replace their rows in the target. Readers see the old
-    /// rows until it completes, except with a leased sink, which clears them first.
+    /// rows until it completes, except with a leased sink, which clears them first unless its target is shared.
     Resnapshot(commands::operate::ResnapshotArguments),
     /// Show, export, import or reset the checkpoint.
     Checkpoint(commands::operate::CheckpointArguments),

@@ -9,13 +9,14 @@ use toml::{Table, Value};
 use crate::{Config, ConfigError, parse, shape, tenants};
 
 /// The sections of a standalone sink that a tenant can also set.
-const TENANT_SECTIONS: [&str; 7] = [
+const TENANT_SECTIONS: [&str; 8] = [
     "version",
     "component",
     "source",
     "commit",
     "retry",
     "verify",
+    "target",
     "sink",
 ];
 

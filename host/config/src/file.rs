@@ -22,6 +22,7 @@ use super::registry::Registry;
 use super::secrets::SecretSource;
 use super::signing::SigningSection;
 use super::source::SourceSection;
+use super::target::TargetSection;
 use super::test::TestSection;
 use super::values::{bytes, duration};
 use super::verify::VerifySettings;
@@ -49,6 +50,8 @@ pub(super) struct File {
     pub(super) retry: Retry,
     #[serde(default)]
     pub(super) verify: VerifySettings,
+    #[serde(default)]
+    pub(super) target: TargetSection,
     #[serde(default)]
     pub(super) dead_letter: DeadLetterSection,
     #[serde(default)]

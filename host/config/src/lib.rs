@@ -38,6 +38,7 @@ mod secrets;
 mod shape;
 mod signing;
 mod source;
+mod target;
 pub mod tenants;
 mod test;
 #[cfg(test)]
@@ -49,6 +50,7 @@ mod violation;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use mz_sink_core::other_rows::OtherRows;
 use serde_json::Value;
 
 pub use admin::{Admin, ServerTls, TokenSource};
@@ -169,6 +171,7 @@ pub struct Config {
     named_component: Option<ComponentPlace>,
     source_section: source::SourceSection,
     test_samples: toml::Table,
+    target: target::TargetSection,
     runner: mz_sink_core::recovery::Runner,
     /// The patterns of a tenant's objects.
     allowed_objects: Option<Vec<String>>,
@@ -305,6 +308,7 @@ impl Config {
             checkpoint: file.checkpoint,
             ledger: file.ledger,
             verify: file.verify,
+            target: file.target,
             limits: file.limits,
             admin: file.admin,
             named_component: file
@@ -340,7 +344,17 @@ impl Config {
         }
         // A real target can have rows that the test's views lack, and a repair would delete them.
         self.verify = VerifySettings::off();
+        // `test` and `dev` check by themselves that the target is empty.
+        if self.target.other_rows == Some(OtherRows::Refuse) {
+            self.target.other_rows = Some(OtherRows::Replace);
+        }
         Ok(self)
+    }
+
+    /// Sets `target.other_rows`. Internal.
+    #[doc(hidden)]
+    pub fn set_other_rows(&mut self, other_rows: OtherRows) {
+        self.target.other_rows = Some(other_rows);
     }
 
     /// The file that it was read from.

@@ -267,6 +267,7 @@ impl Config {
         };
         let mut schema = SchemaPolicy::default();
         schema.on_change = section.on_schema_change.unwrap_or(on_change);
+        schema.other_rows = self.target.other_rows;
         Settings {
             objects: objects.collect(),
             allowed_objects: self.allowed_objects.clone(),

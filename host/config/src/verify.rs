@@ -22,6 +22,10 @@ pub struct VerifySettings {
     pub max_deletes: u32,
     /// Whether views of up to 32 MiB are compared after each start. Default: only for a leased sink.
     pub on_start: Option<bool>,
+    /// How long a difference must last to count. Default: 10s for a leased sink, and otherwise 0s.
+    #[serde(deserialize_with = "settle_time")]
+    #[schemars(with = "crate::json_schema::Duration")]
+    pub settle_time: Option<Duration>,
 }
 
 impl Default for VerifySettings {
@@ -31,6 +35,7 @@ impl Default for VerifySettings {
             repair: false,
             max_deletes: 100,
             on_start: None,
+            settle_time: None,
         }
     }
 }
@@ -58,4 +63,8 @@ fn interval<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duratio
         ));
     }
     Ok(Some(interval))
+}
+
+fn settle_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    duration(deserializer).map(Some)
 }

@@ -13,6 +13,7 @@ pub(crate) use templates::Templates;
 use crate::catalog::{CatalogError, Object, Reconciled};
 use crate::checkpoint::{Checkpoint, Component, ViewIdentity};
 use crate::evolution::SchemaPolicy;
+use crate::other_rows;
 use crate::session::SessionConfig;
 use crate::steer::{Operator, SteerError};
 use crate::typed::{ValueForm, add_element_types};
@@ -48,6 +49,7 @@ pub fn admit(
     config: &SessionConfig,
 ) -> Result<Admission, CatalogError> {
     stored.check_environment(lookup.environment)?;
+    other_rows::admit(stored, policy)?;
     let names: Vec<_> = lookup.views.iter().map(|it| it.1.name.as_str()).collect();
     let removed = policy.removed(stored, &names)?;
     let views = lookup.views.into_iter();
@@ -97,6 +99,7 @@ pub fn admit_command(
     let mut unchanged = SchemaPolicy {
         settings: policy.settings.clone(),
         templates: policy.templates.clone(),
+        other_rows: policy.other_rows,
         ..SchemaPolicy::default()
     };
     // A caller that does not describe its sink, such as the test kit, gets the form of the checkpoint.

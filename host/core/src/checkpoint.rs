@@ -10,6 +10,7 @@ pub(crate) mod annotations;
 pub mod binding;
 mod component;
 pub(crate) mod settings;
+pub(crate) mod target;
 
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize};

@@ -15,6 +15,7 @@ pub use crate::checkpoint::settings::{StoredSettings, address};
 
 use crate::admission::Templates;
 use crate::catalog::{CatalogError, Change, Object, Reconciled};
+use crate::checkpoint::target::OtherRows;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::declared::Declaration;
 use crate::session::SessionConfig;
@@ -44,6 +45,9 @@ pub struct SchemaPolicy {
     pub sink_follows: bool,
     /// The sink's settings that affect stored rows.
     pub settings: StoredSettings,
+    /// `target.other_rows`. Internal.
+    #[doc(hidden)]
+    pub other_rows: Option<OtherRows>,
     pub(crate) templates: Templates,
     pub(crate) value_form: ValueForm,
     /// The types that the sink stores in the same way in both forms.
@@ -74,6 +78,7 @@ impl SchemaPolicy {
             on_change,
             sink_follows: schema["mz:schema-changes"] == true,
             settings: StoredSettings::new(&schema, settings),
+            other_rows: None,
             templates: Templates::of(settings),
             value_form: ValueForm::Text,
             native_types: Vec::deserialize(&schema["mz:native-types"]).unwrap_or_default(),
@@ -125,6 +130,18 @@ impl SchemaPolicy {
                 names.join(", ")
             )
         })
+    }
+
+    /// Whether the target has rows of other writers, which must stay. Internal.
+    #[doc(hidden)]
+    pub fn shares_target(&self) -> bool {
+        self.other_rows == Some(OtherRows::Keep)
+    }
+
+    /// Identifies the target of a leased sink; `None` for any other sink. Internal.
+    #[doc(hidden)]
+    pub fn leased_target(&self) -> Option<&str> {
+        self.settings.target.as_deref()
     }
 
     /// Whether the operator wants changes to be followed.

@@ -29,7 +29,7 @@ pub use buckets::{BucketCodec, BucketSums, Selection, Sum, SumRequest};
 pub(crate) use buckets::{bucket_count, key_bitmap};
 pub use entry::{Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
-pub use manifest::{Manifest, Run, Table};
+pub use manifest::{KeySet, Manifest, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};
 pub use rows::{KeyRespeller, Layout, RowCodec};
 

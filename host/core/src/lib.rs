@@ -46,6 +46,8 @@ pub mod message;
 pub mod netting;
 mod ordinals;
 #[doc(hidden)]
+pub mod other_rows;
+#[doc(hidden)]
 pub mod owner;
 #[doc(hidden)]
 pub mod pairing;

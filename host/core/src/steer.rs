@@ -2,7 +2,7 @@
 //! to begin again. Each is written with the next epoch, and a running worker goes on from it.
 
 use crate::catalog::{CatalogError, check_identity};
-use crate::checkpoint::{Checkpoint, CheckpointError, ViewIdentity};
+use crate::checkpoint::{Annotations, Checkpoint, CheckpointError, ViewIdentity};
 use crate::message::{Message, command};
 use crate::types::{Envelope, Frontier};
 
@@ -274,6 +274,7 @@ pub fn import_into(
         annotations.inherit_writer(&of_target);
         annotations.templates = of_target.templates;
     }
+    annotations.target = of_target.target.or(annotations.target);
     annotations.resync.extend(of_target.resync);
     annotations.snapshots.extend(of_target.snapshots);
     annotations.replayed.extend(of_target.replayed);
@@ -303,11 +304,14 @@ pub fn reset(
     for view in &mut views {
         view.needs_snapshot = frontier.is_some();
     }
+    // A reset must not make a shared target the sink's own.
+    let mut annotations = Annotations::default();
+    annotations.target = stored.and_then(|text| Checkpoint::annotations_in(text).target);
     operator.sign(Checkpoint {
         format: 1,
         sink_id: sink_id.into(),
         epoch: epoch + 1,
-        nonce: String::new(),
+        nonce: annotations.append_to(String::new()),
         generation,
         frontier,
         component: component.into(),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::message::{Message, assign, command, command_with, setting};
+use crate::other_rows;
 use crate::plural::counted;
 
 /// The most differences of one view that a worker repairs.
@@ -67,11 +68,24 @@ pub enum Unrepaired {
     Recurring,
     ShortHistory,
     Ineffective,
+    /// The extra rows may be those of another writer.
+    OtherRows,
+    /// The extra rows may be those of another view of this sink.
+    OtherView,
+    /// A shared target lists rows of the view more than once.
+    Duplicates,
+    /// Missing rows were written, and are still missing.
+    NotListed,
+    /// The repaired rows are correct, but others differ since the repair.
+    NewDifferences,
+    AwaitsRefresh,
+    /// The keys changed at the last committed time, which a repair cannot overwrite.
+    AwaitsCommit,
 }
 
 impl Unrepaired {
     /// Adds the cause, and the command that helps.
-    fn advise(self, message: Message) -> Message {
+    pub fn advise(self, message: Message) -> Message {
         let (repair, resnapshot) = (command_with("verify", ["--repair"]), command("resnapshot"));
         let because = |cause: &str| message.clone().append(format!(", and {cause}"));
         match self {
@@ -97,6 +111,28 @@ impl Unrepaired {
                 .advise_with("stop whatever changes them, then run {}", [repair]),
             Self::ShortHistory => because("the view keeps too little history for a repair")
                 .advise_with("run {}", [resnapshot]),
+            Self::OtherRows => {
+                other_rows::advise(because("the extra rows may belong to another writer"))
+            }
+            Self::OtherView => because("several views of this sink share one collection")
+                .advise_with("set {}", [assign(other_rows::SETTING, "\"keep\"")]),
+            Self::Duplicates => because("it lists rows of the view more than once")
+                .advise_with("remove the copies in the target; {} shows their keys", [command("verify")]),
+            Self::NotListed => because("rows that were written are not listed under their keys")
+                .advise_with(
+                    "if the target lists changes late, raise {}. If it normalises keys, the view needs \
+                     the same form, but changing a key deletes its record and creates it again",
+                    [setting("verify.settle_time")],
+                ),
+            Self::NewDifferences => because("these rows differ only since a repair of other rows")
+                .advise_with(
+                    "check whether two keys lead to the same record; {} shows them",
+                    [command("verify")],
+                ),
+            Self::AwaitsRefresh => because("their repair must wait for the view's next refresh")
+                .advise_with("to correct them now, run {}", [resnapshot]),
+            Self::AwaitsCommit => because("their repair must wait for the sink's next commit")
+                .advise_with("run {} after that", [repair]),
             Self::Ineffective => {
                 because("a repair did not correct that").advise_with("run {}", [resnapshot])
             }
@@ -118,6 +154,10 @@ pub struct Verification {
     /// The rows that the repair wrote.
     pub repaired: u64,
     pub unrepaired: Option<Unrepaired>,
+    /// The rows that other writers have in a shared target.
+    pub other_rows: u64,
+    /// The columns that the target does not return.
+    pub not_compared: BTreeSet<String>,
     /// The code of the failure. Its message may quote the target, so it is only logged.
     pub error: Option<String>,
     /// Consecutive failures.
@@ -220,7 +260,25 @@ impl fmt::Display for Verification {
                 "views of more than {} MiB are not compared at startup",
                 MAX_STARTUP_BYTES >> 20
             ),
+        }?;
+        if !matches!(self.verdict, Verdict::Matches | Verdict::Repaired) {
+            return Ok(());
         }
+        if self.other_rows > 0 {
+            write!(
+                f,
+                ", beside {}",
+                counted(self.other_rows, "other row", "other rows")
+            )?;
+        }
+        if !self.not_compared.is_empty() {
+            let names = self
+                .not_compared
+                .iter()
+                .map(|name| name.escape_debug().to_string());
+            write!(f, " (not compared: {})", Vec::from_iter(names).join(", "))?;
+        }
+        Ok(())
     }
 }
 
@@ -236,6 +294,8 @@ pub struct RepairPlan {
     /// Whether the sink says that other data depends on a table with rows to delete.
     pub deletes_referenced: bool,
     pub has_other_sink: bool,
+    /// Why extra rows must stay. They count neither in `deletes` nor in `keys`.
+    pub withheld_deletes: Option<Unrepaired>,
     /// Whether the worker could lose its history while it waits for the repair.
     pub has_short_history: bool,
     /// Digests of the keys that can be written.
@@ -248,16 +308,26 @@ impl RepairPlan {
         use Unrepaired::*;
         let recurs = !self.keys.is_disjoint(&last.repaired_keys);
         let was_ineffective = last.unrepaired == Some(Ineffective);
+        // A key that the target never lists must not block the repair of other rows for good.
+        let was_unlisted = last.unrepaired == Some(NotListed);
+        let has_new_keys = self.keys.len() as u64 > last.missing.saturating_add(self.deletes);
+        // The usual advice in these cases is a command that would delete the extra rows.
+        let writes_nothing = self.is_truncated || !self.is_enabled || self.keys.is_empty();
         let reasons = [
             (self.lacks_key, NoKey),
             (self.has_other_sink, OtherSink),
+            (
+                writes_nothing && self.withheld_deletes.is_some(),
+                self.withheld_deletes.unwrap_or(OtherRows),
+            ),
             (self.is_truncated, TooManyRows),
             (!self.is_enabled, Disabled),
             (
                 self.keys.is_empty() || (recurs && was_ineffective),
                 Ineffective,
             ),
-            (recurs, Recurring),
+            (recurs && was_unlisted && !has_new_keys, NotListed),
+            (recurs && !was_unlisted, Recurring),
             (self.deletes_referenced, Referenced),
             (self.deletes > self.max_deletes, TooManyDeletes),
             (self.has_short_history, ShortHistory),

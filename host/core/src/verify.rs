@@ -14,6 +14,7 @@ mod expiry;
 mod form;
 mod geometry;
 mod normalize;
+mod notes;
 mod page;
 mod rejections;
 #[cfg(test)]
@@ -25,6 +26,8 @@ use std::collections::{HashMap, HashSet};
 #[doc(hidden)]
 pub use expiry::Expiry;
 pub use form::{Form, Row, count};
+#[doc(hidden)]
+pub use notes::Notes;
 pub use page::PageError;
 #[doc(hidden)]
 pub use rejections::Rejections;
@@ -59,6 +62,8 @@ struct Known {
     is_expired: bool,
     /// Rows of the target.
     found: u64,
+    /// How many of those have values that the view had.
+    matching: u64,
     /// The values of one that the view never had.
     wrong: Option<Box<[u8]>>,
 }
@@ -171,7 +176,9 @@ impl Comparison {
             None => self.keys.entry(row.key.clone()).or_default(),
         };
         known.found += 1;
-        if !known.had(&row.rest) {
+        if known.had(&row.rest) {
+            known.matching += 1;
+        } else {
             known.wrong = Some(row.rest.as_slice().into());
         }
     }
@@ -182,6 +189,25 @@ impl Comparison {
         for known in self.keys.values_mut() {
             (known.least, known.most) = (known.least.min(1), known.most.min(1));
         }
+    }
+
+    /// Leaves out the rows of other writers, and returns their number. Call it after the last row.
+    #[doc(hidden)]
+    pub fn remove_other_rows(&mut self, rejections: &Rejections) -> u64 {
+        let mut removed = 0;
+        for (key, known) in &mut self.keys {
+            // The sink's own row stays if the target has rejected its delete.
+            if known.most == 0 && rejections.explain(key, known) {
+                continue;
+            }
+            // A target with ids of its own can have another writer's row with the same key.
+            let own = known.matching.max(known.least).min(known.found);
+            if own == known.matching {
+                known.wrong = None;
+            }
+            removed += std::mem::replace(&mut known.found, own) - own;
+        }
+        removed
     }
 
     /// Allows the target to lack a key, because its row may have expired.

@@ -25,6 +25,7 @@ use streamed::{RowRequests, Streamed};
 mod acknowledged;
 mod paired;
 mod part;
+mod shared;
 mod streamed;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,10 @@ pub(crate) struct Prepare {
     pub(crate) memory: usize,
     /// Whether the sink gets [previous rows](pairing).
     pub(crate) pairs_rows: bool,
+    /// Whether other writers have rows in the target.
+    pub(crate) shares_target: bool,
+    /// Whether a batch has at most one change for each key.
+    pub(crate) is_netted: bool,
 }
 
 impl Prepare {
@@ -68,6 +73,7 @@ impl Prepare {
             placed
         };
         Ok(BatchReader {
+            snapshot_of: info.snapshot_of.clone(),
             info,
             parts: parts.into_iter().map(place).collect(),
             position: 0,
@@ -117,7 +123,7 @@ impl Prepare {
                 let is_last =
                     blocking(|| netting::last_changes(&segments, &view.key, self.memory, load))?;
                 let parts = segments.into_iter().zip(is_last);
-                let parts = parts.map(|(segment, is_last)| Part::filtered(segment, is_last));
+                let parts = parts.map(|(segment, is_last)| Part::of(segment).filtered(is_last));
                 netted.extend(parts.filter(|part| part.rows() > 0));
                 continue;
             }
@@ -211,6 +217,8 @@ struct Loaded {
 /// The rows of one write.
 pub struct BatchReader {
     info: BatchInfo,
+    /// The views that are whole, even if the sink gets them as ordinary changes.
+    snapshot_of: Vec<u32>,
     parts: Vec<Placed>,
     /// The next row to pull.
     position: u64,
@@ -244,12 +252,17 @@ impl BatchReader {
     ) {
         self.parts
             .retain(|placed| !(placed.part.is_streamed() && is_replaced(&placed.part.view())));
+        self.resync_of = resync_of;
+        self.renumber();
+    }
+
+    /// Updates the positions after parts were removed or reordered.
+    fn renumber(&mut self) {
         self.info.rows = 0;
         for placed in &mut self.parts {
             placed.first = self.info.rows;
             self.info.rows += placed.part.rows() as u64;
         }
-        self.resync_of = resync_of;
     }
 
     /// The part that an access needs and the row's index in it; `None` beyond the end.
@@ -392,7 +405,7 @@ impl BatchRows for BatchReader {
             && let Some(view) = self.views.get(chunk.view as usize)
         {
             let refused = Refused {
-                is_snapshot: self.info.snapshot_of.contains(&chunk.view),
+                is_snapshot: self.snapshot_of.contains(&chunk.view),
                 ..refused(view, &chunk, index, category, message)
             };
             let letters = &self.prepare.dead_letters;

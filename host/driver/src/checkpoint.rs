@@ -13,6 +13,7 @@
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::types::{Frontier, View};
 
 use crate::checkpoint_store::CheckpointStore;
@@ -156,6 +157,10 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
 
     fn state(&self) -> Option<Arc<dyn SinkState>> {
         self.state.clone()
+    }
+
+    async fn occupancy(&mut self, view: u32) -> Result<Occupancy, SinkError> {
+        self.sink.occupancy(view).await
     }
 
     async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {

@@ -73,6 +73,22 @@ impl Rows {
         &self.chunks
     }
 
+    /// Keeps the rows that `is_kept` selects in each chunk.
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&Chunk) -> Vec<bool>) {
+        for chunk in &mut self.chunks {
+            let (is_kept, mut kept) = (is_kept(chunk), chunk.empty_like());
+            if is_kept.contains(&false) {
+                (0..chunk.rows())
+                    .filter(|row| is_kept[*row])
+                    .for_each(|row| kept.push_from(chunk, row));
+                self.info.rows -= (chunk.rows() - kept.rows()) as u64;
+                *chunk = kept.into();
+            }
+        }
+        self.chunks.retain(|chunk| chunk.rows() > 0);
+        self.rewind();
+    }
+
     /// Presents the rows of one view as the events that they were.
     pub(crate) fn into_events(mut self, kind: EventKind) -> Self {
         let views = self.chunks.first().map(|chunk| chunk.view);

@@ -30,6 +30,8 @@ mod live;
 pub mod look_up;
 mod names;
 mod open;
+#[doc(hidden)]
+pub mod other_rows;
 mod progress;
 mod replay;
 mod retire;
@@ -77,4 +79,4 @@ pub use steer::standing_with_cause;
 pub use steer::{Standing, SteerFailure, standing, steer, steer_with};
 pub use verify::{Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify};
 #[doc(hidden)]
-pub use verify::{VerifyLimits, plan_ranges, verify_within};
+pub use verify::{VerifyLimits, overlapping_views, plan_ranges, verify_within};

@@ -2,6 +2,7 @@
 
 use mz_sink_core::admission;
 use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::other_rows;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::steer::{self, Operator, SteerError};
 use mz_sink_core::types::View;
@@ -32,8 +33,13 @@ pub async fn belongings(
     sink: &mut impl Retire,
     config: &SessionConfig,
 ) -> Result<Option<Belongings>, SessionError> {
-    let seen = see(source, &mut Writer::new(sink, None), config).await;
+    let mut writer = Writer::new(sink, None);
+    let seen = see(source, &mut writer, config).await;
     let found = match seen {
+        Ok(seen) if may_have_other_rows(&writer, &seen, config) => Ok(Some(Belongings {
+            things: Vec::new(),
+            has_checkpoint: seen.stored.is_some(),
+        })),
         Ok(seen) => match sink.belongings().await {
             Ok(things) => Ok(things.map(|things| Belongings {
                 things,
@@ -71,12 +77,13 @@ async fn attempt(
     sink: &mut impl Retire,
     config: &SessionConfig,
     operator: Operator,
-    keep_data: bool,
+    mut keep_data: bool,
 ) -> Result<bool, SteerFailure> {
     let writer = &mut Writer::new(sink, None).with_intent(Intent::Remove);
     let mut attempt = 1;
     let held = loop {
         let mut seen = see(source, writer, config).await?;
+        keep_data |= may_have_other_rows(writer, &seen, config);
         if let Some(found) = seen.checkpoint(config) {
             omit_new_columns(writer, &found, &seen.views).await?;
             if let Err(error) = admission::admit_removal(&found, &writer.policy())
@@ -99,6 +106,22 @@ async fn attempt(
     };
     let retired = writer.retire(&held, keep_data).await;
     Ok(retired.map_err(|error| SessionError::of_sink("retire", error))?)
+}
+
+/// Whether the target of a leased sink is shared, or is one that no worker has claimed, as after a refused
+/// first snapshot.
+fn may_have_other_rows(
+    writer: &Writer<'_, impl Retire>,
+    seen: &Seen,
+    config: &SessionConfig,
+) -> bool {
+    let (policy, stored) = (writer.policy(), seen.stored.as_deref());
+    policy.shares_target()
+        || seen
+            .checkpoint(config)
+            .as_ref()
+            .is_some_and(other_rows::is_shared)
+        || !other_rows::views_to_check(&policy, &seen.views, stored, stored).is_empty()
 }
 
 /// Opens the sink again without the columns that were added since it has written, because its target does

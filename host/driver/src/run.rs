@@ -117,7 +117,9 @@ impl<B: RowBlock> Run<B> {
         let context = services.context(&spec, &progress);
         let pairs_rows = spec.declares(Keyword::PreviousRows);
         let ledger = services.ledger.take().filter(|_| spec.keeps_ledger());
-        let ledger = ledger.map(|ledger| Ledger::new(ledger, &config, pairs_rows, seed));
+        let policy = &spec.settings().schema;
+        let ledger =
+            ledger.map(|ledger| Ledger::new(ledger, &config, pairs_rows, seed).for_target(policy));
         let (requests, row_requests) = mpsc::unbounded_channel();
         let prepare = Prepare {
             requests,
@@ -125,6 +127,8 @@ impl<B: RowBlock> Run<B> {
             acknowledged: Acknowledged::default(),
             memory: config.memory_bytes,
             pairs_rows,
+            shares_target: policy.shares_target(),
+            is_netted: config.netted,
             dead_letters: Arc::new(Counted {
                 kept_by: options.dead_letters,
                 progress: progress.clone(),

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::types::{Frontier, View};
 
 use crate::state::SinkState;
@@ -39,6 +40,16 @@ pub trait Sink: Send + 'static {
     #[doc(hidden)]
     fn state(&self) -> Option<Arc<dyn SinkState>> {
         None
+    }
+
+    /// Whether the target has rows under the name of a view. Internal.
+    #[doc(hidden)]
+    fn occupancy(
+        &mut self,
+        view: u32,
+    ) -> impl Future<Output = Result<Occupancy, SinkError>> + Send {
+        let _ = view;
+        std::future::ready(Ok(Occupancy::Unknown { can_clear: true }))
     }
 
     /// Runs the sink's maintenance, if it has any.

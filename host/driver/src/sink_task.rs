@@ -15,6 +15,7 @@ use tracing::Instrument as _;
 
 use crate::batch::Prepare;
 use crate::ledger::Ledger;
+use crate::other_rows::check_snapshot;
 use crate::progress::Progress;
 use crate::sink::Sink;
 use crate::state::Intent;
@@ -199,7 +200,16 @@ pub(crate) fn spawn<S: Sink>(
                         prepare: &prepare,
                         report: &|prepared| report(Event::Ledger(prepared)),
                     };
-                    let written = writer.write(payload, batch.expected.as_deref(), &batch.next);
+                    let written = async {
+                        if !batch.info.snapshot_of.is_empty()
+                            && let Some(last) = progress.verification()
+                        {
+                            check_snapshot(&writer.policy(), &last, &batch, plan.as_ref())?;
+                        }
+                        writer
+                            .write(payload, batch.expected.as_deref(), &batch.next)
+                            .await
+                    };
                     let written = written.instrument(commit_span(&sink_id, &batch));
                     event(written.await, Event::Written)
                 }

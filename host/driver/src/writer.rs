@@ -8,23 +8,26 @@
 //!
 //! Workers and commands hold their sink only through a [`Writer`], which does not hand it out.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::{CatalogError, ObjectName};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::ledger::{self, BucketSums, Plan, Report, Status, SumRequest};
+use mz_sink_core::other_rows::Objection;
 use mz_sink_core::owner::{Claim, Claimed, Origin, Owner};
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::{SessionConfig, SessionError, Write};
 use mz_sink_core::types::{Envelope, Frontier, Guarantee, View};
 use tracing::Instrument as _;
+use tracing::field::display;
 
 use crate::batch::Prepare;
 use crate::command_rows::Rows;
 use crate::disk::blocking;
 use crate::ledger::{Ledger, check_checkpoint};
+use crate::other_rows::objections;
 use crate::sink::{Page, ReadBack, Retire, Sink};
 use crate::state::{Identity, Intent, Opening, SinkState};
 
@@ -90,6 +93,8 @@ pub(crate) struct Writer<'a, S> {
     identity: Option<Identity>,
     has_reserved_state: bool,
     has_adopted_state: bool,
+    /// Whether the target was checked for other rows since the sink was opened.
+    has_checked_target: bool,
 }
 
 impl<'a, S: Sink> Writer<'a, S> {
@@ -104,6 +109,7 @@ impl<'a, S: Sink> Writer<'a, S> {
             identity: None,
             has_reserved_state: false,
             has_adopted_state: false,
+            has_checked_target: false,
         }
     }
 
@@ -155,6 +161,7 @@ impl<'a, S: Sink> Writer<'a, S> {
     pub(crate) async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
         let stored = self.sink.open(views).await?;
         self.views = views.to_vec();
+        self.has_checked_target = false;
         Ok(stored)
     }
 
@@ -267,9 +274,11 @@ impl<'a, S: Sink> Writer<'a, S> {
         let status = self.inspect_ledger(&mut Some(stored.into())).await;
         match status.map_err(|error| error.during("checkpoint"))? {
             Some(Status::Valid { .. }) => {}
-            // Without its ledger, an event sink could not close the next gap. If the checkpoint has
+            // Without their ledger, these sinks could not close the next gap. If the checkpoint has
             // changed, the claim fails and is planned again.
-            Some(_) if config.guarantee == Guarantee::AtLeastOnce => {
+            Some(_)
+                if config.guarantee == Guarantee::AtLeastOnce || self.policy().shares_target() =>
+            {
                 if self
                     .checkpoint()
                     .await
@@ -294,6 +303,9 @@ impl<'a, S: Sink> Writer<'a, S> {
         expected: Option<&str>,
         next: &str,
     ) -> Result<(), WriteError> {
+        if self.intent == Intent::Run && !self.has_checked_target {
+            self.check_target(expected, next).await?;
+        }
         self.observe(expected).await?;
         let texts = (expected.map(str::to_owned), next.to_owned());
         match (payload, &mut self.ledger) {
@@ -313,6 +325,9 @@ impl<'a, S: Sink> Writer<'a, S> {
                 let spec = self.state.as_ref().map(|state| state.spec());
                 let is_unchecked = spec.is_some_and(SinkSpec::writes_before_commit)
                     && !self.sink.checks_checkpoint_first();
+                if let Some(ledger) = ledger {
+                    ledger.warn_of_unrecorded_snapshots(batch);
+                }
                 match ledger {
                     _ if batch.info.rows == 0 => {}
                     Some(ledger) => ledger.check_ownership(self.sink, expected).await?,
@@ -320,24 +335,58 @@ impl<'a, S: Sink> Writer<'a, S> {
                     None if is_unchecked => check_checkpoint(self.sink, expected).await?,
                     None => {}
                 }
-                let written = self
-                    .sink
-                    .write(Box::new(prepare.batch(batch)?), texts.0, texts.1);
+                let rows = prepare
+                    .batch(batch)?
+                    .for_target(|chunk| vec![true; chunk.rows()])?;
+                let written = self.sink.write(Box::new(rows), texts.0, texts.1);
                 written.instrument(tracing::info_span!("write")).await?;
             }
-            (Payload::Command(rows), ledger) => {
-                if let Some(ledger) = ledger {
-                    ledger
-                        .doubt(self.sink, expected, &self.views, rows.chunks())
-                        .await?;
-                }
+            (Payload::Command(rows), None) => self.sink.write(rows, texts.0, texts.1).await?,
+            (Payload::Command(mut rows), Some(ledger)) => {
+                ledger
+                    .doubt(self.sink, expected, &self.views, rows.chunks())
+                    .await?;
+                rows.retain(|chunk| ledger.deliverable(&self.views, chunk));
+                let (chunks, refused) = (rows.chunks().to_vec(), rows.refused());
                 self.sink.write(rows, texts.0, texts.1).await?;
+                let rejected = refused
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .keys()
+                    .copied()
+                    .collect();
+                ledger
+                    .track_replayed_puts(&self.views, &chunks, &rejected)
+                    .await;
             }
         }
         self.observe(Some(next)).await?;
         if let Some(ledger) = &mut self.ledger {
             ledger.restamp(self.sink, next).await;
         }
+        Ok(())
+    }
+
+    /// Precedes a worker's claim, so that a refused start leaves no checkpoint and displaces nobody.
+    async fn check_target(&mut self, stored: Option<&str>, claim: &str) -> Result<(), WriteError> {
+        let policy = self.policy();
+        let was_shared = self.ledger.as_ref().is_some_and(|ledger| ledger.was_shared);
+        if was_shared && policy.other_rows.is_none() {
+            return Err(SessionError::from(CatalogError::SharedTarget).into());
+        }
+        let sink_id = self
+            .identity
+            .as_ref()
+            .map(|identity| display(&identity.stamp.sink_id));
+        for objection in objections(self.sink, &policy, &self.views, stored, Some(claim)).await? {
+            match objection {
+                Objection::Warning(message) => tracing::warn!(message = message.logged(), sink_id),
+                Objection::Refusal(message) => {
+                    return Err(SessionError::OtherRows(message.into()).into());
+                }
+            }
+        }
+        self.has_checked_target = true;
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use futures::StreamExt as _;
 use mz_sink_core::session::FailedCall;
-use mz_sink_core::types::Guarantee;
+use mz_sink_core::types::{Envelope, Guarantee};
 
 use crate::declared;
 use crate::error::Unusable;
@@ -242,12 +242,9 @@ impl<T: Target> Arena<T> {
             };
             scenario.has_faults &= knows_conflicts.get() || !options.only.is_empty();
             let scenario = &scenario;
-            if scenario.changes_schema() && !self.target.schema_policy().sink_follows {
+            if let Some(sinks) = self.unmet_requirement(scenario) {
                 if chosen.is_any() && !options.only.is_empty() {
-                    let reason = format!(
-                        "{} is for sinks with \"mz:schema-changes\": true in their configuration schema",
-                        scenario.name
-                    );
+                    let reason = format!("{} is for {sinks}", scenario.name);
                     return Err(Unusable::Selection(reason).into());
                 }
                 continue;
@@ -276,6 +273,15 @@ impl<T: Target> Arena<T> {
             self.chosen(&scenario, &chosen, options, &mut add).await?;
         }
         Ok(())
+    }
+
+    /// The kind of sink that a scenario needs, if the sink under test is of another kind.
+    fn unmet_requirement(&self, scenario: &Scenario) -> Option<&'static str> {
+        if scenario.changes_schema() && !self.target.schema_policy().sink_follows {
+            return Some("sinks with \"mz:schema-changes\": true in their configuration schema");
+        }
+        let can_share = self.target.is_leased() && self.target.facts().envelope == Envelope::Upsert;
+        (scenario.is_shared && !can_share).then_some("leased sinks with a key")
     }
 
     /// What is selected of a scenario: first without a fault, and then with them.

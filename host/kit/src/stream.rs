@@ -87,6 +87,7 @@ impl Scenario {
             rule: &FREE_CHOICE,
             has_faults: true,
             may_reject: true,
+            is_shared: false,
             is_recorded: true,
             item_errors: Vec::new(),
             views: vec![reading.view],

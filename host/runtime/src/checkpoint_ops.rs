@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use mz_sink_core::admission;
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
+use mz_sink_core::other_rows;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::steer::{self, Operator, SteerError, accept_changes};
 use mz_sink_core::types::{Envelope, Guarantee};
@@ -29,8 +30,15 @@ pub async fn request_snapshot(
     // Errors advise this command also if the first snapshot has failed, and then it has nothing to write.
     let is_pending = AtomicBool::new(false);
     let asked = update(deployment, |stored, configured| {
-        let found = parse(deployment, stored)?;
-        let requested = accept_changes(&found, &configured, views, operator());
+        let mut found = parse(deployment, stored)?;
+        let ends_sharing = views.is_empty() && other_rows::accept_replace(&mut found, &policy);
+        other_rows::admit(&found, &policy)?;
+        let requested = match accept_changes(&found, &configured, views, operator()) {
+            Err(SteerError::NothingCommitted) if ends_sharing => {
+                Ok(admission::reclaim(found, operator()))
+            }
+            requested => requested,
+        };
         let is_known = |name: &String| configured.iter().any(|view| view.name == *name);
         let is_uncommitted = matches!(requested, Err(SteerError::NothingCommitted));
         is_pending.store(
@@ -154,9 +162,13 @@ pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
             "This sink sends events: it resends every current row, but sends no deletes for rows \
              deleted since the last commit."
         }
+        _ if deployment.shares_target() => {
+            "The target is shared: the sink writes every row again, and deletes only those of its own \
+             rows that have left the view."
+        }
         _ if crate::checkpoints::is_leased(&deployment.inspection) => {
             "Its rows replace those in the target, which can be incomplete until the snapshot \
-             finishes."
+             finishes. If the sink has `clear`, this also deletes the rows of other writers."
         }
         _ => "Its rows replace those in the target, which remain until the snapshot finishes.",
     }

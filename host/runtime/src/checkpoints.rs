@@ -5,18 +5,35 @@ use std::sync::Arc;
 use mz_sink_checkpoints::{Checkpoints, FileCheckpoint, PostgresCheckpoint};
 use mz_sink_config::{CheckpointStore, Config};
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::types::Guarantee;
+use mz_sink_core::other_rows::{self, OtherRows};
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::{Checkpointed, Keeper, LeaseTerms};
 use mz_sink_sandbox::Inspection;
 
 use crate::failure::Failure;
-use crate::load;
+use crate::{load, previous_rows};
 
 /// Whether a sink relies on the host's lease, because its target has no compare-and-set.
 pub fn is_leased(inspection: &Inspection) -> bool {
     let schema = serde_json::from_str::<serde_json::Value>(&inspection.config_schema);
     inspection.guarantee == Guarantee::Convergent
         && schema.is_ok_and(|schema| schema["mz:leased"] == true)
+}
+
+/// Refuses `target.other_rows` where it would protect nothing.
+pub(crate) fn check_other_rows(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
+    let problem = match config.source_settings().schema.other_rows {
+        Some(_) if !is_leased(inspection) => {
+            "applies only to leased sinks, and this sink is not leased; remove it"
+        }
+        Some(OtherRows::Keep)
+            if previous_rows::envelope(config, inspection) != Envelope::Upsert =>
+        {
+            "\"keep\" needs a key to recognise the sink's rows; use the upsert envelope"
+        }
+        _ => return Ok(()),
+    };
+    Err(config.wrong(other_rows::SETTING, problem).into())
 }
 
 /// Joins a sink and its checkpoint, which either the sink or the host stores.

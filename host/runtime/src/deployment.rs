@@ -8,6 +8,7 @@ use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::admission;
 use mz_sink_core::catalog::IdentityPolicy;
 use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::recovery::{Keyword, SinkSpec};
 use mz_sink_core::retry::RetryPolicy;
 use mz_sink_core::session::{OnFailure, OnKeyViolation, SessionConfig, SourcePolicy, ViewConfig};
@@ -69,6 +70,7 @@ impl Deployment {
     /// When the password cannot be used, or the source cannot provide the previous rows that the sink asks for.
     pub fn with((component, inspection): LoadedComponent, config: Config) -> Result<Self, Failure> {
         previous_rows::check(&config, &inspection)?;
+        checkpoints::check_other_rows(&config, &inspection)?;
         let connect = connect_options(&config)?;
         Ok(Self {
             config,
@@ -184,6 +186,18 @@ impl Deployment {
         previous_rows::pairs_rows(&self.config, &self.inspection)
     }
 
+    /// `target.other_rows`. Internal.
+    #[doc(hidden)]
+    pub fn other_rows(&self) -> Option<OtherRows> {
+        self.config.source_settings().schema.other_rows
+    }
+
+    /// Whether the target has rows of other writers, which must stay. Internal.
+    #[doc(hidden)]
+    pub fn shares_target(&self) -> bool {
+        self.other_rows() == Some(OtherRows::Keep)
+    }
+
     pub(crate) fn can_read_back(&self) -> bool {
         self.component.has_read_back()
     }
@@ -222,7 +236,11 @@ pub async fn load_component(
 
 /// Which changes of views and settings a component follows with this configuration.
 pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
-    let on_change = config.source_settings().schema.on_change;
+    let SchemaPolicy {
+        on_change,
+        other_rows,
+        ..
+    } = config.source_settings().schema;
     let mut policy = SchemaPolicy::declared(on_change, &inspection.config_schema, &config.sink);
     let is_leased = checkpoints::is_leased(inspection);
     admission::bind_component(
@@ -233,6 +251,7 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
     );
     if is_leased {
         policy.settings.bind_to_target(config.target_addresses());
+        policy.other_rows = other_rows;
     }
     // An update has the idempotency key of its addition, so a repeat must not change its form.
     if previous_rows::pairs_rows(config, inspection) {

@@ -1,10 +1,20 @@
 //! A component in the sandbox as the driver's sink.
 
 use mz_sink_core::batch::{BatchRows, SinkError};
+use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::types::{Frontier, View};
 use mz_sink_driver::{Page, ReadBack, Retire};
 use mz_sink_http::HttpClient;
 use mz_sink_sandbox::PluginSink;
+
+/// The size of the pages that show whether a target is empty.
+const PROBE_ROWS: u32 = 100;
+
+/// A `list` that filters can return empty pages. After this many, the target counts as occupied.
+const MAX_EMPTY_PAGES: usize = 1000;
+
+/// The SDKs' codes for the status 404, which a collection may have before the first write.
+const NOT_FOUND: [&str; 2] = ["http-404", "status-404"];
 
 /// A component in the sandbox.
 pub struct Sandboxed(pub PluginSink);
@@ -34,6 +44,34 @@ impl mz_sink_driver::Sink for Sandboxed {
         next: String,
     ) -> Result<(), SinkError> {
         self.0.write(rows, expected, next).await
+    }
+
+    async fn occupancy(&mut self, view: u32) -> Result<Occupancy, SinkError> {
+        let mut after = None;
+        for _ in 0..MAX_EMPTY_PAGES {
+            let page = match self.rows(view, after, PROBE_ROWS).await {
+                Ok(Some(page)) => page,
+                Ok(None) => {
+                    let can_clear = self
+                        .belongings()
+                        .await?
+                        .is_some_and(|found| !found.is_empty());
+                    return Ok(Occupancy::Unknown { can_clear });
+                }
+                Err(SinkError::Permanent(failure)) if NOT_FOUND.contains(&&*failure.code) => {
+                    return Ok(Occupancy::Empty);
+                }
+                Err(error) => return Err(error),
+            };
+            if mz_sink_core::verify::count(&page.rows) != Ok(0) {
+                break;
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(Occupancy::Empty);
+            }
+        }
+        Ok(Occupancy::HasRows)
     }
 
     async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {

@@ -15,6 +15,7 @@ mod grants;
 mod key_flag;
 mod missing;
 mod names;
+mod other_rows;
 mod overrides;
 mod request;
 mod source;

@@ -1,34 +1,38 @@
 //! Compares a deployed sink's target with its views, and repairs rows that differ.
 
 mod cycle;
+mod pacing;
+mod repair;
 mod schedule;
+mod settle;
 mod spawned;
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
+use mz_sink_config::Config;
 use mz_sink_core::classify::ErrorClass;
-use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::message::{command, short_command};
-use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::session::{KeyCheck, OnKeyViolation, SessionError};
 use mz_sink_core::types::Guarantee;
-use mz_sink_core::verify::Fault;
-use mz_sink_driver::{
-    DeadLetters, ReplayOptions, Verified, VerifyFailure, VerifyLimits, VerifyOptions,
-    VerifyProgress,
-};
+use mz_sink_core::verification::MAX_REPAIRS;
+use mz_sink_driver::{Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress};
 
-use crate::dead_letters::WorkerDeadLetters;
-use crate::{Deployment, Failure, dead_letters, random_seed};
+use crate::{Deployment, Failure, checkpoints, dead_letters};
+use pacing::ReadPacer;
+pub use repair::{Repaired, repair, rows_to_repair};
 #[doc(hidden)]
 pub use schedule::commented_settings;
 pub(crate) use schedule::{Verifier, checks_at_start, is_enabled};
+use settle::{is_right, lasting_differences, settle_time};
 use spawned::SpawnedReadBack;
 
 /// Stands for [`VerifyFailure::TooLarge`], which only the check at startup can get. It is never shown.
 const TOO_LARGE: &str = "too-large";
+
+/// The bounds of the memory for rows, which is otherwise `buffer.memory`.
+const MEMORY: (u64, u64) = (1 << 20, 128 << 20);
 
 /// What to compare.
 pub struct VerifyRequest {
@@ -42,6 +46,18 @@ pub struct VerifyRequest {
     pub max_differences: usize,
 }
 
+impl VerifyRequest {
+    fn of_all_keys(config: &Config) -> Self {
+        Self {
+            view: None,
+            sample: 1.0,
+            memory_bytes: config.buffer.memory.clamp(MEMORY.0, MEMORY.1) as usize,
+            // One extra difference shows that the list is truncated.
+            max_differences: MAX_REPAIRS + 1,
+        }
+    }
+}
+
 /// Compares the target with its views. A complete match clears a worker's stored alert.
 ///
 /// # Errors
@@ -52,9 +68,9 @@ pub async fn compare(
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, Failure> {
     let is_complete = request.view.is_none() && request.sample >= 1.0;
-    let verified = boxed(deployment, request, VerifyLimits::default(), progress).await?;
+    let verified = compare_settled(deployment, &request, progress, is_right).await?;
     if is_complete
-        && verified.iter().all(|view| view.counts.is_right())
+        && is_right(&verified)
         && let Err(error) = deployment.state()?.clear_verification_alert()
     {
         tracing::warn!("the result of the last verification could not be removed: {error}");
@@ -62,30 +78,65 @@ pub async fn compare(
     Ok(verified)
 }
 
+/// Compares for a command, which repeats the comparison only if the target may lag.
+async fn compare_settled(
+    deployment: &Deployment,
+    request: &VerifyRequest,
+    progress: &VerifyProgress,
+    is_final: fn(&[Verified]) -> bool,
+) -> Result<Vec<Verified>, Failure> {
+    let time = settle_time(&deployment.config, &deployment.inspection);
+    let pacer = Arc::new(ReadPacer::new(Arc::default()));
+    let compare = || {
+        boxed(
+            deployment,
+            request,
+            VerifyLimits::default(),
+            pacer.clone(),
+            progress,
+        )
+    };
+    let first = compare().await?;
+    // Two samples have few keys in common.
+    if time.is_zero() || request.sample < 1.0 {
+        return Ok(first);
+    }
+    let again = || {
+        progress.of_views.store(0, Relaxed);
+        progress.of_targets.store(0, Relaxed);
+        compare()
+    };
+    lasting_differences(first, (time, request.max_differences), again, is_final).await
+}
+
 /// Keeps the data path in this crate. An `async fn` is compiled in its callers, which are optimised for size.
 #[inline(never)]
 fn boxed<'a>(
     deployment: &'a Deployment,
-    request: VerifyRequest,
+    request: &'a VerifyRequest,
     limits: VerifyLimits,
+    pacer: Arc<ReadPacer>,
     progress: &'a VerifyProgress,
 ) -> Pin<Box<dyn Future<Output = Result<Vec<Verified>, Failure>> + Send + 'a>> {
-    Box::pin(compare_views(deployment, request, limits, progress))
+    Box::pin(compare_views(deployment, request, limits, pacer, progress))
 }
 
 async fn compare_views(
     deployment: &Deployment,
-    request: VerifyRequest,
+    request: &VerifyRequest,
     mut limits: VerifyLimits,
+    pacer: Arc<ReadPacer>,
     progress: &VerifyProgress,
 ) -> Result<Vec<Verified>, Failure> {
     limits.keeps_duplicated_keys = keeps_duplicated_keys(deployment);
+    limits.is_leased = checkpoints::is_leased(&deployment.inspection);
+    limits.shares_target = deployment.shares_target();
     let config = &deployment.config;
     // The callback below cannot report an unreadable file.
     dead_letters::list(config)?;
     let state = deployment.state()?;
     let options = VerifyOptions {
-        view: request.view,
+        view: request.view.clone(),
         sample: request.sample,
         memory: request.memory_bytes,
         folder: config.buffer.dir.clone().unwrap_or_else(std::env::temp_dir),
@@ -100,7 +151,7 @@ async fn compare_views(
     };
     let (mut source, mut side) = (deployment.source(), deployment.source());
     let (mut sink, session) = (
-        SpawnedReadBack::new(deployment.sink()?),
+        SpawnedReadBack::new(deployment.sink()?, pacer),
         deployment.session(),
     );
     mz_sink_driver::verify_within(
@@ -133,88 +184,6 @@ fn in_order(mut verified: Vec<Verified>) -> Vec<Verified> {
             .sort_by(|a, b| (a.fault, &a.key).cmp(&(b.fault, &b.key)));
     }
     verified
-}
-
-/// The rows that differ, as dead letters for [`repair`].
-///
-/// # Errors
-/// When a view has no key.
-pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>, Failure> {
-    if verified.iter().any(|view| !view.form.has_key()) {
-        let problem = "rows without a key cannot be repaired individually";
-        return Err(Failure::failed("different", problem)
-            .advise_with("use {} to rewrite all rows", [short_command("resnapshot")]));
-    }
-    let of_view = |view: &Verified| {
-        let wrong = view.differences.iter().filter_map(|difference| {
-            let key = view.form.key(&difference.key).into_iter();
-            let key = key.map(|(name, text)| (name.to_owned(), text.map(str::to_owned)));
-            let mut entry = wrong_row(sink_id, &view.view, key.collect())?;
-            if difference.fault != Fault::Extra {
-                // This lets the replay find the exact key in the view.
-                entry.change.op = "put".into();
-            }
-            Some(entry)
-        });
-        wrong.collect::<Vec<_>>()
-    };
-    Ok(verified.iter().flat_map(of_view).collect())
-}
-
-/// The outcome of [`repair`].
-pub struct Repaired {
-    /// The number of rows written.
-    pub written: usize,
-    /// The number of rows not written, by reason.
-    pub left: BTreeMap<String, usize>,
-}
-
-/// Writes rows as the views have them at the committed frontier.
-///
-/// # Errors
-/// When they cannot be read or written.
-pub async fn repair(
-    deployment: &Deployment,
-    wrong: Vec<Entry>,
-    dry_run: bool,
-) -> Result<Repaired, Failure> {
-    let mut options = ReplayOptions::default();
-    options.is_rehearsal = dry_run;
-    let replayed = write_rows(deployment, wrong, options).await?;
-    let mut left = BTreeMap::new();
-    for (view, entry) in dead_letters::replayed_entries(&replayed) {
-        if let Some(why) = view.stays(entry) {
-            *left.entry(why.to_string()).or_insert(0) += 1;
-        }
-    }
-    let written: usize = replayed.iter().map(Replayed::rows_written).sum();
-    Ok(Repaired { written, left })
-}
-
-async fn write_rows(
-    deployment: &Deployment,
-    wrong: Vec<Entry>,
-    mut options: ReplayOptions,
-) -> Result<Vec<Replayed>, Failure> {
-    options.writes_first_rows = keeps_duplicated_keys(deployment);
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-    let (session, seed) = (deployment.session(), random_seed());
-    let letters: Option<Arc<dyn DeadLetters>> = if options.is_rehearsal {
-        None
-    } else {
-        let state = deployment.state()?.clone();
-        Some(Arc::new(WorkerDeadLetters::new(&deployment.config, state)?))
-    };
-    let replayed = mz_sink_driver::replay_keeping(
-        &mut source,
-        &mut sink,
-        &session,
-        seed,
-        wrong,
-        options,
-        letters,
-    );
-    replayed.await.map_err(dead_letters::replay_failure)
 }
 
 /// Converts an error of reading a target or its views.

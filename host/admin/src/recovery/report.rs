@@ -32,6 +32,12 @@ pub struct ViewReport {
     /// Whether the target keeps older rows for some of these, which cannot be compared.
     #[serde(default)]
     pub has_older_rows: bool,
+    /// The number of rows that other writers have in a shared target. They are no differences.
+    #[serde(default)]
+    pub other_rows: u64,
+    /// Whether the target may ignore a repair until the view's next refresh.
+    #[serde(default)]
+    pub awaits_refresh: bool,
     /// The columns that the target does not return exactly.
     pub not_compared: Vec<String>,
     /// The first differing rows.
@@ -82,6 +88,8 @@ impl ViewReport {
             different: counts.different,
             rejected: counts.rejected,
             has_older_rows: form.has_older_rows(),
+            other_rows: form.notes.other_rows,
+            awaits_refresh: form.notes.awaits_refresh,
             not_compared: form.left_out().iter().map(ToString::to_string).collect(),
             differences: differences
                 .map(|difference| RowDifference::new(form, difference, with_values))

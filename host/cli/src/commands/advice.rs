@@ -32,7 +32,7 @@ const SELECTING: [&str; 9] = [
 
 const FILES: [&str; 3] = ["config", "config_dir", "sink"];
 const ENDPOINTS: [&str; 5] = ["from", "query", "name", "to", "key"];
-const OVERRIDES: [&str; 4] = ["set", "secret", "allow", "sink_id"];
+const OVERRIDES: [&str; 5] = ["set", "secret", "allow", "sink_id", "other_rows"];
 
 /// The command that is running, and its arguments.
 pub struct Invocation<'a> {

@@ -94,6 +94,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 
     // The check below reports why it cannot be loaded.
     let deployment = block_on(Deployment::load(&sink, derived.config.clone(), None));
+    if let Ok(deployment) = &deployment {
+        block_on(derived.protect_other_rows(deployment))?;
+    }
     let comments = deployment.map_or("", |it| verify::commented_settings(&it));
     let text = scaffold::header(&sink) + &derived.document.text() + comments;
     let file = if arguments.force {

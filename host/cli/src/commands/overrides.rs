@@ -31,6 +31,9 @@ pub struct OverrideArguments {
     /// Deliver arrays, jsonb, times and bytea as typed JSON. Sets source.typed_values.
     #[arg(long)]
     typed_values: bool,
+    /// What a leased sink does with rows that it has not written. Sets target.other_rows.
+    #[arg(long, value_name = "POLICY", value_parser = ["refuse", "keep", "replace"])]
+    other_rows: Option<String>,
 }
 
 impl OverrideArguments {
@@ -41,6 +44,7 @@ impl OverrideArguments {
             && self.allow.is_empty()
             && self.sink_id.is_none()
             && !self.typed_values
+            && self.other_rows.is_none()
     }
 
     /// The flags that can select another sink, in a fixed order.
@@ -65,6 +69,11 @@ impl OverrideArguments {
     pub fn parse(&self) -> Result<Overrides, Failure> {
         let mut set = self.set.clone();
         set.extend(self.typed_values.then(|| "source.typed_values=true".into()));
+        set.extend(
+            self.other_rows
+                .iter()
+                .map(|value| format!("target.other_rows={value}")),
+        );
         Overrides::parse(self.sink_id.as_deref(), &set, &self.secret, &self.allow)
     }
 

@@ -12,6 +12,7 @@ use clap::Args;
 use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressStyle};
 use mz_sink_admin::recovery::{Command, VerifyOptions, ViewReport};
 use mz_sink_core::message::{command_with, short_command};
+use mz_sink_core::verification::Unrepaired;
 use mz_sink_driver::VerifyProgress;
 use mz_sink_runtime::Failure;
 
@@ -121,8 +122,15 @@ async fn verify_and_repair(target: &mut Target, arguments: &Arguments) -> Result
         });
     }
     print(&views, arguments)?;
-    let failure = Failure::failed("different", "the target still differs from its view")
-        .advise_with("use {} to rewrite all rows", [short_command("resnapshot")]);
+    let failure = Failure::failed("different", "the target still differs from its view");
+    let failure = if views
+        .iter()
+        .all(|view| view.is_right || view.awaits_refresh)
+    {
+        failure.map_message(|message| Unrepaired::AwaitsRefresh.advise(message))
+    } else {
+        failure.advise_with("use {} to rewrite all rows", [short_command("resnapshot")])
+    };
     Err(target.advise(failure))
 }
 

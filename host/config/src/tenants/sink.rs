@@ -26,6 +26,7 @@ use crate::json_schema::AnyTable;
 use crate::ledger::LedgerStore;
 use crate::signing::SigningSection;
 use crate::source::{Source, SourceSection};
+use crate::target::TargetSection;
 use crate::{ComponentPlace, Config, HttpRate, Image, VerifySettings, parse, registry};
 
 /// A setting that tenants may not make. It is named here so that the error says who may.
@@ -62,6 +63,8 @@ pub(super) struct SinkFile {
     retry: Retry,
     #[serde(default)]
     verify: VerifySettings,
+    #[serde(default)]
+    target: TargetSection,
     /// The settings of the component. `mz-wasm-sink inspect` lists them.
     #[serde(default)]
     #[schemars(with = "AnyTable")]
@@ -256,6 +259,7 @@ impl SinkFile {
             },
             retry: self.retry,
             verify: self.verify,
+            target: self.target,
             dead_letter: DeadLetterSection {
                 path: letters.is_none().then(|| folder.join("dead-letters.jsonl")),
                 store: letters,

@@ -218,6 +218,9 @@ pub enum CatalogError {
     /// The names in an unchanged query resolve to other objects, whose full names these are.
     #[doc(hidden)]
     OtherInputs(String),
+    /// The checkpoint records that the target is shared, and the configuration does not.
+    #[doc(hidden)]
+    SharedTarget,
     /// The checkpoint was written from another Materialize environment.
     #[doc(hidden)]
     OtherEnvironment {

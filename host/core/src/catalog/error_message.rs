@@ -293,6 +293,18 @@ impl CatalogError {
                 "to continue from its current contents, run {}",
                 [resnapshot()],
             ),
+            Self::SharedTarget => Message::new(
+                "the sink's state records that other writers share this target, but the configuration \
+                 does not say so; nothing was changed",
+            )
+            .advise_with(
+                "Set {}. To delete their rows instead, set {} and confirm that with {} for all views",
+                [
+                    assign("target.other_rows", "\"keep\""),
+                    assign("target.other_rows", "\"replace\""),
+                    resnapshot(),
+                ],
+            ),
             Self::OtherInputs(inputs) => Message::with(
                 "{} is unchanged, but it now reads {}, and the target was written from objects with \
                  other names; nothing was changed",

@@ -12,6 +12,7 @@ use serde_json::json;
 use super::binding::Binding;
 use super::component::Component;
 use super::settings::{Digests, FULL_NAME, StoredSettings, changed, digest};
+use super::target::ClaimedTarget;
 use crate::catalog::CatalogError;
 use crate::owner::Owner;
 use crate::typed;
@@ -62,6 +63,9 @@ pub(crate) struct Annotations {
     /// rows and cannot be read back. After a crash they are still stored, and must not be added again.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) replayed: BTreeMap<String, (Timestamp, Timestamp)>,
+    /// The target of a leased sink. Older releases record none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) target: Option<ClaimedTarget>,
     /// The last gap, for `status`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<Gap>,

@@ -29,6 +29,8 @@ pub struct StoredSettings {
     /// The numeric settings of a leased sink that declares no paths. Each may be the id of a table or
     /// mere tuning, so a change is reported but not refused.
     pub(super) numbers: Option<Digests>,
+    /// For a leased sink, a digest of all its settings and connections, any of which may locate its target.
+    pub(crate) target: Option<String>,
     /// The component that interprets them.
     pub(crate) component: Option<Component>,
 }
@@ -58,6 +60,7 @@ impl StoredSettings {
             values: values.into(),
             bound: Digests::new(),
             numbers: None,
+            target: None,
             component: None,
         }
     }
@@ -67,6 +70,7 @@ impl StoredSettings {
     /// setting. Internal.
     #[doc(hidden)]
     pub fn bind_to_target(&mut self, connections: BTreeMap<String, String>) {
+        self.target = Some(digest(&json!([connections, self.values])));
         // Without a declaration, any string may be the name of an index, a bucket or a prefix.
         let is_declared = !self.paths.is_empty();
         let mut target: Map<_, _> = connections

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::page::Corrupt;
 use super::rows::Layout;
@@ -79,6 +80,30 @@ impl Table {
     }
 }
 
+/// A few ledger keys, stored as their hashes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeySet(BTreeSet<u64>);
+
+impl KeySet {
+    /// Every batch rewrites the manifest, so it must stay small.
+    const MAX_KEYS: usize = 20_000;
+
+    /// Whether it has this key.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.0.contains(&xxh3_64(key))
+    }
+
+    /// Returns false if the set is full.
+    pub fn insert(&mut self, key: &[u8]) -> bool {
+        self.contains(key) || (self.0.len() < Self::MAX_KEYS && self.0.insert(xxh3_64(key)))
+    }
+
+    /// Removes a key, if it is there.
+    pub fn remove(&mut self, key: &[u8]) {
+        self.0.remove(&xxh3_64(key));
+    }
+}
+
 /// Lists the pages of a ledger, and the checkpoints that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -101,6 +126,19 @@ pub struct Manifest {
     /// space is needed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub removed: BTreeSet<String>,
+    /// For a leased sink, the target to which the keys of each view were put.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub targets: BTreeMap<String, String>,
+    /// Whether other writers have rows in the target. This outlasts the loss of the checkpoint.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
+    /// By view, the keys for which a shared target has rejected every put.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub never_put: BTreeMap<String, KeySet>,
+    /// Whether every key is known to come from a view. Up to release 0.1.5, a repair also recorded the
+    /// keys that it deleted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_only_own_keys: bool,
 }
 
 impl Manifest {
@@ -115,6 +153,10 @@ impl Manifest {
             next_page: 0,
             tables: BTreeMap::new(),
             removed: BTreeSet::new(),
+            targets: BTreeMap::new(),
+            has_only_own_keys: false,
+            is_shared: false,
+            never_put: BTreeMap::new(),
         }
     }
 

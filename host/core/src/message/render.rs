@@ -60,7 +60,15 @@ pub(super) const COMMANDS: [(&str, bool, bool); 20] = [
 ];
 
 /// The sections of a tenant's sink file. The operator sets the others.
-const TENANT_SECTIONS: [&str; 6] = ["commit", "component", "retry", "sink", "source", "verify"];
+const TENANT_SECTIONS: [&str; 7] = [
+    "commit",
+    "component",
+    "retry",
+    "sink",
+    "source",
+    "target",
+    "verify",
+];
 
 /// The settings that have a flag of their own, or a name in the library.
 const ALIASES: [(&str, Option<&str>, Option<&str>); 9] = [

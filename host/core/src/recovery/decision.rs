@@ -78,6 +78,8 @@ pub fn decide(spec: &SinkSpec, situation: Situation) -> Recovery {
         LedgerState::Valid if keeps_ledger && (events || situation.timing == Timing::Past) => {
             Resync
         }
+        // In a shared target, a snapshot without the ledger would leave deleted rows behind.
+        LedgerState::Invalid if spec.settings.schema.shares_target() => configured,
         _ if !events => Snapshot,
         LedgerState::Incomparable if keeps_ledger => Stop,
         // A snapshot repeats every event and loses the deletes, so the operator has to choose it.

@@ -104,6 +104,9 @@ impl SinkSpec {
         // Events that were lost with a checkpoint may have been consumed already.
         keywords.retain(|it| *it != Keyword::Volatile || !sends_events);
         let strategy = match settings.resync {
+            // Only the ledger knows which rows of a shared target the sink may delete.
+            Resync::Never if settings.schema.shares_target() => Strategy::ResyncChanges,
+            Resync::Auto if settings.schema.shares_target() => Strategy::Resync,
             // Its rows are replaced atomically, so a snapshot is as good as a resync.
             Resync::Auto if guarantee == Guarantee::Transactional => Strategy::Snapshot,
             // A cache can lose rows at any time, which only a snapshot restores.

@@ -144,6 +144,9 @@ pub enum SessionError {
     /// The store of dead letters cannot be used, and a retry would not help.
     #[doc(hidden)]
     DeadLetterStore(String),
+    /// A first snapshot could delete the rows of other writers.
+    #[doc(hidden)]
+    OtherRows(Box<crate::message::Message>),
     /// The driver broke the rules of this crate.
     Unexpected {
         /// What came.
@@ -192,6 +195,7 @@ impl SessionError {
                 | CatalogError::OtherViews { .. }
                 | CatalogError::OtherInputs(_)
                 | CatalogError::SameName(_) => "configuration-changed",
+                CatalogError::SharedTarget => "other-rows",
                 CatalogError::OtherEnvironment { .. } => "environment-changed",
                 CatalogError::OwnTimeline(_) => "own-timeline",
                 CatalogError::Over { .. } => "up-to-passed",
@@ -212,6 +216,7 @@ impl SessionError {
             Self::NoLedger { .. } => "history-lost",
             Self::Ledger(_) => "ledger",
             Self::ForeignState(_) => "foreign-state",
+            Self::OtherRows(_) => "other-rows",
             Self::ReceiverOverridden(_) => "receiver-changed",
             Self::CheckpointWentBack { .. } => "checkpoint-went-back",
             Self::Fenced { .. } => "fenced",

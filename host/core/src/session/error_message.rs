@@ -228,6 +228,7 @@ impl SessionError {
                     ],
                 )
             }
+            Self::OtherRows(message) => Message::clone(message),
             Self::CheckpointMissing => Message::new(
                 "this sink has no checkpoint, but its ledger shows that it has sent events before. \
                  Starting from scratch would repeat every row and miss the deletes",

@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 
 use super::expiry::{EXPIRY, Expiry};
 use super::normalize::{Normalization, float_array};
+use super::notes::Notes;
 use super::page::{self, PageError, PageRow};
 use super::typed;
 use crate::chunk::{Chunk, ColumnData, Value};
@@ -48,7 +49,9 @@ pub struct Form {
     key: usize,
     has_key: bool,
     left_out: Vec<String>,
-    has_older_rows: bool,
+    /// Set after a comparison. Internal.
+    #[doc(hidden)]
+    pub notes: Notes,
     /// By the name of the column.
     normalizations: BTreeMap<String, Vec<Normalization>>,
     expiry: Option<Expiry>,
@@ -76,9 +79,22 @@ impl Form {
         values: ValueForm,
         page: &str,
     ) -> Result<Self, PageError> {
-        let (expiry, rows) = elements(page)?;
+        let (_, rows) = elements(page)?;
         let is_there =
             |name: &str| rows.is_empty() || rows.iter().any(|row| row.get(name, 0).is_some());
+        Self::with_columns(view, envelope, values, page, is_there)
+    }
+
+    /// The same with the columns that `is_there` selects. `page` only supplies the sink's declarations.
+    #[doc(hidden)]
+    pub fn with_columns(
+        view: &View,
+        envelope: Envelope,
+        values: ValueForm,
+        page: &str,
+        is_there: impl Fn(&str) -> bool,
+    ) -> Result<Self, PageError> {
+        let (expiry, rows) = elements(page)?;
         let has_key = envelope == Envelope::Upsert;
         let key: &[usize] = if has_key { &view.key } else { &[] };
         let others = (0..view.columns.len()).filter(|column| !key.contains(column));
@@ -119,7 +135,7 @@ impl Form {
             has_key,
             columns,
             left_out,
-            has_older_rows: false,
+            notes: Notes::default(),
         })
     }
 
@@ -127,14 +143,14 @@ impl Form {
     #[doc(hidden)]
     #[must_use]
     pub fn with_older_rows(mut self, has_older_rows: bool) -> Self {
-        self.has_older_rows = has_older_rows;
+        self.notes.has_older_rows = has_older_rows;
         self
     }
 
     /// Whether rows were not compared, because the target keeps them in place of rejected changes.
     #[doc(hidden)]
     pub fn has_older_rows(&self) -> bool {
-        self.has_older_rows
+        self.notes.has_older_rows
     }
 
     /// Columns that are not compared.
@@ -191,6 +207,16 @@ impl Form {
     /// [`PageError::NoRows`], possibly after some calls of `each`.
     #[doc(hidden)]
     pub fn for_each_row(&self, page: &str, mut each: impl FnMut(&Row)) -> Result<(), PageError> {
+        self.for_each_row_with_members(page, |row, _| each(row))
+    }
+
+    /// The same with a function that says whether the row has a member, given its name and usual position.
+    #[doc(hidden)]
+    pub fn for_each_row_with_members(
+        &self,
+        page: &str,
+        mut each: impl FnMut(&Row, &dyn Fn(&str, usize) -> bool),
+    ) -> Result<(), PageError> {
         let mut parsed: Vec<_> = self
             .columns
             .iter()
@@ -219,7 +245,9 @@ impl Form {
                     scratch.rest.extend_from_slice(name.as_bytes());
                 }
             }
-            each(&scratch);
+            each(&scratch, &|name, position| {
+                row.get(name, position).is_some()
+            });
         };
         page::for_each_row(page, of_json).map(drop)
     }

@@ -189,5 +189,5 @@ pub async fn release(deployment: &Deployment, views: &[View]) -> Result<bool, Fa
         Some(command) => hooks::run_with_views(command, views).await.is_ok(),
         None => false,
     };
-    Ok(is_retired || is_clean)
+    Ok((is_retired && !deployment.shares_target()) || is_clean)
 }

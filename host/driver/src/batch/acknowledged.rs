@@ -51,6 +51,11 @@ impl Acknowledged {
         }
     }
 
+    /// Ignores the acknowledgements of this attempt, whose rows have other positions.
+    pub(super) fn disable(&self) {
+        *self.state() = State::default();
+    }
+
     pub(super) fn insert(&self, rows: Range<u64>) {
         let all = &mut self.state().rows;
         let end = rows.end.min(all.len() as u64);

@@ -11,6 +11,7 @@ use mz_sink_core::release::{STREAMED, Segment, SegmentId};
 use crate::disk::blocking;
 use crate::spill::Spill;
 
+#[derive(Clone)]
 pub(super) enum Part {
     Memory(Arc<Chunk>),
     Spilled {
@@ -18,7 +19,7 @@ pub(super) enum Part {
         view: u32,
         rows: usize,
     },
-    /// The rows of a part that netting has kept.
+    /// Some rows of a part.
     Filtered {
         part: Box<Part>,
         is_kept: Vec<bool>,
@@ -47,11 +48,11 @@ impl Part {
         }
     }
 
-    pub(super) fn filtered(segment: &Segment, is_kept: Vec<bool>) -> Self {
+    pub(super) fn filtered(self, is_kept: Vec<bool>) -> Self {
         match is_kept.iter().filter(|is_kept| **is_kept).count() {
-            rows if rows == segment.rows => Self::of(segment),
+            rows if rows == self.rows() => self,
             rows => Self::Filtered {
-                part: Box::new(Self::of(segment)),
+                part: Box::new(self),
                 is_kept,
                 rows,
             },

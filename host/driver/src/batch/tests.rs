@@ -91,6 +91,8 @@ fn reader(letters: Arc<Letters>) -> BatchReader {
         acknowledged: Acknowledged::default(),
         memory: usize::MAX,
         pairs_rows: false,
+        shares_target: false,
+        is_netted: false,
     };
     prepare.batch(&write).unwrap()
 }

@@ -69,7 +69,7 @@ impl ViewRows<'_> {
         let seed = self.log.manifest.seed;
         let mut codec = BucketCodec::new(self.view, &self.layout, seed, selection.buckets());
         let mut rest = Sum::default();
-        let is_selected = |key: &[u8], versions: &[Version]| {
+        let is_selected = |key: &[u8], versions: &mut [Version]| {
             let (bucket, sum) = codec.sum(key, versions, committed)?;
             let is_selected = selection.contains(bucket);
             if !is_selected {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::ledger::{self, Layout, RowCodec, State, Version};
 use mz_sink_core::session::SessionError;
-use mz_sink_core::types::View;
+use mz_sink_core::types::{Op, View};
 
 use super::compare::sort_memory;
 use super::log::Sorter;
@@ -68,7 +68,9 @@ impl Ledger {
             let mut codec = RowCodec::new(view, &layout, self.log.manifest.seed);
             let mut doubts = Sorter::new(sort_memory(self.memory));
             for chunk in chunks.iter().filter(|chunk| chunk.view == index) {
-                for row in 0..chunk.rows() {
+                // A repair also deletes keys that the sink has never put. A resync must not repeat that.
+                let is_recorded = |row: &usize| self.sends_events || chunk.op(*row) == Op::Put;
+                for row in (0..chunk.rows()).filter(is_recorded) {
                     codec.key(chunk, row, &mut key);
                     doubts.push(&mut self.log, &key, version).await?;
                 }

@@ -14,7 +14,9 @@ mod duplicates;
 mod evolve;
 mod log;
 mod memory;
+mod never_put;
 mod options;
+mod own_keys;
 mod record;
 mod rejections;
 mod removed;
@@ -94,6 +96,12 @@ pub(crate) struct Ledger {
     sink_id: String,
     envelope: Envelope,
     sends_events: bool,
+    /// Whether other writers have rows in the target.
+    shares_target: bool,
+    /// Whether the stored ledger said so when the sink was last opened.
+    pub(crate) was_shared: bool,
+    /// Identifies the target of a leased sink.
+    leased_target: Option<String>,
     pairs_rows: bool,
     is_transactional: bool,
     memory: usize,
@@ -123,6 +131,9 @@ impl Ledger {
             envelope: config.envelope,
             sends_events: config.guarantee == Guarantee::AtLeastOnce,
             pairs_rows,
+            shares_target: false,
+            was_shared: false,
+            leased_target: None,
             is_transactional: config.guarantee == Guarantee::Transactional,
             memory: config.memory_bytes,
             spill: config.spill_bytes,
@@ -178,6 +189,7 @@ impl Ledger {
             Err(StoreError::Transient(why)) => return Err(retryable(why)),
             Err(StoreError::Unusable(why)) => return Ok(Status::Unavailable(why)),
         };
+        self.was_shared = manifest.as_ref().is_some_and(|manifest| manifest.is_shared);
         let Some(manifest) = manifest.filter(|it| !it.tables.is_empty()) else {
             return Ok(Status::Missing);
         };
@@ -265,6 +277,7 @@ impl Ledger {
         }
         let teed = pending.teed.clone();
         report(prepared);
+        let reader = reader.for_target(|chunk| self.deliverable(&write.views, chunk))?;
 
         self.check_ownership(sink, expected).await?;
         let (expected, next) = (write.expected.clone(), write.next.clone());
@@ -356,8 +369,8 @@ impl Ledger {
     ) -> Result<Result<(), SinkError>, Report> {
         self.pending = None;
         let message = error.to_string();
-        // Without its ledger, an event sink could not close the next gap.
-        let must_keep = self.sends_events && plan.mode == Mode::Append;
+        // Without its ledger, such a sink could not close the next gap.
+        let must_keep = self.shares_target || (self.sends_events && plan.mode == Mode::Append);
         let (clears, report) = match error {
             Error::Displaced => {
                 let checked = check_checkpoint(sink, write.expected.as_deref()).await;

@@ -123,6 +123,7 @@ impl Ledger {
     ) -> Result<Pending, Error> {
         self.log.discard_staged();
         self.begin(write, plan, committed.as_deref()).await?;
+        let has_rewritten = self.retain_own_keys(write, plan).await?;
         if self.deletes_in_snapshots() {
             self.track_removed_views(write);
         }
@@ -133,7 +134,7 @@ impl Ledger {
             replacements: BTreeMap::new(),
             teed: Vec::new(),
             has_selections: !plan.selections.is_empty(),
-            has_rewritten: false,
+            has_rewritten,
             spool: Spool::new(prepare.spill.clone(), self.memory / 4, self.spill / 2),
         };
         let mut reader = prepare.unpaired().batch(&rows_of(write))?;
@@ -148,6 +149,16 @@ impl Ledger {
         removed.retain(|name| !tables.contains_key(name));
         manifest.tables.retain(|name, _| removed.contains(name));
         manifest.tables.extend(tables);
+        for (view, index) in write.views.iter().zip(0..) {
+            // Until a teed snapshot commits, the table has the keys of the former target.
+            if let Some(target) = self
+                .leased_target
+                .as_ref()
+                .filter(|_| !pending.teed.contains(&index))
+            {
+                manifest.targets.insert(view.name.clone(), target.clone());
+            }
+        }
         manifest.tags = committed
             .filter(|_| plan.mode == Mode::Append)
             .into_iter()
@@ -191,7 +202,9 @@ impl Ledger {
     /// Checks that the ledger is what the session takes it for.
     async fn begin(&mut self, write: &Write, plan: &Plan, tag: Option<&str>) -> Result<(), Error> {
         let is_versioned = !plan.resync_of.is_empty()
-            || (self.deletes_in_snapshots() && !write.info.snapshot_of.is_empty());
+            || (self.sends_events
+                && self.deletes_in_snapshots()
+                && !write.info.snapshot_of.is_empty());
         let keeps_removed = self.deletes_in_snapshots();
         let manifest = &mut self.log.manifest;
         match plan.mode {
@@ -204,6 +217,11 @@ impl Ledger {
                 ))
             }
             Mode::Append => Ok(()),
+            // `retain_own_keys` moves the entries of every view back in time.
+            Mode::Reset if self.shares_target => {
+                manifest.latest = 0;
+                Ok(())
+            }
             // An event sink gets deletes for whatever it may have sent.
             Mode::Reset if is_versioned => {
                 let tables = manifest.tables.values_mut();
@@ -224,7 +242,8 @@ impl Ledger {
 
     /// A receiver of plain diff events counts rows, and starts again with each snapshot.
     fn deletes_in_snapshots(&self) -> bool {
-        self.sends_events && (self.envelope == Envelope::Upsert || self.pairs_rows)
+        self.shares_target
+            || (self.sends_events && (self.envelope == Envelope::Upsert || self.pairs_rows))
     }
 
     /// Returns the view's table with the new entries; `None` if it has none yet.
@@ -380,6 +399,11 @@ impl Ledger {
         }
         for (name, mut table) in pending.replacements {
             table.runs.iter_mut().for_each(|run| run.confirmed = true);
+            let target = self
+                .leased_target
+                .clone()
+                .map(|target| (name.clone(), target));
+            self.log.manifest.targets.extend(target);
             tables.insert(name, table);
         }
         let mut listed = 0;
@@ -389,7 +413,12 @@ impl Ledger {
         {
             for (name, table) in &mut tables {
                 let mut doubts = Sorter::new(sort_memory(self.memory));
-                for (key, time) in rejections.take(name) {
+                let rejected = rejections.take(name);
+                if self.shares_target {
+                    let keys = rejected.iter().map(|(key, _)| key.as_slice()).collect();
+                    self.track_puts(name, table, &pending.marks, keys).await?;
+                }
+                for (key, time) in rejected {
                     let version = Version::new(time, State::Rejected);
                     doubts.push(&mut self.log, &key, version).await?;
                 }

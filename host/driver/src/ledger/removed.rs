@@ -1,4 +1,4 @@
-//! Keeps the tables of an event sink's removed views. If such a view returns, as after a rollback, its
+//! Keeps the tables of removed views, for an event sink or a shared target. If such a view returns, as after a rollback, its
 //! snapshot then has deletes for the rows that it has lost meanwhile.
 
 use mz_sink_core::checkpoint::Checkpoint;
@@ -16,6 +16,11 @@ impl Ledger {
         // Whole rows get NULL in an added column, and keep their deletes.
         let converts = self.pairs_rows || write.info.snapshot_of.is_empty();
         let envelope = self.envelope;
+        let place = if self.shares_target {
+            "in the target"
+        } else {
+            "at the receiver"
+        };
         let is_converted = |view, table: &Table| {
             converts && Layout::of(view, envelope).adds_columns_to(&table.layout)
         };
@@ -36,7 +41,7 @@ impl Ledger {
                 tracing::warn!(
                     %sink_id,
                     view = %name,
-                    "{cause} the rows that were sent for it get no deletes; remove them at the receiver"
+                    "{cause} the rows that were sent for it get no deletes; remove them {place}"
                 );
             }
         }
@@ -48,7 +53,7 @@ impl Ledger {
                     %sink_id,
                     view = %name,
                     "the view was added again after its ledger was evicted, so deletes were missed; \
-                     remove the rows that it has lost meanwhile at the receiver"
+                     remove the rows that it has lost meanwhile {place}"
                 );
             }
         }

@@ -25,6 +25,8 @@ pub(super) struct Scan {
     pub(super) key: Vec<u8>,
     /// Its entries after [`reduce`], which may be none.
     pub(super) versions: Vec<Version>,
+    /// Its entries as they are stored, each with whether its run is confirmed.
+    pub(super) stored: Vec<(Version, bool)>,
 }
 
 impl Scan {
@@ -49,12 +51,14 @@ impl Scan {
             committed,
             key: Vec::new(),
             versions: Vec::new(),
+            stored: Vec::new(),
         })
     }
 
     /// Moves to the next key. Returns false at the end.
     pub(super) async fn advance(&mut self, log: &mut Log) -> Result<bool, Error> {
         self.versions.clear();
+        self.stored.clear();
         while let Some(mut top) = self.heap.peek_mut() {
             let Reverse((key, at)) = &mut *top;
             if self.versions.is_empty() {
@@ -63,7 +67,15 @@ impl Scan {
                 break;
             }
             let cursor = &mut self.cursors[*at];
-            self.versions.extend(cursor.version);
+            if let Some(version) = cursor.version {
+                let is_confirmed = cursor.run.confirmed;
+                self.stored.push((version, is_confirmed));
+                self.versions.push(if is_confirmed {
+                    version
+                } else {
+                    version.unconfirmed()
+                });
+            }
             let mut next = cursor.page.next(key)?;
             if next.is_none()
                 && let Some(id) = cursor.run.pages.next()
@@ -71,11 +83,7 @@ impl Scan {
                 cursor.page = log.page(id).await?;
                 next = cursor.page.next(key)?;
             }
-            cursor.version = if cursor.run.confirmed {
-                next
-            } else {
-                next.map(Version::unconfirmed)
-            };
+            cursor.version = next;
             if next.is_none() {
                 std::collections::binary_heap::PeekMut::pop(top);
             }
@@ -87,17 +95,18 @@ impl Scan {
 }
 
 impl Log {
-    /// Stages the wanted keys of `runs` as one run, which does not count towards the quota.
+    /// Stages the wanted keys of `runs` as one run, which does not count towards the quota. `is_wanted` may
+    /// change the entries of a key.
     pub(super) async fn merge(
         &mut self,
         runs: &[Run],
         committed: Option<Frontier>,
-        mut is_wanted: impl FnMut(&[u8], &[Version]) -> Result<bool, Corrupt>,
+        mut is_wanted: impl FnMut(&[u8], &mut [Version]) -> Result<bool, Corrupt>,
     ) -> Result<Run, Error> {
         let mut scan = Scan::open(self, runs, committed).await?;
         let (mut pages, mut merged) = (PageWriter::new(self.manifest.seed), Run::default());
         while scan.advance(self).await? {
-            if is_wanted(&scan.key, &scan.versions)? {
+            if is_wanted(&scan.key, &mut scan.versions)? {
                 pages.push(&scan.key, &scan.versions);
             }
             if pages.sealed() > 0 {

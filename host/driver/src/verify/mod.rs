@@ -6,7 +6,9 @@
 //!   sink ──read-back──> pages ───────────> Parts ──┘
 //! ```
 
+mod columns;
 mod failure;
+mod overlap;
 mod parts;
 mod record;
 mod retry;
@@ -23,7 +25,7 @@ use mz_sink_core::release::resume_as_of;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::typed::ValueForm;
 use mz_sink_core::types::{Envelope, Frontier, View};
-use mz_sink_core::verify::{Counts, Difference, Form, Rejections};
+use mz_sink_core::verify::{Counts, Difference, Form, PageError, Rejections};
 use tokio::sync::watch;
 
 use crate::budget::BudgetShare;
@@ -31,7 +33,9 @@ use crate::open::{Opened, open, see};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
 use crate::writer::Writer;
+use columns::ListedColumns;
 pub use failure::VerifyFailure;
+pub use overlap::overlapping_views;
 use parts::{Expired, Listing, Parts, Sample};
 pub(crate) use view::estimate;
 #[doc(hidden)]
@@ -50,7 +54,7 @@ const COMMIT_MARGIN: Duration = Duration::from_secs(3);
 /// Views that take longer than this to measure count as too large for [`VerifyLimits::max_view_bytes`].
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Rows of the first page, which shows the columns that the target gives back.
+/// Rows of the first page, which has the sink's declarations and usually all of its columns.
 const FIRST_ROWS: u32 = 100;
 
 /// What is compared, and with what.
@@ -82,12 +86,16 @@ pub struct VerifyLimits {
     pub max_view_bytes: Option<u64>,
     /// Makes the snapshots of views queue with those of workers.
     pub budget: Option<BudgetShare>,
-    /// Whether differences have only their keys.
+    /// Whether differences have hashes in place of their values.
     pub omits_values: bool,
     /// Whether the worker is known to commit no more, so that waiting for it is useless.
     pub is_worker_stopped: bool,
     /// Whether the worker keeps one row of a duplicated key in the target.
     pub keeps_duplicated_keys: bool,
+    /// Whether the sink is leased, so that its target may have rows of any shape.
+    pub is_leased: bool,
+    /// Whether the rows of other writers are only counted.
+    pub shares_target: bool,
 }
 
 /// How far the pass is. Rows that are not in the sample count, too.
@@ -209,6 +217,7 @@ async fn attempt<S: Source>(
         // Such an object's key is not watched.
         let has_own_timeline = opened.objects[index].object.has_own_timeline;
         let mut envelope = config.envelope;
+        let mut left_out: Option<Vec<String>> = None;
         for is_last_attempt in [false, true] {
             let mut compare = async |is_worker_still: bool, envelope: Envelope| {
                 one(
@@ -223,36 +232,28 @@ async fn attempt<S: Source>(
                     index,
                     is_worker_still,
                     envelope,
+                    left_out.as_deref(),
                 )
                 .await
             };
-            let result = loop {
+            let pass = loop {
                 let is_stopped = limits.is_worker_stopped;
-                let (result, has_duplicates) = match compare(is_stopped, envelope).await {
+                let pass = match compare(is_stopped, envelope).await {
                     // The worker has not committed for a while. If it is paused, its hold stays where it is.
                     Err(VerifyFailure::HistoryLost(_)) => compare(!is_stopped, envelope).await?,
                     result => result?,
                 };
-                if !has_duplicates || !limits.keeps_duplicated_keys || has_own_timeline {
-                    break result;
+                if !pass.has_duplicates || !limits.keeps_duplicated_keys || has_own_timeline {
+                    break pass;
                 }
                 // Only this envelope shows the rows of a duplicated key.
                 envelope = Envelope::Diff;
             };
-            // A target that was empty at first could not show which columns it leaves out.
-            if !is_last_attempt && result.counts.different > 0 {
-                let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
-                let form = Form::with_values(
-                    view,
-                    config.envelope,
-                    ValueForm::of(&opened.found),
-                    &first.rows,
-                )?;
-                if result.form.left_out().is_empty() && !form.left_out().is_empty() {
-                    continue;
-                }
+            if !is_last_attempt && pass.has_wrong_columns() {
+                left_out = pass.absent;
+                continue;
             }
-            verified.push(result);
+            verified.push(pass.verified);
             break;
         }
     }
@@ -268,8 +269,28 @@ async fn total_bytes(source: &mut impl Source, opened: &Opened) -> Result<u64, S
     Ok(bytes)
 }
 
-/// Compares one view, which is read with `envelope`. Also returns whether that has hidden the rows of a
-/// duplicated key.
+/// The result of reading a view and its target once.
+struct Pass {
+    verified: Verified,
+    /// Whether the envelope has hidden the rows of a duplicated key.
+    has_duplicates: bool,
+    /// See [`ListedColumns::absent`].
+    absent: Option<Vec<String>>,
+}
+
+impl Pass {
+    /// Whether it has left out a column that the target returns, or differs in one that it does not return.
+    fn has_wrong_columns(&self) -> bool {
+        let left_out = self.verified.form.left_out();
+        self.absent.as_ref().is_some_and(|absent| {
+            left_out.iter().any(|name| !absent.contains(name))
+                || (absent != left_out && !self.verified.counts.is_right())
+        })
+    }
+}
+
+/// Compares one view, which is read with `envelope`. Without `left_out`, the first page decides which
+/// columns are compared.
 #[allow(
     clippy::too_many_arguments,
     reason = "they are those of `attempt`, and the view"
@@ -286,20 +307,29 @@ async fn one<S: Source>(
     index: usize,
     is_worker_still: bool,
     envelope: Envelope,
-) -> Result<(Verified, bool), VerifyFailure> {
+    left_out: Option<&[String]>,
+) -> Result<Pass, VerifyFailure> {
     let (view, found) = (&opened.views[index], &opened.objects[index]);
     let began = tokio::time::Instant::now();
     let first = target::page(sink, index as u32, None, FIRST_ROWS).await?;
-    let form = Form::with_values(
-        view,
-        config.envelope,
-        ValueForm::of(&opened.found),
-        &first.rows,
-    )?;
+    let values = ValueForm::of(&opened.found);
+    let without = |left_out: &[String]| {
+        let is_compared = |name: &str| left_out.iter().all(|other| other != name);
+        Form::with_columns(view, config.envelope, values, &first.rows, is_compared)
+    };
+    let mut form = match left_out {
+        Some(left_out) => without(left_out)?,
+        None => match Form::with_values(view, config.envelope, values, &first.rows) {
+            // The first rows are those of another writer.
+            Err(PageError::NoKey(_)) if limits.shares_target => without(&[])?,
+            form => form?,
+        },
+    };
     let mut frontier = committed(sink, config).await?;
     let sample = Sample::new(options.sample);
     let parts = || Parts::new(options.memory / 4, &options.folder, &sample);
-    let (mut of_view, of_target) = (parts(), parts());
+    let columns = ListedColumns::new(view, (limits.is_leased && form.has_key()).then(parts));
+    let (mut of_view, of_target) = (parts(), (parts(), columns));
     let rows = ViewRows::new(view, envelope, &form, &mut of_view);
     let mut stream_config = config.clone();
     stream_config.envelope = envelope;
@@ -344,8 +374,16 @@ async fn one<S: Source>(
     let (is_held, view_rows) = (reading.is_held, reading.estimated_rows);
     let until = watch::Sender::new(End::Unknown);
     let targets = async {
-        let of_target =
-            target::read(sink, index as u32, &form, view_rows, of_target, progress).await?;
+        let of_target = target::read(
+            sink,
+            index as u32,
+            &form,
+            view_rows,
+            of_target,
+            limits,
+            progress,
+        )
+        .await?;
         // Nothing that the worker has written until now is later than this.
         let end = match options.is_transactional {
             true => committed(sink, config).await?,
@@ -368,7 +406,7 @@ async fn one<S: Source>(
         Ok::<_, VerifyFailure>((of_target, end))
     };
     let views = reading.read(found, &until, caught_up, progress);
-    let (has_duplicates, (of_target, end)) = tokio::try_join!(views, targets)?;
+    let (has_duplicates, ((of_target, columns), end)) = tokio::try_join!(views, targets)?;
     if is_held && options.is_transactional {
         crate::look_up::run(side, "ROLLBACK").await?;
     }
@@ -383,7 +421,10 @@ async fn one<S: Source>(
         }),
         rows: AtomicU64::new(0),
     };
+    let absent = crate::disk::blocking(|| columns.absent(&mut of_view))?;
+    let other_rows = AtomicU64::new(0);
     let listing = Listing {
+        other_rows: limits.shares_target.then_some(&other_rows),
         most: options.differences,
         omits_values: limits.omits_values,
         merges_duplicates: envelope != config.envelope,
@@ -391,10 +432,6 @@ async fn one<S: Source>(
     let (counts, differences) = crate::disk::blocking(|| {
         parts::compare(of_view, of_target, end, &rejected, &expired, listing)
     })?;
-    // The target was compared with a later state of the view, so only a match is conclusive.
-    if frontier <= starts_at && !counts.is_right() {
-        return Err(VerifyFailure::HistoryLost(frontier));
-    }
     if let rows @ 1.. = expired.rows.into_inner() {
         tracing::info!(
             view = view.name,
@@ -402,6 +439,9 @@ async fn one<S: Source>(
             "ignoring missing rows that may have expired in the target"
         );
     }
+    form.notes.other_rows = other_rows.into_inner();
+    form.notes.awaits_refresh =
+        found.awaits_refresh_at(frontier) && !options.is_transactional && !limits.is_leased;
     let verified = Verified {
         view: view.clone(),
         frontier,
@@ -409,7 +449,17 @@ async fn one<S: Source>(
         differences,
         form: form.with_older_rows(rejected.has_older_rows()),
     };
-    Ok((verified, has_duplicates))
+    let pass = Pass {
+        verified,
+        has_duplicates,
+        absent,
+    };
+    let is_repeated = left_out.is_none() && pass.has_wrong_columns();
+    // The target was compared with a later state of the view, so only a match is conclusive.
+    if frontier <= starts_at && !counts.is_right() && !is_repeated {
+        return Err(VerifyFailure::HistoryLost(frontier));
+    }
+    Ok(pass)
 }
 
 /// The frontier that is committed now.

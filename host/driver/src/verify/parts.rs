@@ -1,12 +1,12 @@
 //! Rows of one side, split into parts by their keys, so that one part of both sides fits into memory.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
 use std::io::{self, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use foldhash::quality::RandomState;
+use foldhash::quality::{FixedState, RandomState};
 use mz_sink_core::types::{Frontier, Timestamp};
 use mz_sink_core::verify::{Change, Comparison, Counts, Difference, Rejections, Row};
 use tempfile::SpooledTempFile;
@@ -91,12 +91,14 @@ pub(super) struct Expired {
 
 /// Which differences a comparison returns.
 #[derive(Clone, Copy)]
-pub(super) struct Listing {
+pub(super) struct Listing<'a> {
     pub(super) most: usize,
-    /// Whether they have only their keys, so that wide rows take no memory.
+    /// Whether they have hashes in place of their values, so that wide rows take no memory.
     pub(super) omits_values: bool,
     /// Whether the target has any one of a key's rows, instead of all.
     pub(super) merges_duplicates: bool,
+    /// If the target is shared, counts the rows of other writers, which are no differences.
+    pub(super) other_rows: Option<&'a AtomicU64>,
 }
 
 impl Parts {
@@ -155,6 +157,26 @@ impl Parts {
     /// Keeps a row of the target.
     pub(super) fn found(&mut self, row: &Row) -> io::Result<()> {
         self.put(Record::new(row, Kind::Found))
+    }
+
+    /// Calls `each` with the values of the rows whose keys `other` has too.
+    pub(super) fn semi_join(self, other: &mut Self, mut each: impl FnMut(&[u8])) -> io::Result<()> {
+        for (part, other) in self.files.into_iter().zip(&mut other.files) {
+            other.flush()?;
+            let (other, mut keys) = (&mut other.get_mut().file, HashSet::new());
+            other.rewind()?;
+            record::read_all(other, |record| {
+                keys.insert(self.sample.hash.hash_one(record.key));
+                Ok(())
+            })?;
+            read(finished(part)?, |record| {
+                if keys.contains(&self.sample.hash.hash_one(record.key)) {
+                    each(record.rest);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
     }
 
     fn put(&mut self, record: Record<'_>) -> io::Result<()> {
@@ -236,7 +258,7 @@ pub(super) fn compare(
     end: Frontier,
     rejected: &Rejections,
     expired: &Expired,
-    listing: Listing,
+    listing: Listing<'_>,
 ) -> io::Result<(Counts, Vec<Difference>)> {
     let halves = (of_view.split_off(), of_target.split_off());
     std::thread::scope(|scope| {
@@ -260,7 +282,7 @@ fn compare_serially(
     end: Frontier,
     rejected: &Rejections,
     expired: &Expired,
-    listing: Listing,
+    listing: Listing<'_>,
 ) -> io::Result<(Counts, Vec<Difference>)> {
     let Parts {
         files,
@@ -317,6 +339,9 @@ fn compare_serially(
             if listing.merges_duplicates {
                 comparison.merge_duplicates();
             }
+            if let Some(other_rows) = listing.other_rows {
+                other_rows.fetch_add(comparison.remove_other_rows(rejected), Relaxed);
+            }
             if expired.by_ms > 0 {
                 expired.rows.fetch_add(comparison.expired(), Relaxed);
             }
@@ -324,7 +349,12 @@ fn compare_serially(
         };
         if listing.omits_values {
             for difference in &mut found {
-                (difference.view, difference.target) = (None, None);
+                for values in difference.view.iter_mut().chain(&mut difference.target) {
+                    *values = FixedState::default()
+                        .hash_one(&*values)
+                        .to_le_bytes()
+                        .into();
+                }
             }
         }
         counts.add(these);
@@ -396,6 +426,7 @@ mod tests {
                 most: usize::MAX,
                 omits_values: false,
                 merges_duplicates: false,
+                other_rows: None,
             };
             let mut actual = compare(of_view, of_target, 1, &rejected, &expired, all)?;
             let mut expected = model.finish_with(&rejected, usize::MAX);

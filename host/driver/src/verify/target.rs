@@ -4,11 +4,12 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mz_sink_core::session::SessionError;
-use mz_sink_core::verify::Form;
+use mz_sink_core::verify::{Form, PageError};
 
+use super::columns::ListedColumns;
 use super::parts::Parts;
 use super::retry::PageRetries;
-use super::{Page, ReadBack, VerifyFailure, VerifyProgress};
+use super::{Page, ReadBack, VerifyFailure, VerifyLimits, VerifyProgress};
 use crate::disk::blocking;
 
 /// Rows that are asked for at once.
@@ -35,14 +36,18 @@ pub(super) async fn page(
     page.ok_or(VerifyFailure::NotReadable)
 }
 
-/// Counts the rows of a view.
-pub(super) async fn count(sink: &mut impl ReadBack, view: u32) -> Result<u64, VerifyFailure> {
-    let (mut begun, mut after, mut rows) = (HashSet::new(), None, 0);
+/// Calls `each` with the pages of a view.
+pub(super) async fn for_each_page(
+    sink: &mut impl ReadBack,
+    view: u32,
+    mut each: impl FnMut(&str) -> Result<(), PageError>,
+) -> Result<(), VerifyFailure> {
+    let (mut begun, mut after) = (HashSet::new(), None);
     loop {
         let page = page(sink, view, after, ROWS).await?;
-        rows += mz_sink_core::verify::count(&page.rows)?;
+        each(&page.rows)?;
         let Some(next) = page.next else {
-            return Ok(rows);
+            return Ok(());
         };
         if !begun.insert(next.clone()) {
             return Err(VerifyFailure::Endless);
@@ -51,31 +56,49 @@ pub(super) async fn count(sink: &mut impl ReadBack, view: u32) -> Result<u64, Ve
     }
 }
 
+/// Counts the rows of a view.
+pub(super) async fn count(sink: &mut impl ReadBack, view: u32) -> Result<u64, VerifyFailure> {
+    let mut rows = 0;
+    for_each_page(sink, view, |page| {
+        mz_sink_core::verify::count(page).map(|count| rows += count)
+    })
+    .await?;
+    Ok(rows)
+}
+
 /// Reads all pages of a view. Each is parsed on another thread while the next one is fetched.
 pub(super) async fn read(
     sink: &mut impl ReadBack,
     view: u32,
     form: &Form,
     view_rows: u64,
-    mut parts: Parts,
+    (mut parts, mut columns): (Parts, ListedColumns),
+    limits: &VerifyLimits,
     progress: &VerifyProgress,
-) -> Result<Parts, VerifyFailure> {
+) -> Result<(Parts, ListedColumns), VerifyFailure> {
     // Where pages began. This also finds a sink that goes in circles.
     let mut begun = HashSet::new();
     let mut next_page = Some(page(sink, view, None, ROWS).await?);
     let earlier = progress.of_targets.load(Relaxed);
+    // The size of the view says nothing about that of a shared target.
+    let max_bytes = limits.max_view_bytes.filter(|_| limits.shares_target);
+    let mut bytes = 0;
     while let Some(Page { rows, next }) = next_page.take() {
+        bytes += rows.len() as u64;
+        if max_bytes.is_some_and(|max| bytes / FAR_MORE.0 > max) {
+            return Err(VerifyFailure::TooLarge);
+        }
         let form = form.clone();
         let store = move || {
             let (mut count, mut stored) = (0, Ok(()));
-            form.for_each_row(&rows, |row| {
+            form.for_each_row_with_members(&rows, |row, has_member| {
                 count += 1;
                 if stored.is_ok() {
-                    stored = parts.found(row);
+                    stored = parts.found(row).and_then(|()| columns.add(row, has_member));
                 }
             })?;
             stored?;
-            Ok::<_, VerifyFailure>((parts, count))
+            Ok::<_, VerifyFailure>((parts, columns, count))
         };
         let stored = tokio::spawn(async move { blocking(store) });
         let is_repeat = next
@@ -85,14 +108,14 @@ pub(super) async fn read(
             next_page = Some(page(sink, view, next, ROWS).await?);
         }
         let count;
-        (parts, count) = stored.await.map_err(std::io::Error::other)??;
+        (parts, columns, count) = stored.await.map_err(std::io::Error::other)??;
         let so_far = progress.add_target(count) - earlier;
         let (factor, beside) = FAR_MORE;
         let is_far_more = so_far > progress.of_views.load(Relaxed).max(view_rows) * factor + beside
             && begun.len() > 1000;
-        if is_repeat || is_far_more {
+        if is_repeat || (is_far_more && !limits.shares_target) {
             return Err(VerifyFailure::Endless);
         }
     }
-    Ok(parts)
+    Ok((parts, columns))
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use mz_sink_core::catalog::{IdentityPolicy, ObjectRef};
 use mz_sink_core::evolution::OnSchemaChange;
+use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::plural::counted;
 use mz_sink_core::recovery::{Keyword, Resync, Settings, SinkSpec};
 use mz_sink_core::retry::RetryPolicy;
@@ -328,6 +329,7 @@ impl<'a, T: Target> Run<'a, T> {
         settings
             .schema
             .set_value_form(self.target.schema_policy().value_form());
+        settings.schema.other_rows = self.scenario.is_shared.then_some(OtherRows::Keep);
         let keywords = self.target.pairs_rows().then_some(Keyword::PreviousRows);
         SinkSpec::resolve(settings, self.config.guarantee, Vec::from_iter(keywords))
     }

@@ -44,6 +44,7 @@ pub(super) fn all() -> Vec<Scenario> {
         "conflict",
         "changes",
         "new-snapshot",
+        "shared-snapshot",
         "resync",
         "resync-swap",
     ];

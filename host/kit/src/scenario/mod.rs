@@ -93,6 +93,8 @@ pub struct Scenario {
     pub(crate) has_faults: bool,
     /// Whether the sink may reject some of the rows.
     pub(crate) may_reject: bool,
+    /// Whether snapshots arrive as ordinary changes, as with `target.other_rows = "keep"`.
+    pub(crate) is_shared: bool,
     /// Whether its rows are from a real object, so that exceptions must not be shown.
     pub(crate) is_recorded: bool,
     /// How the target reports failed items, if the kit does not know its API.

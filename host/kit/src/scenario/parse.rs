@@ -58,6 +58,7 @@ impl Scenario {
             rule: &FREE_CHOICE,
             has_faults: false,
             may_reject: false,
+            is_shared: false,
             is_recorded: false,
             item_errors: Vec::new(),
             views: Vec::new(),
@@ -101,6 +102,7 @@ impl Scenario {
                 })?;
             }
             "faults" => self.has_faults = true,
+            "shared" => self.is_shared = true,
             "may-reject" => self.may_reject = true,
             "item-error" => {
                 let (path, body) = rest
@@ -160,7 +162,7 @@ impl Scenario {
             "maintain" => self.steps.push(Step::Maintain),
             _ => {
                 return Err(format!(
-                    "{word:?} is not one of rule, faults, may-reject, item-error, view, batch, \
+                    "{word:?} is not one of rule, faults, may-reject, shared, item-error, view, batch, \
                      then, +, =, -, restart, reread, gap, replace, add-column, replay, bystander, intrude, \
                      maintain, swap, add-view, remove-view"
                 ));

@@ -14,6 +14,9 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "# {}", self.about)?;
         writeln!(f, "rule {}", self.rule.id)?;
+        if self.is_shared {
+            writeln!(f, "shared")?;
+        }
         if self.may_reject {
             writeln!(f, "may-reject")?;
         }

@@ -2,10 +2,12 @@
 
 use mz_sink_core::check::{self, Finding, Level};
 use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::other_rows::{Objection, admit};
 use mz_sink_core::owner::Origin;
 use mz_sink_core::recovery::{Forecast, LedgerState};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Frontier, Guarantee, View};
+use mz_sink_driver::other_rows::objections;
 use mz_sink_driver::state::{Intent, Opening, SinkState as _};
 use mz_sink_driver::{Sink, open_to_write};
 
@@ -38,6 +40,13 @@ pub(super) async fn check(
         Err(_) => Ok(Vec::new()),
     };
     let is_leased = crate::checkpoints::is_leased(&deployment.inspection);
+    let other_rows = match &opened {
+        Ok(stored) if diagnosed.is_ok() => {
+            let (policy, stored) = (&forecast.spec.settings().schema, stored.as_deref());
+            objections(&mut sink, policy, views, stored, stored).await
+        }
+        _ => Ok(Vec::new()),
+    };
     let credentials = if is_leased && opened.is_ok() && diagnosed.is_ok() {
         Some(super::credentials::check(&mut sink).await)
     } else {
@@ -62,6 +71,17 @@ pub(super) async fn check(
     report.add(Finding::ok("target", "", "the sink can be opened"))?;
     if let Some(finding) = credentials {
         report.add(finding)?;
+    }
+    let unlisted = |error| {
+        vec![Objection::Refusal(
+            SessionError::of_sink("list", error).message(),
+        )]
+    };
+    for objection in other_rows.unwrap_or_else(unlisted) {
+        report.add(match objection {
+            Objection::Warning(message) => Finding::bad("target", "", Level::Warning, message),
+            Objection::Refusal(message) => Finding::bad("target", "", Level::Error, message),
+        })?;
     }
     match diagnosed {
         Ok(warnings) => {
@@ -105,7 +125,9 @@ pub(super) async fn check(
     }
     let found = stored.and_then(|it| Checkpoint::parse(it, &forecast.config.sink_id).ok());
     if let Some(found) = &found
-        && let Err(error) = found.check_environment(forecast.objects[0].environment.as_deref())
+        && let Err(error) = found
+            .check_environment(forecast.objects[0].environment.as_deref())
+            .and_then(|()| admit(found, &forecast.spec.settings().schema))
     {
         report.add(check::failed("checkpoint", "", &error.into()))?;
         return Ok(None);

@@ -6,22 +6,24 @@ use std::time::UNIX_EPOCH;
 
 use mz_sink_config::Config;
 use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::recovery::Runner;
 use mz_sink_core::replay::{Replayed, Stays};
 use mz_sink_core::verification::{MAX_REPAIRS, RepairPlan, Unrepaired, Verdict, Verification};
-use mz_sink_core::verify::Fault;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{Progress, ReplayOptions, Verified, VerifyLimits, VerifyProgress};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{TOO_LARGE, VerifyRequest, boxed, rows_to_repair, write_rows};
+use super::pacing::ReadPacer;
+use super::repair::{
+    lacks_nothing, rows_to_repair, split_deletes, withhold_unsafe_deletes, write_rows,
+};
+use super::settle::{is_right, lasting_differences, settle_time};
+use super::{TOO_LARGE, VerifyRequest, boxed};
 use crate::deployment::{Accounting, Deployment, LoadedComponent};
 use crate::state::{State, address};
-use crate::{Failure, dead_letters};
-
-/// The bounds of the memory for rows, which is otherwise `buffer.memory`.
-const MEMORY: (u64, u64) = (1 << 20, 128 << 20);
+use crate::{Failure, checkpoints, dead_letters};
 
 /// With less history than this, a worker that waits for a repair may be unable to resume.
 const MIN_MARGIN_MS: i64 = 60_000;
@@ -38,6 +40,7 @@ pub(super) struct Cycle {
     pub(super) shutdown: watch::Receiver<bool>,
     /// Whether the session has ended, as under `--once`.
     pub(super) is_stopped: bool,
+    pub(super) pacer: Arc<ReadPacer>,
 }
 
 /// The worker's state at the start of a round.
@@ -60,55 +63,131 @@ impl Cycle {
             epoch: self.epoch(),
             gaps: self.progress.gaps(),
         };
+        self.pacer.begin_round();
         let mut result = self.last();
-        let found = match self.differences(&baseline, max_view_bytes).await {
+        let is_final = |found: &[Verified]| is_right(found) || self.is_outdated(&baseline);
+        let is_complete = match self.differences(max_view_bytes, is_final).await {
             Ok(found) if is_right(&found) => {
-                self.report(Verification {
+                result = Verification {
                     large_at: result.large_at,
                     ..Verification::default()
-                });
-                return true;
+                };
+                set_findings(&mut result, &found, None);
+                Ok(true)
             }
             Err(error) if error.code() == TOO_LARGE => {
                 self.skip(result);
                 return true;
             }
-            _ if self.is_outdated(&baseline) => return false,
-            Ok(found) => found,
-            Err(error) => {
-                self.fail(result, &error);
-                return true;
-            }
+            _ if self.is_outdated(&baseline) => Ok(false),
+            Ok(found) => self.correct(&found, &baseline, &mut result).await,
+            Err(error) => Err(error),
         };
-        let wrong = rows_to_repair(&self.config.sink_id, &found).unwrap_or_default();
-        let refusal = self.plan(&found, &wrong).refusal(&result);
-        set_differences(&mut result, &found, refusal);
-        if refusal.is_some() {
-            self.report(result);
-            return true;
-        }
-        let between_batches = self.progress.between_batches().await;
-        if self.is_outdated(&baseline) {
-            return false;
-        }
-        let checked = async {
-            self.repair(wrong, baseline.epoch, &mut result).await?;
-            drop(between_batches);
-            self.compare(None).await
-        };
-        match checked.await {
-            Ok(later) => {
-                let remaining = confirmed(later, &found);
-                let cause = (!is_right(&remaining)).then_some(Unrepaired::Ineffective);
-                set_differences(&mut result, &remaining, cause);
-                if cause.is_none() {
-                    result.verdict = Verdict::Repaired;
-                }
-                self.report(result);
+        match is_complete {
+            Ok(true) => self.report(result),
+            // Repeating the round at once would overload the target again.
+            Ok(false) if self.pacer.was_overloaded() && !*self.shutdown.borrow() => {
+                let problem = "it refused requests during the comparison, so the next one comes \
+                               later and reads more slowly";
+                self.fail(result, &Failure::failed("throttled", problem));
             }
+            Ok(false) => return false,
             Err(error) => self.fail(result, &error),
         }
         true
+    }
+
+    /// Repairs confirmed differences as far as that is safe. Returns false if the round is outdated.
+    async fn correct(
+        &self,
+        found: &[Verified],
+        baseline: &Baseline,
+        result: &mut Verification,
+    ) -> Result<bool, Failure> {
+        let deployment = self.deployment()?;
+        let wrong = rows_to_repair(&self.config.sink_id, found).unwrap_or_default();
+        let (mut first, mut deletes) = split_deletes(&deployment, wrong);
+        let withheld = withhold_deletes(&deployment, found, &mut deletes).await?;
+        let plan = self.plan(found, &first, &deletes, withheld);
+        let refusal = plan.refusal(result);
+        set_findings(result, found, refusal);
+        if refusal.is_none() || plan.keys.is_empty() {
+            result.repaired_keys.clear();
+        }
+        if refusal.is_some() {
+            return Ok(true);
+        }
+        if first.is_empty() && lacks_nothing(found) {
+            first = std::mem::take(&mut deletes);
+        }
+
+        let between_batches = self.progress.between_batches().await;
+        if self.is_outdated(baseline) {
+            return Ok(false);
+        }
+        tracing::warn!(sink_id = %self.config.sink_id, "{result}; repairing it");
+        let mut must_wait = self.write(first, baseline.epoch, result).await?;
+        drop(between_batches);
+        let keeps_extra = withheld.is_some() || !deletes.is_empty();
+        let is_final =
+            |later: &[Verified]| is_right(later) || (keeps_extra && has_only_extra(later));
+        let mut later = self.differences(None, is_final).await?;
+
+        let still_wrong = self.keys(&later);
+        deletes.retain(|entry| still_wrong.contains(&digest(entry)));
+        if !deletes.is_empty() && lacks_nothing(&later) {
+            let between_batches = self.progress.between_batches().await;
+            if *self.shutdown.borrow() {
+                return Ok(false);
+            }
+            // The first write has taken an epoch, and the worker may have claimed the next one since.
+            let epoch = self.epoch().max(baseline.epoch + 1);
+            must_wait |= self.write(deletes, epoch, result).await?;
+            drop(between_batches);
+            later = self.differences(None, is_right).await?;
+        }
+
+        let cause = (!is_right(&later)).then(|| self.cause(found, &later, withheld, must_wait));
+        set_findings(result, &later, cause);
+        match cause {
+            None => result.verdict = Verdict::Repaired,
+            // The next round has to try these keys again.
+            Some(Unrepaired::AwaitsRefresh) => result.repaired_keys.clear(),
+            Some(_) => {}
+        }
+        Ok(true)
+    }
+
+    /// Why the target still differs after a repair. `must_wait` says that the repair has skipped keys.
+    fn cause(
+        &self,
+        before: &[Verified],
+        after: &[Verified],
+        withheld: Option<Unrepaired>,
+        must_wait: bool,
+    ) -> Unrepaired {
+        let mut differing = after.iter().filter(|view| !view.counts.is_right());
+        let keys = self.keys(after);
+        if let Some(cause) = withheld.filter(|_| has_only_extra(after)) {
+            cause
+        } else if !keys.is_empty() && keys.is_disjoint(&self.keys(before)) {
+            Unrepaired::NewDifferences
+        } else if differing.all(|view| view.form.notes.awaits_refresh) {
+            Unrepaired::AwaitsRefresh
+        } else if must_wait {
+            Unrepaired::AwaitsCommit
+        } else if checkpoints::is_leased(&self.loaded.1) && !lacks_nothing(after) {
+            Unrepaired::NotListed
+        } else {
+            // The advice for an ineffective repair is a snapshot, which would clear the other rows.
+            withheld.unwrap_or(Unrepaired::Ineffective)
+        }
+    }
+
+    /// The digests of the keys that differ.
+    fn keys(&self, found: &[Verified]) -> HashSet<u64> {
+        let wrong = rows_to_repair(&self.config.sink_id, found).unwrap_or_default();
+        wrong.iter().map(digest).collect()
     }
 
     pub(super) fn epoch(&self) -> u64 {
@@ -145,41 +224,47 @@ impl Cycle {
             || (self.epoch(), self.progress.gaps()) != (baseline.epoch, baseline.gaps)
     }
 
-    /// The differences that two comparisons find.
+    /// The differences that at least two comparisons find, or an earlier result that `is_final`.
     async fn differences(
         &self,
-        baseline: &Baseline,
         max_view_bytes: Option<u64>,
+        is_final: impl Fn(&[Verified]) -> bool,
     ) -> Result<Vec<Verified>, Failure> {
         let first = self.compare(max_view_bytes).await?;
-        if is_right(&first) || self.is_outdated(baseline) {
-            return Ok(first);
-        }
-        Ok(confirmed(self.compare(None).await?, &first))
+        let time = settle_time(&self.config, &self.loaded.1);
+        lasting_differences(
+            first,
+            (time, MAX_REPAIRS + 1),
+            || self.compare(None),
+            is_final,
+        )
+        .await
     }
 
-    /// Writes the rows as `verify --repair` does, unless another worker has the sink by now.
-    async fn repair(
+    /// Writes the rows as `verify --repair` does, unless another worker has the sink by now. Returns
+    /// whether some keys must wait for the next commit.
+    async fn write(
         &self,
         wrong: Vec<Entry>,
         epoch: u64,
         result: &mut Verification,
-    ) -> Result<(), Failure> {
-        tracing::warn!(sink_id = %self.config.sink_id, "{result}; repairing it");
+    ) -> Result<bool, Failure> {
         let mut options = ReplayOptions::default();
         options.owner_epoch = Some(epoch);
         let replayed = write_rows(&self.deployment()?, wrong, options).await?;
         let entries = dead_letters::replayed_entries(&replayed);
-        let tried = entries.filter(|(view, entry)| view.stays(entry) != Some(Stays::JustChanged));
-        result.remember(tried.map(|(_, entry)| digest(entry)));
-        result.repaired = replayed.iter().map(Replayed::rows_written).sum::<usize>() as u64;
+        let (waiting, tried): (Vec<_>, Vec<_>) =
+            entries.partition(|(view, entry)| view.stays(entry) == Some(Stays::JustChanged));
+        let earlier = std::mem::take(&mut result.repaired_keys);
+        result.remember(tried.iter().map(|(_, entry)| digest(entry)).chain(earlier));
+        result.repaired += replayed.iter().map(Replayed::rows_written).sum::<usize>() as u64;
         // If the worker stops now, the next one has another epoch, and so checks the repair.
         self.store(&Verification {
             time: now_ms(),
             epoch,
             ..result.clone()
         });
-        Ok(())
+        Ok(!waiting.is_empty())
     }
 
     /// A deployment with a state of its own, as a command has, because opening a sink replaces it.
@@ -190,24 +275,27 @@ impl Cycle {
     }
 
     async fn compare(&self, max_view_bytes: Option<u64>) -> Result<Vec<Verified>, Failure> {
-        let request = VerifyRequest {
-            view: None,
-            sample: 1.0,
-            memory_bytes: self.config.buffer.memory.clamp(MEMORY.0, MEMORY.1) as usize,
-            // One more shows whether there are more.
-            max_differences: MAX_REPAIRS + 1,
-        };
+        let request = VerifyRequest::of_all_keys(&self.config);
         let mut limits = VerifyLimits::default();
         limits.max_view_bytes = max_view_bytes;
         limits.budget = Some(self.budget.clone());
         limits.omits_values = true;
         limits.is_worker_stopped = self.is_stopped;
         let (deployment, progress) = (self.deployment()?, VerifyProgress::default());
-        boxed(&deployment, request, limits, &progress).await
+        boxed(&deployment, &request, limits, self.pacer.clone(), &progress).await
     }
 
-    fn plan(&self, found: &[Verified], wrong: &[Entry]) -> RepairPlan {
-        let deletes: u64 = found.iter().map(|view| view.counts.extra).sum();
+    fn plan(
+        &self,
+        found: &[Verified],
+        first: &[Entry],
+        deferred: &[Entry],
+        withheld_deletes: Option<Unrepaired>,
+    ) -> RepairPlan {
+        let deletes = match withheld_deletes {
+            Some(_) => deferred.len() as u64,
+            None => found.iter().map(|view| view.counts.extra).sum(),
+        };
         let margin_ms = self.progress.snapshot().seen.margin_ms;
         let differing = || found.iter().filter(|view| !view.counts.is_right());
         RepairPlan {
@@ -220,7 +308,8 @@ impl Cycle {
                 .any(|it| it.counts.extra > 0 && it.form.is_referenced()),
             has_other_sink: self.state.has_other_writer(deletes > 0),
             has_short_history: !self.is_stopped && margin_ms.is_some_and(|it| it < MIN_MARGIN_MS),
-            keys: wrong.iter().map(digest).collect(),
+            withheld_deletes,
+            keys: first.iter().chain(deferred).map(digest).collect(),
         }
     }
 
@@ -284,40 +373,48 @@ impl Cycle {
     }
 }
 
-fn is_right(views: &[Verified]) -> bool {
-    views.iter().all(|view| view.counts.is_right())
+/// Removes the deletes that a worker must leave to an operator, and returns why.
+async fn withhold_deletes(
+    deployment: &Deployment,
+    found: &[Verified],
+    deletes: &mut Vec<Entry>,
+) -> Result<Option<Unrepaired>, Failure> {
+    if checkpoints::is_leased(&deployment.inspection)
+        && matches!(deployment.other_rows(), None | Some(OtherRows::Refuse))
+        && found.iter().any(|view| view.counts.extra > 0)
+    {
+        deletes.clear();
+        return Ok(Some(Unrepaired::OtherRows));
+    }
+    withhold_unsafe_deletes(deployment, deletes).await
+}
+
+fn has_only_extra(views: &[Verified]) -> bool {
+    views
+        .iter()
+        .all(|view| view.counts.wrong() == view.counts.extra)
 }
 
 fn is_truncated(view: &Verified) -> bool {
     view.differences.len() > MAX_REPAIRS
 }
 
-/// The differences of `later` whose keys also differ in `earlier`. Truncated lists have few keys in
-/// common, so they count as a whole.
-fn confirmed(mut later: Vec<Verified>, earlier: &[Verified]) -> Vec<Verified> {
-    for (view, earlier) in later.iter_mut().zip(earlier) {
-        if is_truncated(earlier) {
-            continue;
-        }
-        let keys: HashSet<_> = earlier.differences.iter().map(|it| &it.key).collect();
-        if is_truncated(view) && !keys.is_empty() {
-            continue;
-        }
-        view.differences.retain(|it| keys.contains(&it.key));
-        let faults = view.differences.iter().map(|it| it.fault);
-        let count = |fault| faults.clone().filter(|it| *it == fault).count() as u64;
-        view.counts.missing = count(Fault::Missing);
-        view.counts.extra = count(Fault::Extra);
-        view.counts.different = count(Fault::Different);
-    }
-    later
-}
-
-fn set_differences(result: &mut Verification, views: &[Verified], cause: Option<Unrepaired>) {
+fn set_findings(result: &mut Verification, views: &[Verified], cause: Option<Unrepaired>) {
     result.missing = views.iter().map(|view| view.counts.missing).sum();
     result.extra = views.iter().map(|view| view.counts.extra).sum();
     result.different = views.iter().map(|view| view.counts.different).sum();
-    (result.verdict, result.unrepaired) = (Verdict::Differs, cause);
+    result.other_rows = views.iter().map(|view| view.form.notes.other_rows).sum();
+    result.not_compared = views
+        .iter()
+        .flat_map(|view| view.form.left_out())
+        .cloned()
+        .collect();
+    result.verdict = if is_right(views) {
+        Verdict::Matches
+    } else {
+        Verdict::Differs
+    };
+    result.unrepaired = cause;
 }
 
 fn digest(entry: &Entry) -> u64 {

@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cycle::{Cycle, now_ms};
+use super::pacing::ReadPacer;
 use crate::deployment::Deployment;
 use crate::upstream::UpstreamSlot;
 use crate::{Failure, checkpoints, random_seed};
@@ -102,6 +103,7 @@ impl Verifier {
                 progress: progress.clone(),
                 shutdown: shutdown.clone(),
                 is_stopped: false,
+                pacer: Arc::new(ReadPacer::new(progress.clone())),
             },
             can_read_back: deployment.can_read_back(),
             is_starting: checks_at_start(deployment),

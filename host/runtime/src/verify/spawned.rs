@@ -10,17 +10,21 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
 use tracing::Instrument;
 
+use super::pacing::ReadPacer;
+
 /// A sink whose [`ReadBack::rows`] runs on a blocking thread. Dropping that call cancels it.
 pub(super) struct SpawnedReadBack<S> {
     state: Option<Arc<dyn SinkState>>,
     sink: Arc<Mutex<S>>,
+    pacer: Arc<ReadPacer>,
 }
 
 impl<S: Sink> SpawnedReadBack<S> {
-    pub(super) fn new(sink: S) -> Self {
+    pub(super) fn new(sink: S, pacer: Arc<ReadPacer>) -> Self {
         Self {
             state: sink.state(),
             sink: Arc::new(Mutex::new(sink)),
+            pacer,
         }
     }
 }
@@ -32,6 +36,7 @@ impl<S: ReadBack> ReadBack for SpawnedReadBack<S> {
         after: Option<Vec<u8>>,
         max: u32,
     ) -> Result<Option<Page>, SinkError> {
+        self.pacer.before_page().await;
         let mut sink = self.sink.clone().lock_owned().await;
         let (_waiting, abandoned) = oneshot::channel::<()>();
         let read = async move {
@@ -42,7 +47,12 @@ impl<S: ReadBack> ReadBack for SpawnedReadBack<S> {
         };
         let read = Box::pin(read.in_current_span());
         match tokio::task::spawn_blocking(|| Handle::current().block_on(read)).await {
-            Ok(Some(page)) => page,
+            Ok(Some(page)) => {
+                if let Err(SinkError::Retryable(_)) = &page {
+                    self.pacer.slow_down();
+                }
+                page
+            }
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             // The runtime is shutting down, and drops the caller next.
             _ => std::future::pending().await,

@@ -15,13 +15,17 @@ pub struct Meilisearch {
 impl DocumentStore for Meilisearch {
     const NAME: &str = "meilisearch";
     fn put(&self, host: &impl Host, view: &str, rows: &[Document]) -> Result {
-        self.apply(
-            host,
-            "POST",
-            view,
-            "/documents?primaryKey=mz_id",
-            json!(rows),
-        )
+        let path = "/documents?primaryKey=mz_id";
+        match self.apply(host, "POST", view, path, json!(rows)) {
+            // The server limits the size of a request.
+            Err(Error::Permanent(failure)) if failure.code == "status-413" => match rows {
+                [row] => host.reject(&row.id, "too-large", "the document is too large"),
+                _ => rows
+                    .chunks(rows.len().div_ceil(2))
+                    .try_for_each(|half| self.put(host, view, half)),
+            },
+            applied => applied,
+        }
     }
     fn delete(&self, host: &impl Host, view: &str, ids: &[String]) -> Result {
         self.apply(host, "POST", view, "/documents/delete-batch", json!(ids))

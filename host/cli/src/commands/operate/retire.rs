@@ -67,8 +67,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         let keep_data = arguments.keep_data || doubt.is_some();
         if !keep_data && has_checkpoint && found.is_empty() && state.is_leased() {
             output::print(
-                "the rows stay in the target, because this sink cannot remove them; empty it before \
-                 another sink writes there\n",
+                "the rows stay in the target, because this sink cannot remove them, or would also \
+                 remove those of other writers\n",
             )?;
         }
         if keep_data {

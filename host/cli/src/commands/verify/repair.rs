@@ -24,8 +24,15 @@ pub(super) async fn repair(
     } else {
         ""
     };
+    let deletes = match views.iter().map(|view| view.extra as usize).sum() {
+        0 => String::new(),
+        extra => format!(
+            " This deletes the {} that only the target has.",
+            counted(extra)
+        ),
+    };
     let question = format!(
-        "rewrite {at_least}{}? A running worker waits during the repair.",
+        "rewrite {at_least}{}?{deletes} A running worker waits during the repair.",
         counted(count.sum())
     );
     // The repair of a view without a key is refused, so there is nothing to confirm.

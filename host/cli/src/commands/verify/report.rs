@@ -44,6 +44,12 @@ fn summary(view: &ViewReport) -> String {
             "differ",
             "because of dead letters",
         ),
+        (
+            view.other_rows,
+            "other row is",
+            "other rows are",
+            "not in the view",
+        ),
     ] {
         if count > 0 {
             parts.push(format!("{} {what}", counted(HumanCount(count), one, many)));
@@ -112,6 +118,7 @@ pub(super) fn json(views: &[ViewReport]) -> String {
             "extra": view.extra,
             "different": view.different,
             "rejected": view.rejected,
+            "other_rows": view.other_rows,
             "not_compared": view.not_compared,
             "differences": differences.collect::<Vec<_>>(),
         })

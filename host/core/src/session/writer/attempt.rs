@@ -7,6 +7,7 @@ use crate::batch::BatchInfo;
 use crate::checkpoint::{Checkpoint, FORMAT, ViewIdentity};
 use crate::cut::Taken;
 use crate::ledger::Mode;
+use crate::other_rows;
 use crate::planted::{self, Planted};
 use crate::release::Segment;
 use crate::session::SessionError;
@@ -68,6 +69,11 @@ impl Writer {
             .unwrap_or_default();
         let recorded = self.annotations.binding.and_then(|binding| binding.release);
         let release = self.origin.release.or(recorded);
+        let continues = found.as_ref().is_some_and(|found| found.frontier.is_some())
+            && snapshots.len() < self.identities.len();
+        let continued = self.annotations.target.take().filter(|_| continues);
+        self.annotations.target =
+            other_rows::claim(&self.spec.settings.schema, &self.identities, continued);
         if let Some(claim) = self.claim {
             self.annotations.owner = Some(claim.owner);
             self.annotations.binding = Some(claim.binding);

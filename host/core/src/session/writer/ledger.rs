@@ -99,11 +99,13 @@ impl Writer {
         self.ledger.stored_tag = self.expected.as_deref().and_then(ledger::tag);
         let before = std::mem::replace(&mut self.ledger.status, self.ledger.opened.clone());
         let sends_events = self.spec.sends_events();
+        let needs_ledger =
+            self.spec.settings.schema.shares_target() || (sends_events && self.has_foreign_tag());
         let notice = match &self.ledger.status {
             Some(Status::Mismatched) if sends_events && self.expected.is_none() => {
                 return Err(SessionError::CheckpointMissing);
             }
-            Some(Status::Unavailable(why)) if sends_events && self.has_foreign_tag() => {
+            Some(Status::Unavailable(why)) if needs_ledger => {
                 return Err(SessionError::Ledger(why.clone()));
             }
             Some(Status::Missing | Status::Mismatched) if committed.is_none() => None,

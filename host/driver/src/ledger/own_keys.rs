@@ -1,0 +1,188 @@
+//! Limits the ledger of a leased sink to the keys that the sink has put to its current target, because
+//! every key in the ledger can lead to a delete.
+
+use std::collections::HashSet;
+
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::ledger::{Mode, Plan, State, Table, Version};
+use mz_sink_core::session::Write;
+use mz_sink_core::types::View;
+
+use super::scan::Scan;
+use super::{Error, Ledger};
+use crate::disk::blocking;
+
+const NO_LEDGER: &str = "the ledger is missing or outdated";
+
+impl Ledger {
+    pub(crate) fn for_target(mut self, policy: &SchemaPolicy) -> Self {
+        self.shares_target = policy.shares_target();
+        self.leased_target = policy.leased_target().map(str::to_owned);
+        self
+    }
+
+    /// Prepares the tables for a batch. Returns whether it has rewritten any.
+    pub(super) async fn retain_own_keys(
+        &mut self,
+        write: &Write,
+        plan: &Plan,
+    ) -> Result<bool, Error> {
+        let may_have_foreign_keys =
+            self.leased_target.is_some() && !self.log.manifest.has_only_own_keys;
+        let is_outdated = plan.mode == Mode::Reset
+            && write.info.committed.is_some()
+            && !self.log.manifest.belongs_to(self.inspected_tag.as_deref());
+        let mut rewritten = Vec::new();
+        for (view, index) in write.views.iter().zip(0..) {
+            let is_shared_snapshot = self.shares_target
+                && plan.mode != Mode::Rebuild
+                && write.info.snapshot_of.contains(&index)
+                && !plan.resync_of.contains(&index);
+            if is_shared_snapshot && is_outdated {
+                self.warn_of_leftovers(view, NO_LEDGER);
+            }
+            let table = self.log.manifest.tables.get(&view.name);
+            let Some(mut table) = table
+                .filter(|_| may_have_foreign_keys || is_shared_snapshot)
+                .cloned()
+            else {
+                continue;
+            };
+            if may_have_foreign_keys {
+                self.remove_foreign_keys(view, &mut table).await?;
+            }
+            if is_shared_snapshot {
+                self.prepare_snapshot(view, &mut table).await?;
+            }
+            rewritten.push((view.name.clone(), table));
+        }
+        let has_rewritten = !rewritten.is_empty();
+        self.log.manifest.tables.extend(rewritten);
+        self.log.manifest.has_only_own_keys |= may_have_foreign_keys;
+        self.log.manifest.is_shared = self.shares_target;
+        if !self.shares_target {
+            self.log.manifest.never_put.clear();
+        }
+        // The manifest now lists the new pages, so a failed batch must not discard them.
+        self.log.flush().await?;
+        Ok(has_rewritten)
+    }
+
+    /// Leaves the keys that a snapshot must delete unless it has them. They are put in doubt at time 0,
+    /// so that the snapshot's entries win even if the view's frontier has moved back.
+    async fn prepare_snapshot(&mut self, view: &View, table: &mut Table) -> Result<(), Error> {
+        let runs = std::mem::take(&mut table.runs);
+        if self.log.manifest.targets.get(&view.name) != self.leased_target.as_ref() {
+            self.warn_of_leftovers(
+                view,
+                "the ledger may describe another target than the settings do",
+            );
+            return Ok(());
+        }
+        let doubts = self.log.merge(&runs, Some(0), |_, versions| {
+            versions.fill(Version::new(0, State::InFlight));
+            Ok(true)
+        });
+        table
+            .runs
+            .extend(Some(doubts.await?).filter(|run| run.entries > 0));
+        Ok(())
+    }
+
+    /// Removes the keys that only a repair of release 0.1.5 or earlier has recorded. If the view has such a
+    /// key, the next resync puts it again.
+    async fn remove_foreign_keys(&mut self, view: &View, table: &mut Table) -> Result<(), Error> {
+        let mut unproved = HashSet::new();
+        let mut scan = Scan::open(&mut self.log, &table.runs, None).await?;
+        while scan.advance(&mut self.log).await? {
+            if may_be_foreign(&scan.stored) {
+                unproved.insert(scan.key.clone());
+            }
+        }
+        if !unproved.is_empty() {
+            let codec = self.key_codec(view);
+            let letters = blocking(|| (self.dead_letters)()).map_err(Error::DeadLetters)?;
+            let letters = letters.iter().filter(|letter| letter.view == view.name);
+            for key in letters.filter_map(|letter| codec.key_of_texts(view, letter.text.as_ref()?))
+            {
+                unproved.remove(&key);
+            }
+        }
+        if !unproved.is_empty() {
+            let own = self
+                .log
+                .merge(&table.runs, None, |key, _| Ok(!unproved.contains(key)));
+            table.runs = Vec::from_iter(Some(own.await?).filter(|run| run.entries > 0));
+            tracing::warn!(
+                sink_id = %self.sink_id,
+                view = %view.name,
+                keys = unproved.len(),
+                "a resync will not delete the keys that an earlier release has repaired, because \
+                 they may belong to another writer"
+            );
+        }
+        Ok(())
+    }
+
+    /// Reports the snapshots of a batch that reaches a shared target without the ledger.
+    pub(crate) fn warn_of_unrecorded_snapshots(&self, write: &Write) {
+        for index in write.info.snapshot_of.iter().filter(|_| self.shares_target) {
+            self.warn_of_leftovers(&write.views[*index as usize], NO_LEDGER);
+        }
+    }
+
+    fn warn_of_leftovers(&self, view: &View, cause: &str) {
+        tracing::warn!(
+            sink_id = %self.sink_id,
+            view = %view.name,
+            "possible leftovers: {cause}, so rows that have left the view since the last commit may \
+             stay in the target; remove them there"
+        );
+    }
+}
+
+/// Whether a key is in doubt as after a repair, and none of its stored entries shows that it was put.
+fn may_be_foreign(stored: &[(Version, bool)]) -> bool {
+    // An unconfirmed delete can come from a resync that has already tried to delete the key.
+    let changes = stored
+        .iter()
+        .filter(|(version, is_confirmed)| match version.state {
+            State::Rejected => false,
+            State::Deleted => *is_confirmed,
+            _ => true,
+        });
+    let last_change = changes.max_by_key(|(version, _)| version.time);
+    stored
+        .iter()
+        .any(|(version, _)| version.state == State::Rejected)
+        && last_change.is_none_or(|(version, _)| version.state == State::Deleted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repaired_key_is_the_sinks_own_only_if_its_last_change_was_a_put() {
+        let (put, delete) = ((State::Present([0; 8]), true), (State::Deleted, true));
+        let (repair, failed_delete) = ((State::Rejected, false), (State::Deleted, false));
+        for (history, expected) in [
+            (&[repair][..], true),
+            (&[repair, failed_delete], true),
+            (&[put, delete, repair], true),
+            (&[put, repair], false),
+            (&[put, repair, failed_delete], false),
+            (&[repair, put], false),
+            (&[failed_delete], false),
+        ] {
+            let entries = history.iter().zip(0..);
+            let stored = entries
+                .map(|((state, is_confirmed), time)| (Version::new(time, *state), *is_confirmed));
+            assert_eq!(
+                may_be_foreign(&Vec::from_iter(stored)),
+                expected,
+                "{history:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Looks for the rows of other writers before a snapshot of a leased sink. Internal to the host;
+//! not a stable API.
+
+use mz_sink_core::batch::SinkError;
+use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::ledger::{Mode, Plan};
+use mz_sink_core::message::Message;
+use mz_sink_core::other_rows::{Objection, OtherRows, advise, objection, views_to_check};
+use mz_sink_core::session::{SessionError, Write};
+use mz_sink_core::types::View;
+use mz_sink_core::verification::{Unrepaired, Verification};
+
+use crate::sink::Sink;
+
+/// Lists the views that are new to the target of an open sink. See [`views_to_check`] for the checkpoints.
+///
+/// # Errors
+/// Returns the error of `list` if other rows are refused, because an unreadable target is not empty.
+pub async fn objections(
+    sink: &mut impl Sink,
+    policy: &SchemaPolicy,
+    views: &[View],
+    stored: Option<&str>,
+    claim: Option<&str>,
+) -> Result<Vec<Objection>, SinkError> {
+    let mut objections = Vec::new();
+    for index in views_to_check(policy, views, stored, claim) {
+        match sink.occupancy(index).await {
+            Ok(found) => objections.extend(objection(policy, &views[index as usize].name, found)),
+            Err(error) if policy.other_rows.is_some() => return Err(error),
+            // Without the setting, `list` may fail before the first write. A trap has ended the instance.
+            Err(_) => drop(sink.open(views).await?),
+        }
+    }
+    Ok(objections)
+}
+
+/// With [`OtherRows::Refuse`], refuses a snapshot that would clear the rows that the `last` comparison has
+/// attributed to another writer.
+pub(crate) fn check_snapshot(
+    policy: &SchemaPolicy,
+    last: &Verification,
+    batch: &Write,
+    plan: Option<&Plan>,
+) -> Result<(), SessionError> {
+    let is_cleared =
+        |view| plan.is_none_or(|plan| plan.mode != Mode::Rebuild && !plan.resync_of.contains(view));
+    if policy.other_rows == Some(OtherRows::Refuse)
+        && last.unrepaired == Some(Unrepaired::OtherRows)
+        && batch.info.snapshot_of.iter().any(is_cleared)
+    {
+        let problem = "a snapshot would delete the extra rows that the last comparison has found";
+        return Err(SessionError::OtherRows(
+            advise(Message::new(problem)).into(),
+        ));
+    }
+    Ok(())
+}

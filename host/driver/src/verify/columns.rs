@@ -1,0 +1,67 @@
+//! Finds out which columns a target returns. A column may be absent from most rows, as in a document store
+//! that omits NULL.
+
+use std::io;
+
+use mz_sink_core::types::View;
+use mz_sink_core::verify::Row;
+
+use super::parts::Parts;
+
+/// The columns of a view that occur in the rows of its target.
+pub(super) struct ListedColumns {
+    names: Vec<String>,
+    /// For each column. All are false until a row is seen.
+    is_listed: Vec<bool>,
+    /// The columns of each row by its key, if the target may have rows that the sink has not written.
+    by_key: Option<Parts>,
+}
+
+impl ListedColumns {
+    pub(super) fn new(view: &View, by_key: Option<Parts>) -> Self {
+        Self {
+            names: view
+                .columns
+                .iter()
+                .map(|column| column.name.clone())
+                .collect(),
+            is_listed: vec![false; view.columns.len()],
+            by_key,
+        }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        row: &Row,
+        has_member: &dyn Fn(&str, usize) -> bool,
+    ) -> io::Result<()> {
+        let names = self.names.iter().enumerate();
+        if let Some(by_key) = &mut self.by_key {
+            let rest = names
+                .map(|(at, name)| u8::from(has_member(name, at)))
+                .collect();
+            return by_key.found(&Row {
+                key: row.key.clone(),
+                rest,
+            });
+        }
+        for (at, name) in names {
+            self.is_listed[at] = self.is_listed[at] || has_member(name, at);
+        }
+        Ok(())
+    }
+
+    /// The columns that none of the sink's rows has; `None` if the target has no such rows.
+    pub(super) fn absent(mut self, of_view: &mut Parts) -> io::Result<Option<Vec<String>>> {
+        if let Some(by_key) = self.by_key {
+            by_key.semi_join(of_view, |flags| {
+                for (is_listed, flag) in self.is_listed.iter_mut().zip(flags) {
+                    *is_listed |= *flag == 1;
+                }
+            })?;
+        }
+        let columns = self.names.into_iter().zip(&self.is_listed);
+        let absent = columns.filter_map(|(name, is_listed)| (!is_listed).then_some(name));
+        Ok(self.is_listed.contains(&true).then(|| absent.collect()))
+    }
+}

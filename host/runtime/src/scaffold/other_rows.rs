@@ -1,0 +1,40 @@
+//! Chooses `target.other_rows` for a new configuration file.
+
+use mz_sink_config::Document;
+use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::other_rows::{self, OtherRows};
+use mz_sink_driver::Sink as _;
+
+use super::Configured;
+use crate::{Deployment, Failure, checkpoints};
+
+impl Configured {
+    /// Makes a new leased sink refuse a target with rows, unless a flag has chosen otherwise. A sink that
+    /// has run before keeps its behaviour.
+    #[doc(hidden)]
+    pub async fn protect_other_rows(&mut self, deployment: &Deployment) -> Result<(), Failure> {
+        if !checkpoints::is_leased(&deployment.inspection) || deployment.other_rows().is_some() {
+            return Ok(());
+        }
+        let (choice, name) = match stored_checkpoint(deployment).await {
+            Some(stored) if other_rows::is_shared(&stored) => (OtherRows::Keep, "keep"),
+            Some(stored) if stored.frontier.is_some() => return Ok(()),
+            _ => (OtherRows::Refuse, "refuse"),
+        };
+        // Appending keeps the layout and the comments, which `Document::set` loses.
+        let text = format!(
+            "{}\n# What to do with rows that this sink has not written: \"refuse\", \"keep\" or \"replace\".\n\
+             [target]\nother_rows = \"{name}\"\n",
+            self.document.text()
+        );
+        self.document = Document::parse(&text, self.config.path())?;
+        self.config.set_other_rows(choice);
+        Ok(())
+    }
+}
+
+/// `None` also if the checkpoint cannot be read, which the check that follows reports.
+async fn stored_checkpoint(deployment: &Deployment) -> Option<Checkpoint> {
+    let stored = deployment.unrecorded_sink().ok()?.checkpoint().await;
+    Checkpoint::parse(&stored.ok()??, &deployment.config.sink_id).ok()
+}

@@ -1,0 +1,78 @@
+//! Slows comparisons down while the target is overloaded, because their reads can use up the
+//! rate limit that delivery needs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use mz_sink_driver::Progress;
+
+/// The shortest and the longest pause before a page, once there is one.
+const PAUSE_MS: (u64, u64) = (250, 8000);
+
+/// The pause before each page of the target. It carries over from one round to the next.
+pub(super) struct ReadPacer {
+    progress: Arc<Progress>,
+    pause_ms: AtomicU64,
+    /// The worker's number of retries when it was last looked at.
+    retries: AtomicU64,
+    /// How often the target was overloaded in this round.
+    overloads: AtomicU64,
+}
+
+impl ReadPacer {
+    pub(super) fn new(progress: Arc<Progress>) -> Self {
+        Self {
+            progress,
+            pause_ms: 0.into(),
+            retries: 0.into(),
+            overloads: 0.into(),
+        }
+    }
+
+    /// Halves the pause if the previous round has overloaded nothing.
+    pub(super) fn begin_round(&self) {
+        self.retries
+            .store(self.progress.snapshot().retries, Relaxed);
+        if self.overloads.swap(0, Relaxed) == 0 {
+            self.pause_ms
+                .store(self.pause_ms.load(Relaxed) / 2, Relaxed);
+        }
+    }
+
+    pub(super) fn slow_down(&self) {
+        if self.overloads.fetch_add(1, Relaxed) == 0 {
+            tracing::warn!("the target is refusing requests, so the comparison slows down");
+        }
+        let doubled = 2 * self.pause_ms.load(Relaxed);
+        self.pause_ms
+            .store(doubled.clamp(PAUSE_MS.0, PAUSE_MS.1), Relaxed);
+    }
+
+    /// Whether the target has refused a read or a write during this round.
+    pub(super) fn was_overloaded(&self) -> bool {
+        self.check_worker();
+        self.overloads.load(Relaxed) > 0
+    }
+
+    pub(super) async fn before_page(&self) {
+        self.check_worker();
+        if let pause_ms @ 1.. = self.pause_ms.load(Relaxed) {
+            // The pause shrinks with each page, so that occasional refusals do not add up.
+            self.pause_ms.store(pause_ms * 15 / 16, Relaxed);
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        }
+    }
+
+    fn check_worker(&self) {
+        let retries = self.progress.snapshot().retries;
+        if self.retries.swap(retries, Relaxed) < retries
+            && self
+                .progress
+                .last_error()
+                .is_some_and(|error| error.code.starts_with("sink-"))
+        {
+            self.slow_down();
+        }
+    }
+}

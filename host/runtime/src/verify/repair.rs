@@ -1,0 +1,171 @@
+//! Rewrites the rows that a comparison has found to differ.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::message::{Message, short_command};
+use mz_sink_core::replay::{Replayed, wrong_row};
+use mz_sink_core::verification::Unrepaired;
+use mz_sink_core::verify::Fault;
+use mz_sink_driver::{DeadLetters, ReplayOptions, Verified, VerifyProgress, overlapping_views};
+
+use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys};
+use crate::dead_letters::WorkerDeadLetters;
+use crate::{Deployment, Failure, checkpoints, dead_letters, random_seed};
+
+/// The rows that differ, as dead letters for [`repair`].
+///
+/// # Errors
+/// When a view has no key.
+pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>, Failure> {
+    if verified.iter().any(|view| !view.form.has_key()) {
+        let problem = "rows without a key cannot be repaired individually";
+        return Err(Failure::failed("different", problem)
+            .advise_with("use {} to rewrite all rows", [short_command("resnapshot")]));
+    }
+    let of_view = |view: &Verified| {
+        let wrong = view.differences.iter().filter_map(|difference| {
+            let key = view.form.key(&difference.key).into_iter();
+            let key = key.map(|(name, text)| (name.to_owned(), text.map(str::to_owned)));
+            let mut entry = wrong_row(sink_id, &view.view, key.collect())?;
+            if difference.fault != Fault::Extra {
+                // This lets the replay find the exact key in the view.
+                entry.change.op = "put".into();
+            }
+            Some(entry)
+        });
+        wrong.collect::<Vec<_>>()
+    };
+    Ok(verified.iter().flat_map(of_view).collect())
+}
+
+/// The outcome of [`repair`].
+pub struct Repaired {
+    /// The number of rows written.
+    pub written: usize,
+    /// The number of rows not written, by reason.
+    pub left: BTreeMap<String, usize>,
+}
+
+/// Writes rows as the views have them at the committed frontier.
+///
+/// # Errors
+/// When they cannot be read or written, or a leased sink cannot safely delete the extra rows.
+pub async fn repair(
+    deployment: &Deployment,
+    wrong: Vec<Entry>,
+    dry_run: bool,
+) -> Result<Repaired, Failure> {
+    let mut repaired = Repaired {
+        written: 0,
+        left: BTreeMap::new(),
+    };
+    let (first, mut deletes) = split_deletes(deployment, wrong);
+    let mut withheld = withhold_unsafe_deletes(deployment, &mut deletes).await?;
+    if !first.is_empty() {
+        repaired.write(deployment, first, dry_run).await?;
+        if !deletes.is_empty() && !dry_run {
+            let (request, progress) = (
+                VerifyRequest::of_all_keys(&deployment.config),
+                VerifyProgress::default(),
+            );
+            let later = compare_settled(deployment, &request, &progress, lacks_nothing).await?;
+            if !lacks_nothing(&later) {
+                deletes.clear();
+                withheld = Some(Unrepaired::NotListed);
+            }
+        }
+    }
+    if !deletes.is_empty() {
+        repaired.write(deployment, deletes, dry_run).await?;
+    }
+    withheld.map_or(Ok(repaired), |cause| {
+        let problem = Message::new("the repair leaves extra rows in the target");
+        Err(Failure::failed_with("different", cause.advise(problem)))
+    })
+}
+
+impl Repaired {
+    async fn write(
+        &mut self,
+        deployment: &Deployment,
+        wrong: Vec<Entry>,
+        dry_run: bool,
+    ) -> Result<(), Failure> {
+        let mut options = ReplayOptions::default();
+        options.is_rehearsal = dry_run;
+        let replayed = write_rows(deployment, wrong, options).await?;
+        for (view, entry) in dead_letters::replayed_entries(&replayed) {
+            if let Some(reason) = view.stays(entry) {
+                *self.left.entry(reason.to_string()).or_insert(0) += 1;
+            }
+        }
+        self.written += replayed.iter().map(Replayed::rows_written).sum::<usize>();
+        Ok(())
+    }
+}
+
+/// Separates the deletes of a leased sink, which wait until the missing rows have appeared. If the target
+/// normalises keys, an extra row and a missing one are the same record.
+pub(super) fn split_deletes(
+    deployment: &Deployment,
+    wrong: Vec<Entry>,
+) -> (Vec<Entry>, Vec<Entry>) {
+    let is_deferred = checkpoints::is_leased(&deployment.inspection);
+    wrong
+        .into_iter()
+        .partition(|entry| !is_deferred || entry.change.op == "put")
+}
+
+pub(super) fn lacks_nothing(views: &[Verified]) -> bool {
+    views.iter().all(|view| view.counts.missing == 0)
+}
+
+/// Removes the deletes that even a command must not send, and returns why.
+pub(super) async fn withhold_unsafe_deletes(
+    deployment: &Deployment,
+    deletes: &mut Vec<Entry>,
+) -> Result<Option<Unrepaired>, Failure> {
+    // In a shared target, only a second copy of one of the view's rows is extra.
+    if !deletes.is_empty() && deployment.shares_target() {
+        deletes.clear();
+        return Ok(Some(Unrepaired::Duplicates));
+    }
+    let session = deployment.session();
+    if deletes.is_empty() || session.views.len() < 2 {
+        return Ok(None);
+    }
+    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let views = overlapping_views(&mut source, &mut sink, &session, deletes)
+        .await
+        .map_err(failure)?;
+    deletes.retain(|entry| !views.contains(&entry.view));
+    Ok((!views.is_empty()).then_some(Unrepaired::OtherView))
+}
+
+pub(super) async fn write_rows(
+    deployment: &Deployment,
+    wrong: Vec<Entry>,
+    mut options: ReplayOptions,
+) -> Result<Vec<Replayed>, Failure> {
+    options.writes_first_rows = keeps_duplicated_keys(deployment);
+    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
+    let (session, seed) = (deployment.session(), random_seed());
+    let letters: Option<Arc<dyn DeadLetters>> = if options.is_rehearsal {
+        None
+    } else {
+        let state = deployment.state()?.clone();
+        Some(Arc::new(WorkerDeadLetters::new(&deployment.config, state)?))
+    };
+    let replayed = mz_sink_driver::replay_keeping(
+        &mut source,
+        &mut sink,
+        &session,
+        seed,
+        wrong,
+        options,
+        letters,
+    );
+    replayed.await.map_err(dead_letters::replay_failure)
+}

@@ -1,0 +1,87 @@
+//! Tells lasting differences from those of a target that lists its changes late.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use mz_sink_config::Config;
+use mz_sink_core::verify::Fault;
+use mz_sink_driver::Verified;
+use mz_sink_sandbox::Inspection;
+use tokio::time::{Instant, sleep_until};
+
+use crate::{Failure, checkpoints};
+
+/// Other sinks store their checkpoint in the target, and so need consistent reads anyway.
+const DEFAULT_FOR_LEASED: Duration = Duration::from_secs(10);
+
+/// A longer setting would overflow the clock.
+const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// How long a difference must last to count.
+pub(super) fn settle_time(config: &Config, inspection: &Inspection) -> Duration {
+    let default = checkpoints::is_leased(inspection).then_some(DEFAULT_FOR_LEASED);
+    config
+        .verify
+        .settle_time
+        .or(default)
+        .unwrap_or_default()
+        .min(LONGEST)
+}
+
+/// Returns the differences that last for `time`, or an earlier result that `is_final`. `compare` lists at
+/// most `max_listed` differences for each view.
+pub(super) async fn lasting_differences<F: Future<Output = Result<Vec<Verified>, Failure>>>(
+    mut found: Vec<Verified>,
+    (time, max_listed): (Duration, usize),
+    compare: impl Fn() -> F,
+    is_final: impl Fn(&[Verified]) -> bool,
+) -> Result<Vec<Verified>, Failure> {
+    let since = Instant::now();
+    if !time.is_zero() && !is_final(&found) {
+        tracing::info!("waiting up to {time:?} for the target to list its latest changes");
+    }
+    for delay in [time / 10, time * 4 / 10, time] {
+        if is_final(&found) {
+            break;
+        }
+        sleep_until(since + delay).await;
+        let is_last = since.elapsed() >= time;
+        found = confirmed(compare().await?, &found, max_listed);
+        if is_last {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+pub(super) fn is_right(views: &[Verified]) -> bool {
+    views.iter().all(|view| view.counts.is_right())
+}
+
+/// The differences of `later` whose keys also differ in `earlier`. Truncated lists have few keys in
+/// common, so they count as a whole.
+fn confirmed(mut later: Vec<Verified>, earlier: &[Verified], max_listed: usize) -> Vec<Verified> {
+    let is_truncated = |view: &Verified| view.differences.len() >= max_listed;
+    for (view, earlier) in later.iter_mut().zip(earlier) {
+        if is_truncated(earlier) || (is_truncated(view) && !earlier.differences.is_empty()) {
+            continue;
+        }
+        let by_key: HashMap<_, _> = earlier
+            .differences
+            .iter()
+            .map(|then| (&then.key, then))
+            .collect();
+        // A busy key that has changed on both sides is being delivered, although its listing never catches up.
+        view.differences.retain(|now| {
+            by_key
+                .get(&now.key)
+                .is_some_and(|then| then.view == now.view || then.target == now.target)
+        });
+        let faults = view.differences.iter().map(|difference| difference.fault);
+        let count = |fault| faults.clone().filter(|other| *other == fault).count() as u64;
+        view.counts.missing = count(Fault::Missing);
+        view.counts.extra = count(Fault::Extra);
+        view.counts.different = count(Fault::Different);
+    }
+    later
+}
