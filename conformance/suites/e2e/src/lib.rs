@@ -11,6 +11,7 @@
 mod config;
 mod directory;
 mod host;
+pub mod indexes;
 pub mod kubernetes;
 mod kv;
 mod late;

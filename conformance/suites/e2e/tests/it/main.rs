@@ -26,6 +26,7 @@ mod limits;
 mod manual;
 mod meilisearch;
 mod operate;
+mod other_rows;
 mod ownership;
 mod pipeline;
 mod policies;

@@ -263,3 +263,61 @@ async fn lost_history_is_resynced_without_clearing_the_index() {
     fixture.has(&["a", "c", "other"], Some(&host)).await;
     assert!(host.output().contains("resyncing"), "{}", host.output());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a real server: cargo xtask test --only meilisearch"]
+async fn other_documents_survive_a_kill_a_swap_a_snapshot_a_repair_and_retirement() {
+    let mut fixture = Fixture::start().await;
+    let other = serde_json::json!([
+        { "mz_id": e2e::indexes::id_of(&9.into()), "id": 9, "v": "x" },
+        { "mz_id": "same-key", "id": 1, "v": "y" },
+        { "mz_id": "no-key", "v": "z" },
+    ]);
+    let documents = format!("indexes/{}/documents", fixture.table);
+    let url = format!("{}/{documents}?primaryKey=mz_id", fixture.url);
+    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let request = client.post(url).bearer_auth(KEY).json(&other);
+    request.send().await.unwrap().error_for_status().unwrap();
+    fixture.has(&["x", "y", "z"], None).await;
+    let refused = fixture.spawn("run").end(PATIENCE).await.unwrap();
+    refused.assert(1, &["error[other-rows]"]);
+
+    let config = edited(
+        &std::fs::read_to_string(&fixture.config).unwrap(),
+        "refuse",
+        "keep",
+    );
+    let verify = "verify = { interval = '1s', repair = true, settle_time = '1s' }";
+    std::fs::write(&fixture.config, format!("{config}\n{verify}")).unwrap();
+    fixture
+        .sql("INSERT INTO TABLE VALUES (1, 'a'), (2, 'b'), (3, 'c')")
+        .await;
+    let host = fixture.spawn("run");
+    fixture
+        .has(&["a", "b", "c", "x", "y", "z"], Some(&host))
+        .await;
+    host.kill_9().unwrap();
+    fixture.sql("DELETE FROM TABLE WHERE id = 2").await;
+    fixture.succeeds("resnapshot --yes").await;
+    let mut host = fixture.spawn("run");
+    fixture.has(&["a", "c", "x", "y", "z"], Some(&host)).await;
+
+    let name = &fixture.table;
+    let (drop, create) = (
+        format!("DROP TABLE {name}"),
+        format!("CREATE TABLE {name} (id int, v text)"),
+    );
+    fixture.world.sql(&[&drop, &create]).await.unwrap();
+    fixture.sql("INSERT INTO TABLE VALUES (4, 'd')").await;
+    fixture.has(&["d", "x", "y", "z"], Some(&host)).await;
+    fixture.await_commits(2).await;
+    let document = format!("{documents}/{}", e2e::indexes::id_of(&4.into()));
+    fixture.request(Method::DELETE, &document).await.unwrap();
+    crate::verification::logged(
+        &mut host,
+        "repaired 1 row in the target, beside 3 other rows",
+    )
+    .await;
+    fixture.succeeds("retire --yes").await;
+    fixture.has(&["d", "x", "y", "z"], None).await;
+}

@@ -114,16 +114,16 @@ impl Fixture {
 }
 
 /// Starts a command in the folder of the configuration.
-fn start(world: &World, line: &str) -> Host {
+pub fn start(world: &World, line: &str) -> Host {
     let words: Vec<_> = line.split(' ').map(OsStr::new).collect();
     Host::start_from(&world.file(""), &words, &world.file(""), &[]).unwrap()
 }
 
-async fn ended(world: &World, line: &str) -> Ended {
+pub async fn ended(world: &World, line: &str) -> Ended {
     start(world, line).end(PATIENCE).await.unwrap()
 }
 
-async fn until(host: &mut Host, condition: impl AsyncFn(&Host) -> bool) {
+pub async fn until(host: &mut Host, condition: impl AsyncFn(&Host) -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !condition(host).await {
         let is_alive = host.runs().unwrap() && Instant::now() < deadline;
@@ -132,7 +132,7 @@ async fn until(host: &mut Host, condition: impl AsyncFn(&Host) -> bool) {
     }
 }
 
-async fn logged(host: &mut Host, text: &str) {
+pub async fn logged(host: &mut Host, text: &str) {
     until(host, async |host| host.output().contains(text)).await;
 }
 
@@ -294,6 +294,38 @@ async fn a_row_that_is_rejected_in_a_repair_becomes_a_dead_letter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_repair_that_must_wait_for_a_refresh_says_so() {
+    let mut fixture = Fixture::with_history().await;
+    let create = "CREATE MATERIALIZED VIEW daily WITH (REFRESH EVERY '1 day') AS SELECT * FROM t";
+    fixture.world.sql(&[create]).await.unwrap();
+    let flags = "--set source.object=daily --set source.name=t";
+    for command in ["resnapshot --yes", "run --once"] {
+        ended(&fixture.world, &format!("{command} {flags}"))
+            .await
+            .assert_clean();
+    }
+    fixture.namespace = fixture
+        .world
+        .target
+        .committed()
+        .await
+        .unwrap()
+        .unwrap()
+        .namespace;
+    // A repair gives its rows the last timestamp before the refresh, so a second one cannot win.
+    let repair = format!("verify --repair --yes {flags}");
+    fixture.tamper().await;
+    ended(&fixture.world, &repair).await;
+    fixture.tamper().await;
+    for line in [repair, format!("run --once {REPAIRS} {flags}")] {
+        ended(&fixture.world, &line)
+            .await
+            .assert(1, &["must wait for the view's next refresh"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_comparison_that_cannot_run_is_reported_and_stops_nothing() {
     let fixture = Fixture::with_history().await;
     let world = &fixture.world;
@@ -376,6 +408,7 @@ async fn a_leased_sink_notices_an_emptied_store_at_its_next_start() {
     let config = format!(
         "sink_id = 'lease'\nmaterialize.url = '{}'\nsource = {{ object = '{}', key = ['id'] }}\n\
          checkpoint.store = 'file:checkpoint'\ngrants.http = ['{url}']\nsink.url = '{url}/stores/s'\n\
+         verify.settle_time = '0s'\n\
          component = {{ file = {component:?}, cache_dir = {:?} }}\n",
         world.url(),
         table.name,

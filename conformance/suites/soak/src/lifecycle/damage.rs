@@ -40,7 +40,7 @@ impl<T: Target> Scenario<T> {
     }
 
     /// Waits for a result that is newer than the current one.
-    async fn next_verification(&mut self) -> Result<Value> {
+    pub async fn next_verification(&mut self) -> Result<Value> {
         let (earlier, started) = (self.last_verification().await, Instant::now());
         loop {
             self.settle().await?;
@@ -68,7 +68,9 @@ impl<T: Target> Scenario<T> {
         self.set_verifies(true).await?;
         // This also makes the worker forget the keys of earlier repairs.
         self.await_match().await?;
-        if random.below(4) == 0 {
+        if self.target.traits().is_shared && random.below(3) == 0 {
+            self.write_normalized_key().await?;
+        } else if random.below(4) == 0 {
             self.restore_older(random).await?;
         } else {
             for _ in 0..=random.below(2) {

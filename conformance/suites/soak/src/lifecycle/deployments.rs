@@ -94,8 +94,7 @@ impl<T: Target> Scenario<T> {
             self.source.mutate(random);
         }
         self.source.put(50 + step.number as i64, false);
-        // Without its ledger, an event sink would need an operator.
-        if loses_history && !has_bad_rows && !traits.sends_events {
+        if loses_history && !has_bad_rows && !traits.needs_ledger() {
             self.source.publish_without_history().await?;
         } else {
             self.source.update_input()?;

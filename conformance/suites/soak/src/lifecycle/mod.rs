@@ -29,6 +29,7 @@ mod row;
 mod scenario;
 mod second_address;
 mod serve;
+mod shared;
 mod sink;
 mod source;
 mod staging;

@@ -65,7 +65,9 @@ impl<T: Target> Scenario<T> {
                 Some(worker) => worker,
                 None => self.sink.spawn(&self.target, "run")?,
             };
-            if !worker.runs()? {
+            let is_running = worker.runs()?;
+            self.remove_reported_leftovers(&worker.output()).await?;
+            if !is_running {
                 let ended = worker.end(self.options.timeout).await?;
                 let is_done = is_finite && ended.code == Some(0);
                 return (!is_done).then(|| report(&ended)).transpose();
@@ -86,6 +88,8 @@ impl<T: Target> Scenario<T> {
             }
             let is_busy = self.source.is_live() && is_rebuilding_ledger(&worker.output());
             if !is_finite && !is_busy && self.is_caught_up(&status, present).await? {
+                let log = self.worker.as_ref().map(Host::output).unwrap_or_default();
+                self.remove_reported_leftovers(&log).await?;
                 return Ok(None);
             }
             let error = &status["last_error"];

@@ -93,12 +93,14 @@ impl<T: Target> Scenario<T> {
             self.expect_stop(&self.sink, worker, "a retired").await?;
         }
         let is_inherited = self.creator.as_ref() != Some(&self.sink.id);
-        let is_foreign = traits.shares_rows || (traits.keeps_inherited_place && is_inherited);
+        let is_foreign = traits.shares_rows
+            || traits.is_shared
+            || (traits.keeps_inherited_place && is_inherited);
         if !keeps_data && !is_foreign && !traits.sends_events {
             let left = self.target.rows(&self.sink).await?;
             ensure!(left.is_empty(), "`retire` left rows\n{left:?}");
             self.creator = None;
-        } else if !traits.separates_sink_ids {
+        } else if !traits.separates_sink_ids || traits.is_shared {
             // With separate places, readers find the rows through the checkpoint, which is gone.
             self.check_untouched(&before, "`retire`").await?;
         }

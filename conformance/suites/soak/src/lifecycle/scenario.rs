@@ -129,6 +129,7 @@ impl<T: Target> Scenario<T> {
 
     async fn run(&mut self, plan: &Plan, steps_begun: &mut usize) -> Result<()> {
         self.user_data = self.target.user_data().await?;
+        self.add_foreign_row(0).await?;
         if plan.steps.iter().any(|it| it.action == Action::Restore) {
             self.target.back_up().await?;
         }
@@ -139,6 +140,7 @@ impl<T: Target> Scenario<T> {
             self.trace(format_args!("step {step}"));
             self.creator.get_or_insert_with(|| self.sink.id.clone());
             (self.may_stop, self.may_differ) = (false, false);
+            self.add_foreign_row(*steps_begun).await?;
             self.apply(step).await?;
             self.settle().await?;
             self.check().await?;

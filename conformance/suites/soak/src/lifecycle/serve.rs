@@ -43,9 +43,9 @@ impl Sink {
         for line in self.config(target).lines() {
             match line.split(['.', ' ']).next() {
                 Some("sink_id" | "checkpoint") => {}
-                Some("component" | "source" | "commit" | "retry" | "verify" | "sink") => {
-                    own += &format!("{line}\n")
-                }
+                Some(
+                    "component" | "source" | "commit" | "retry" | "verify" | "target" | "sink",
+                ) => own += &format!("{line}\n"),
                 _ => granted += &format!("{line}\n"),
             }
         }

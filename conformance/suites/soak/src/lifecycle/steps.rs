@@ -163,7 +163,7 @@ impl<T: Target> Scenario<T> {
 
     /// An event sink can have to wait for a refresh, or lack the ledger for a resync.
     pub fn may_stop_at_replacement(&self) -> bool {
-        !self.sink.follows || self.target.traits().sends_events
+        !self.sink.follows || self.target.traits().needs_ledger()
     }
 
     fn prepare_replacement(&mut self, shape: Shape, random: &mut Random) {
@@ -202,7 +202,7 @@ impl<T: Target> Scenario<T> {
     }
 
     fn restart_source(&mut self, loses_history: bool, random: &mut Random) -> Result<()> {
-        self.may_stop = loses_history && self.target.traits().sends_events;
+        self.may_stop = loses_history && self.target.traits().needs_ledger();
         self.source.control.stop();
         if self.source.is_live() {
             self.source.mutate(random);

@@ -1,95 +1,58 @@
 //! The Meilisearch example, which is leased, on a fake with one set of indexes for each sink id.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use emulator::{Answer, Api, Call, Server};
-use mz_sink_guest::convergent::digest;
+use e2e::indexes::{Contents, Indexes, NOTE, Quirks};
+use emulator::Server;
 use serde_json::{Value, json};
 
 use super::{Edit, Gate, OtherComponent, Row, Sink, Target, Traits, emulated, events};
 use crate::lifecycle::row::{KEY, VALUE};
+use crate::lifecycle::shared::FIRST_FOREIGN_KEY;
 
-type Documents = BTreeMap<String, Value>;
-
-/// The documents by sink id and index.
-type Contents = BTreeMap<(String, String), Documents>;
-
-/// Every task is applied at once.
-#[derive(Default)]
-struct Indexes(Mutex<Contents>);
-
-impl Indexes {
-    fn all(&self) -> MutexGuard<'_, Contents> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn with<T>(&self, id: &str, index: &str, action: impl FnOnce(&mut Documents) -> T) -> T {
-        action(self.all().entry((id.into(), index.into())).or_default())
-    }
-}
-
-impl Api for Indexes {
-    fn route(&self, _: &str, _: &str) -> &'static str {
-        "any"
-    }
-
-    fn max_body_bytes(&self) -> usize {
-        16 << 20
-    }
-
-    fn answer(&self, call: &Call<'_>) -> Answer {
-        let path: Vec<_> = call.path.split('/').skip(2).collect();
-        let (id, index, rest) = match &path[..] {
-            [_, "tasks", _] => return Answer::json(200, &json!({ "status": "succeeded" })),
-            [id, "indexes", index, rest @ ..] => (id, index, rest),
-            _ => return self.refusal(400, "unknown path"),
-        };
-        let items: Vec<Value> = serde_json::from_slice(call.body).unwrap_or_default();
-        self.with(id, index, |documents| {
-            match (call.method, rest) {
-                ("GET", ["documents"]) => {
-                    let results: Vec<_> = documents.values().collect();
-                    return Answer::json(200, &json!({ "results": results }));
-                }
-                ("POST", ["documents"]) => {
-                    documents.extend(items.into_iter().map(|it| (it["mz_id"].to_string(), it)))
-                }
-                ("POST", ["documents", "delete-batch"]) => {
-                    documents.retain(|_, it| !items.contains(&it["mz_id"]))
-                }
-                ("DELETE", [] | ["documents"]) => documents.clear(),
-                _ => return self.refusal(400, "unknown request"),
-            }
-            Answer::json(202, &json!({ "taskUid": 0 }))
-        })
-    }
-
-    fn refusal(&self, status: u16, text: &str) -> Answer {
-        Answer::json(status, &json!({ "message": text }))
-    }
+/// Who writes to the sink's indexes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Tenancy {
+    Exclusive,
+    /// Other users have documents there. The service also lags, throttles and normalises keys.
+    Shared,
 }
 
 pub struct Leased {
     indexes: Arc<Indexes>,
+    is_shared: bool,
     backup: Contents,
     gate: Gate,
     _server: Server,
 }
 
 impl Leased {
-    pub async fn start() -> Result<Self> {
-        let indexes = Arc::new(Indexes::default());
-        let server = Server::start(([127, 0, 0, 1], 0).into(), indexes.clone()).await?;
+    pub async fn start(tenancy: Tenancy) -> Result<Self> {
+        let is_shared = tenancy == Tenancy::Shared;
+        let quirks = is_shared.then(|| Quirks {
+            lag: Duration::from_millis(300),
+            throttles_reads: Some(17),
+            throttles_writes: Some(19),
+            normalizes: Some(KEY),
+            ..Quirks::default()
+        });
+        let (indexes, server) = Indexes::start(quirks.unwrap_or_default()).await?;
         let gate = Gate::start(emulated::address(&server)?).await?;
         Ok(Self {
             indexes,
+            is_shared,
             backup: Contents::new(),
             gate,
             _server: server,
         })
     }
+}
+
+fn is_foreign(document: &Value) -> bool {
+    document.get(NOTE).is_some()
 }
 
 fn file_name(sink: &Sink) -> &'static str {
@@ -116,6 +79,7 @@ impl Target for Leased {
     fn traits(&self) -> Traits {
         Traits {
             is_leased: true,
+            is_shared: self.is_shared,
             separates_sink_ids: true,
             other_component: Some(OtherComponent::Renamed),
             ..Traits::KEYED_STORE
@@ -126,9 +90,16 @@ impl Target for Leased {
         let (id, origin) = (&sink.id, format!("http://{}", self.gate.address(sink)));
         // The fake ignores this part of the path.
         let version = if sink.has(Edit::Setting) { "v2" } else { "v1" };
+        let (other_rows, settle_time) = if self.is_shared {
+            ("keep", "1s")
+        } else {
+            ("replace", "0s")
+        };
         format!(
             "component.file = '{}'
 checkpoint.store = 'file:{id}.checkpoint'
+target.other_rows = '{other_rows}'
+verify.settle_time = '{settle_time}'
 grants.http = ['{origin}']
 secrets.meilisearch_key = {{ env = '{}', hosts = ['{origin}'] }}
 sink.url = '{origin}/{version}/{id}'",
@@ -154,16 +125,37 @@ sink.url = '{origin}/{version}/{id}'",
     }
 
     async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
-        self.indexes.with(&sink.id, sink.view_name(), |documents| {
-            documents
-                .values()
-                .map(|it| Row::from_json(it, VALUE))
-                .collect()
-        })
+        let documents = self.indexes.documents(&sink.id, sink.view_name());
+        let own = documents.iter().filter(|document| !is_foreign(document));
+        own.map(|document| Row::from_json(document, VALUE))
+            .collect()
+    }
+
+    async fn add_foreign_row(&self, sink: &Sink, key: i64) -> Result<()> {
+        let document = json!({ KEY: key, VALUE: "foreign", NOTE: "mine" });
+        self.indexes
+            .insert(&sink.id, sink.view_name(), KEY, document);
+        Ok(())
+    }
+
+    async fn user_data(&self) -> Result<BTreeMap<String, String>> {
+        let mut found = BTreeMap::new();
+        for ((account, index), documents) in &self.indexes.state().contents {
+            for document in documents.values().filter(|document| is_foreign(document)) {
+                // In a record with a key of the view, only the note is the user's.
+                let is_whole = document[KEY].as_i64() >= Some(FIRST_FOREIGN_KEY);
+                let value = if is_whole { document } else { &document[NOTE] };
+                found.insert(
+                    format!("{account}/{index}/{}", document[KEY]),
+                    value.to_string(),
+                );
+            }
+        }
+        Ok(found)
     }
 
     async fn tamper(&self, sink: &Sink, key: i64) -> Result<()> {
-        self.indexes.with(&sink.id, sink.view_name(), |documents| {
+        self.indexes.edit(&sink.id, sink.view_name(), |documents| {
             for document in documents.values_mut().filter(|it| it[KEY] == key) {
                 document[VALUE] = "tampered".into();
             }
@@ -172,23 +164,37 @@ sink.url = '{origin}/{version}/{id}'",
     }
 
     async fn delete_row(&self, sink: &Sink, key: i64) -> Result<()> {
-        self.indexes.with(&sink.id, sink.view_name(), |documents| {
+        self.indexes.edit(&sink.id, sink.view_name(), |documents| {
             documents.retain(|_, it| it[KEY] != key);
         });
         Ok(())
     }
 
     async fn copy_row(&self, sink: &Sink, _: i64, to: i64) -> Result<()> {
-        let id = digest(&json!([to.to_string()]).to_string());
-        let document = json!({ "mz_id": id, KEY: to, VALUE: "tampered" });
-        self.indexes.with(&sink.id, sink.view_name(), |documents| {
-            documents.insert(document["mz_id"].to_string(), document);
-        });
+        if self.is_shared {
+            return self.add_foreign_row(sink, to).await;
+        }
+        let document = json!({ KEY: to, VALUE: "tampered" });
+        self.indexes
+            .insert(&sink.id, sink.view_name(), KEY, document);
+        Ok(())
+    }
+
+    async fn reset_consumer(&mut self) -> Result<()> {
+        for documents in self
+            .indexes
+            .state()
+            .contents
+            .values_mut()
+            .filter(|_| self.is_shared)
+        {
+            documents.retain(|_, document| is_foreign(document));
+        }
         Ok(())
     }
 
     async fn back_up(&mut self) -> Result<()> {
-        self.backup.clone_from(&self.indexes.all());
+        self.backup.clone_from(&self.indexes.state().contents);
         Ok(())
     }
 
@@ -198,7 +204,12 @@ sink.url = '{origin}/{version}/{id}'",
     }
 
     async fn restore_rows(&mut self) -> Result<()> {
-        self.indexes.all().clone_from(&self.backup);
+        let mut state = self.indexes.state();
+        let current = std::mem::replace(&mut state.contents, self.backup.clone());
+        // A shared target keeps a deleted row that somebody restores, so the checks could not expect the view.
+        for (index, documents) in state.contents.iter_mut().filter(|_| self.is_shared) {
+            documents.retain(|id, _| current[index].contains_key(id));
+        }
         Ok(())
     }
 }

@@ -23,6 +23,7 @@ use super::plan::{Edit, Plan};
 use super::row::Row;
 use super::scenario::{Failure, RunOptions, play};
 use super::sink::Sink;
+use leased::{Leased, Tenancy};
 use postgres::{Postgres, Table};
 use turbopuffer::{Layout, Turbopuffer};
 use webhook::{Format, Webhook};
@@ -65,7 +66,10 @@ pub static SINKS: [&[SinkKind]; 11] = [
         Webhook::start(Format::PreviousRows)
     )],
     &[kind!("webhook-by-key", Webhook::start(Format::ByKey))],
-    &[kind!("leased", leased::Leased::start())],
+    &[
+        kind!("leased", Leased::start(Tenancy::Exclusive)),
+        kind!("leased-shared", Leased::start(Tenancy::Shared)),
+    ],
 ];
 
 impl SinkKind {
@@ -104,6 +108,8 @@ pub struct Traits {
     /// It closes a gap with a resync, and not with a snapshot.
     pub has_ledger: bool,
     pub is_leased: bool,
+    /// Other users have rows among the sink's, so it never clears its place.
+    pub is_shared: bool,
     /// It stores a `numeric` as a float, which `verify` must accept.
     pub rounds_numerics: bool,
     /// The error code of `run` after [`Edit::Setting`].
@@ -125,6 +131,11 @@ pub struct Traits {
 }
 
 impl Traits {
+    /// Whether a gap without the ledger needs an operator.
+    pub fn needs_ledger(self) -> bool {
+        self.sends_events || self.is_shared
+    }
+
     const KEYED_STORE: Self = Self {
         is_keyed: true,
         sends_events: false,
@@ -132,6 +143,7 @@ impl Traits {
         has_previous_rows: false,
         has_ledger: true,
         is_leased: false,
+        is_shared: false,
         rounds_numerics: false,
         setting_error: "settings-changed",
         has_tables: false,
@@ -185,6 +197,11 @@ pub trait Target {
     /// Stores data under a name that is close to the sink's, but not the sink's.
     async fn add_user_data(&self, _number: usize) -> Result<()> {
         Ok(())
+    }
+
+    /// Stores a row of another user among those of the sink.
+    async fn add_foreign_row(&self, _sink: &Sink, _key: i64) -> Result<()> {
+        bail!("the target is not shared")
     }
 
     /// The user's data by name.

@@ -1,0 +1,76 @@
+//! The steps for a target in which other users have rows. None of those may ever change.
+
+use anyhow::{Result, ensure};
+
+use super::scenario::Scenario;
+use super::sink::Sink;
+use super::source::SECOND_VIEW;
+use super::targets::Target;
+
+/// No view has this key or a higher one.
+pub const FIRST_FOREIGN_KEY: i64 = 1000;
+
+/// The target stores this key without its sign.
+const SIGNED_KEY: i64 = -700;
+
+/// The comparisons after which a worker must have reported a normalised key.
+const COMPARISONS: usize = 10;
+
+impl<T: Target> Scenario<T> {
+    pub async fn add_foreign_row(&mut self, number: usize) -> Result<()> {
+        if self.target.traits().is_shared {
+            self.check_user_data().await?;
+            self.target
+                .add_foreign_row(&self.sink, FIRST_FOREIGN_KEY + number as i64)
+                .await?;
+            self.user_data = self.target.user_data().await?;
+        }
+        Ok(())
+    }
+
+    /// Removes leftovers as the log asks, but only after a step that gives a reason for them.
+    pub async fn remove_reported_leftovers(&self, log: &str) -> Result<()> {
+        if !self.may_stop || !log.contains("possible leftovers") {
+            return Ok(());
+        }
+        let second = Sink {
+            view: SECOND_VIEW,
+            ..self.sink.clone()
+        };
+        for (sink, view) in [
+            (&self.sink, &self.source.rows()[..]),
+            (&second, self.source.note.as_slice()),
+        ] {
+            for stored in self.target.rows(sink).await? {
+                if view.iter().all(|row| row.key != stored.key) {
+                    self.target.delete_row(sink, stored.key).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets a repairing worker meet a row whose key the target normalises to that of a user's record.
+    pub async fn write_normalized_key(&mut self) -> Result<()> {
+        let earlier = self.user_data.clone();
+        self.target.add_foreign_row(&self.sink, -SIGNED_KEY).await?;
+        self.user_data = self.target.user_data().await?;
+        self.source.put(SIGNED_KEY, false);
+        self.source.update_input()?;
+        for attempt in 1.. {
+            let last = self.next_verification().await?.to_string();
+            self.check_user_data().await?;
+            if last.contains("normalises keys") {
+                break;
+            }
+            ensure!(
+                attempt < COMPARISONS,
+                "a normalised key is not reported\n{last}"
+            );
+        }
+        // The sink has put this record, so it deletes it with its row.
+        self.user_data = earlier;
+        self.source.retain(|row| row.key != SIGNED_KEY);
+        self.source.update_input()
+    }
+}
