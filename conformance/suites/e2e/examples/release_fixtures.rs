@@ -27,13 +27,7 @@ async fn main() -> Result<()> {
             save_case(deployment, &entry.path()).await.context(name)?;
         }
     }
-    for file in ["turbopuffer.wasm", "redis.wasm", "webhook.wasm"] {
-        // Earlier releases lack some of these sinks.
-        if build.join(file).exists() {
-            fs::copy(build.join(file), release.join(file))?;
-        }
-    }
-    let component = release.join("turbopuffer.wasm");
+    let component = build.join("turbopuffer.wasm");
     save_command_output(Deployment::start(&program, &component).await?, &release).await
 }
 
@@ -45,14 +39,10 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
     }
     deployment.receiver.refuse(|request| {
         let is_first_row = String::from_utf8_lossy(&request.body).contains("café");
-        (request.path == "/strict" && is_first_row).then_some(413)
+        let denied = (request.path == "/denied").then_some(403);
+        denied.or((request.path == "/strict" && is_first_row).then_some(413))
     });
-    let mut host = deployment.run()?;
-    deployment.caught_up(&mut host).await?;
-    deployment.execute(BEFORE_UPGRADE).await?;
-    deployment.caught_up(&mut host).await?;
-    host.terminate()?;
-    host.end(PATIENCE).await?.assert_clean();
+    play(&mut deployment, case).await?;
 
     save_state(&deployment, case, &inputs)?;
     let digests = deployment.digests(case);
@@ -76,6 +66,26 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
     if !dump.is_empty() {
         save("redis.jsonl", dump)?;
     }
+    Ok(())
+}
+
+async fn play(deployment: &mut Deployment, case: &Path) -> Result<()> {
+    let mut host = deployment.run()?;
+    if case.ends_with("webhook-failure") {
+        host.end(PATIENCE).await?.assert(1, &["403"]);
+        return Ok(());
+    }
+    deployment.caught_up(&mut host).await?;
+    deployment.execute(BEFORE_UPGRADE).await?;
+    deployment.caught_up(&mut host).await?;
+    if case.ends_with("meilisearch-repair") {
+        deployment.add_foreign_document();
+        while host.runs()? && !host.output().contains("could not be verified") {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    }
+    host.terminate()?;
+    host.end(PATIENCE).await?.assert_clean();
     Ok(())
 }
 

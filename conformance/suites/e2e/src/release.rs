@@ -16,6 +16,7 @@ use postgres_server::Database;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::indexes::{Indexes, NOTE, Quirks};
 use crate::{CANARY, Host, PATIENCE, World};
 
 /// The table that every case reads.
@@ -167,6 +168,9 @@ pub struct Deployment {
     pub embeddings: emulator::Server,
     /// The folder with the configuration and local state.
     pub folder: String,
+    /// The target of the leased sink, which refuses to delete documents with notes.
+    pub indexes: Arc<Indexes>,
+    index_server: emulator::Server,
     opensearch: opensearch_sim::Server,
     program: PathBuf,
     component: String,
@@ -180,7 +184,14 @@ impl Deployment {
     /// When a server cannot be started.
     pub async fn start(program: &Path, component: &Path) -> Result<Self> {
         let world = World::simulated(materialize_sim::Options::default()).await?;
+        let (indexes, index_server) = Indexes::start(Quirks {
+            protects_notes: true,
+            ..Quirks::default()
+        })
+        .await?;
         let mut deployment = Self {
+            indexes,
+            index_server,
             control: world.control().context("not simulated")?,
             database: postgres_server::database().await?,
             redis: redis_server::Server::start(&[]).await?,
@@ -203,11 +214,19 @@ impl Deployment {
 
     /// The HTTP targets, each with the file name of its recording.
     #[must_use]
-    pub fn emulators(&self) -> [(&str, &emulator::Server); 2] {
+    pub fn emulators(&self) -> [(&str, &emulator::Server); 3] {
         [
             ("turbopuffer.jsonl", &self.world.turbopuffer),
             ("opensearch.jsonl", &self.opensearch),
+            ("meilisearch.jsonl", &self.index_server),
         ]
+    }
+
+    /// Adds a document of another writer to the leased sink's index.
+    pub fn add_foreign_document(&self) {
+        let document = json!({ "auction_id": 77, NOTE: "mine" });
+        self.indexes
+            .insert("main", "auction_board", "auction_id", document);
     }
 
     /// The path of a file in the working folder.
@@ -221,6 +240,7 @@ impl Deployment {
             .replace("$SOURCE_ADDRESS", address(self.world.url()))
             .replace("$TURBOPUFFER", &self.world.turbopuffer.url())
             .replace("$OPENSEARCH", &self.opensearch.url())
+            .replace("$MEILISEARCH", &self.index_server.url())
             .replace("$POSTGRES", &self.database.url())
             .replace("$DATABASE_ADDRESS", address(&self.database.url()))
             .replace("$REDIS", &self.redis.url())

@@ -120,6 +120,19 @@ cases! {
     debezium_ledger_in_postgres_of_8e1675f_resyncs: state::envelope("8e1675f", "debezium", "");
     cloudevents_ledger_of_8e1675f_resyncs: state::envelope("8e1675f", "cloudevents", "/data");
     token_and_parts_of_8e1675f_stay_valid: subscriptions::token_and_parts("8e1675f");
+
+    tenant_of_87fa72b_resumes: upgrade(&fixtures("87fa72b").join("turbopuffer-serve"), &component().unwrap());
+    redis_of_87fa72b_resumes: views("87fa72b", "redis");
+    webhook_of_87fa72b_resumes: webhook("87fa72b");
+    dead_letter_table_of_87fa72b_replays: postgres("87fa72b", "table");
+    derived_sink_id_of_87fa72b_resumes: postgres("87fa72b", "derived");
+    example_config_of_87fa72b_loads: example_config("87fa72b");
+    default_ledger_of_87fa72b_resyncs: state::keyed_ledger("87fa72b", "turbopuffer-views");
+    explicit_ledger_of_87fa72b_resyncs: state::keyed_ledger("87fa72b", "opensearch-views");
+    debezium_ledger_in_postgres_of_87fa72b_resyncs: state::envelope("87fa72b", "debezium", "");
+    partition_of_87fa72b_is_found: state::partition("87fa72b");
+    last_failure_of_87fa72b_is_shown: state::last_failure("87fa72b");
+    failed_repair_of_87fa72b_is_not_repeated: state::failed_repair("87fa72b");
 }
 
 async fn start(component: &Path) -> Deployment {
@@ -238,7 +251,11 @@ async fn upgrade(case: &Path, component: &Path) -> String {
         "postgres-derived",
     ];
     let has_violation = !without_bids.iter().any(|name| case.ends_with(name));
-    if has_violation && case.starts_with(fixtures("8e1675f")) {
+    if has_violation
+        && ["8e1675f", "87fa72b"]
+            .iter()
+            .any(|commit| case.starts_with(fixtures(commit)))
+    {
         let list = deployment.sink_command(&["dlq", "list"]).await;
         assert_contains(&list.unwrap(), "key-violation");
     }

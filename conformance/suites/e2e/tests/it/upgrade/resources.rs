@@ -74,6 +74,11 @@ fn restrictions_since(commit: &str) -> Vec<String> {
 }
 
 #[test]
+fn resources_of_87fa72b_stay_valid() {
+    assert_eq!(restrictions_since("87fa72b"), [""; 0]);
+}
+
+#[test]
 fn resources_of_8e1675f_stay_valid() {
     assert_eq!(restrictions_since("8e1675f"), [""; 0]);
 }

@@ -268,3 +268,31 @@ pub async fn redis_ownership(commit: &str) {
     let left: Vec<String> = deployment.redis.query(&["KEYS", "bid:*"]).await.unwrap();
     assert_eq!(left, [""; 0]);
 }
+
+/// Another sink with the same id has stamped the configured file, so the dead letter is in a partition.
+pub async fn partition(commit: &str) {
+    let mut deployment = restore_case(commit, "webhook-partition").await;
+    assert_dead_letter(&deployment, json!({ "auction_id": "1" })).await;
+    resync(&mut deployment, 4).await;
+    take_events(&deployment);
+    assert_eq!(replay_event(&deployment).await["row"]["item"], REFUSED);
+}
+
+pub async fn last_failure(commit: &str) {
+    let deployment = restore_case(commit, "webhook-failure").await;
+    let status = deployment.sink_command(&["status", "--failure"]).await;
+    assert_contains(&status.unwrap(), "403");
+}
+
+/// The release's repair has failed to delete another writer's document, and left its key in the ledger.
+pub async fn failed_repair(commit: &str) {
+    let mut deployment = restore_case(commit, "meilisearch-repair").await;
+    deployment.add_foreign_document();
+    let status = deployment.sink_command(&["status"]).await;
+    assert_contains(&status.unwrap(), "1 extra");
+    resync(&mut deployment, 3).await;
+    assert_eq!(
+        deployment.indexes.documents("main", "auction_board").len(),
+        5
+    );
+}
