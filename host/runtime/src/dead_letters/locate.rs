@@ -32,8 +32,8 @@ const CONFLICTS: [&str; 5] = [
 pub(super) const DOUBT: &str = "these dead letters may be those of another address or environment, and only the \
     checkpoint can tell whether they are this sink's";
 
-const OTHER_ADDRESS: &str = "these dead letters belong to a worker that reaches the checkpoint at another \
-    address, and this command cannot tell whether it sees that checkpoint or a clone of it";
+const OTHER_ADDRESS: &str = "these dead letters were last used from another address, and this command \
+    cannot tell whether it sees the same checkpoint or a clone of it";
 
 /// Returns the configuration with the file or the key of this sink's dead letters. The checkpoint is read
 /// if there are several candidates, or to make sure `for_update`, which also copies borrowed ones. Internal.

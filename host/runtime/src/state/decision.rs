@@ -93,15 +93,7 @@ impl Decision {
 pub(super) fn decide(facts: &Facts) -> Decision {
     let (sink, claimed) = (&facts.sink, facts.claimed());
     let record = facts.record();
-    let stamped = facts.stamped_owner();
-    // A record is outdated if another machine has since stamped a new sink at its address.
-    let is_current = |owner: &Owner| {
-        stamped.is_none_or(|stamped| stamped.address != owner.address)
-            || facts.stamps().any(|(stamp, _)| stamp.owner == *owner)
-    };
-    let known = (claimed.and_then(|it| it.owner))
-        .or(record.owner.filter(is_current))
-        .or(stamped);
+    let known = (claimed.and_then(|claimed| claimed.owner)).or_else(|| facts.last_owner(&record));
     let former = facts.former_component().filter(|_| known.is_none());
     let owner = Owner {
         identity: known.map_or(sink.drawn, |it| it.identity),
@@ -337,6 +329,27 @@ impl Facts {
         };
         let owners = self.stamps_at_address().filter(is_own).map(|it| it.owner);
         owners.min_by_key(|it| !self.is_own_address(it.address))
+    }
+
+    /// The owner of a sink whose checkpoint names none. The stores outrank this machine's record.
+    fn last_owner(&self, record: &Record) -> Option<Owner> {
+        let stamped = self.stamped_owner();
+        // A record is outdated if another machine has since stamped a new sink at its address.
+        let is_current = |owner: &Owner| {
+            stamped.is_none_or(|stamped| stamped.address != owner.address)
+                || self.stamps().any(|(stamp, _)| stamp.owner == *owner)
+        };
+        let owner = record.owner.filter(is_current).or(stamped)?;
+        // A database has one checkpoint for an id, so the newest ledger beside it is the live one.
+        let copies = self.ledgers.iter().filter_map(|(_, ledger)| {
+            let stamp = ledger.stamp.as_ref()?;
+            let is_copy =
+                stamp.owner.identity == owner.identity && !self.is_stamped_elsewhere(stamp);
+            (is_copy && self.has_same_letters() && self.sink.has_one_database)
+                .then_some((ledger.latest, stamp.owner))
+        });
+        let newest = copies.max_by_key(|(latest, copy)| (*latest, *copy == owner));
+        Some(newest.map_or(owner, |(_, copy)| copy))
     }
 
     /// Another component that has run here, and whose checkpoint this one does not see.

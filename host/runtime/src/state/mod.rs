@@ -20,6 +20,7 @@ pub(crate) mod record;
 mod selection;
 mod verification;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -308,9 +309,13 @@ impl State {
         facts.neighbors = Home::read(&self.config).neighbors();
         // A rival has been marked, and takes a snapshot before it continues.
         let rivals = decision::decide(&facts).rivals;
-        let mut others = facts.possible_rivals().into_iter();
-        let id = others.find(|other| !rivals.contains(other))?.sink_id;
-        Some(format!("the sink {id} may write to the same table"))
+        let others = facts
+            .possible_rivals()
+            .into_iter()
+            .filter(|other| !rivals.contains(other));
+        let ids = BTreeSet::from_iter(others.map(|other| other.sink_id));
+        let ids = ids.into_iter().reduce(|ids, id| format!("{ids} or {id}"))?;
+        Some(format!("the sink {ids} may write to the same table"))
     }
 
     /// Whether the selected ledger is this sink's to delete.

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use mz_sink_config::provenance::Resolution;
 use mz_sink_core::checkpoint::Checkpoint;
@@ -59,11 +60,22 @@ impl Record {
         let mut record: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
         let folder = path.parent()?;
         let local = |file: &Path| local_copy(file, folder, &record.sink_id);
-        if let Some(file) = record.checkpoint_file().and_then(local) {
+        let checkpoint = record.checkpoint_file().and_then(local);
+        // Under `run`, releases that record no numbers kept writing to the original of a copied directory.
+        let may_be_outdated = record.numbers.is_none()
+            && checkpoint.is_none()
+            && folder.extension() == Some("sink".as_ref());
+        if let Some(file) = checkpoint {
             record.checkpoint = Some(format!("file:{}", absolute(&file).display()));
         }
         for file in record.ledger.iter_mut().chain(&mut record.dead_letters) {
-            *file = local(file).unwrap_or(file.clone());
+            match local(file) {
+                Some(copy) if may_be_outdated && modified(file) > modified(&copy) => {
+                    record.is_borrowed = true
+                }
+                Some(copy) => *file = copy,
+                None => {}
+            }
         }
         let has_key = |view: &View| view.key.iter().all(|at| *at < view.columns.len());
         record.views.iter().all(has_key).then(|| Self {
@@ -77,7 +89,7 @@ impl Record {
     pub(super) fn all_in(folder: &Path) -> Vec<Self> {
         let mut paths: Vec<_> = files(folder).collect();
         paths.retain(|path| path.extension().is_some_and(|it| it == "json"));
-        paths.sort_by_cached_key(|path| Reverse(path.metadata().and_then(|it| it.modified()).ok()));
+        paths.sort_by_cached_key(|path| Reverse(modified(path)));
         paths.into_iter().filter_map(Self::read).collect()
     }
 
@@ -121,6 +133,10 @@ impl Record {
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
         self.ledger.iter().chain(&self.dead_letters)
     }
+}
+
+fn modified(file: &Path) -> Option<SystemTime> {
+    file.metadata().ok()?.modified().ok()
 }
 
 /// Finds a file of another state directory in the copy of that directory that `folder` is part of.

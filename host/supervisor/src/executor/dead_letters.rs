@@ -132,8 +132,8 @@ impl Executor {
         if access == Access::List {
             for (key, count) in dead_letters::other_partitions(&config)? {
                 self.notes.push(format!(
-                    "ignoring {} of another copy or an earlier address of this sink; add \
-                     `--partition {key}` to select them",
+                    "ignoring {} under the key {key}, which another sink with this id may be using; \
+                     `--partition {key}` selects that key",
                     counted(count)
                 ));
             }

@@ -149,6 +149,7 @@ fn released_partition(facts: &mut Facts) {
     };
     let mut ledger = facts.ledgers[0].1.clone();
     ledger.stamp = Some(facts.stamp(owner));
+    ledger.latest += 1;
     facts.ledgers.push((Partition::of(owner), ledger));
     if let Stored::Found(claimed) = &mut facts.checkpoint {
         claimed.owner = Some(owner);
@@ -344,6 +345,8 @@ fn every_start_has_one_outcome() {
         ("another schema of that database", &[one_database, other_target], COPY),
         ("another environment in that database", &[one_database, port_forward, staging], COPY),
         ("a partition of a release", &[one_database, released_partition], "Continues own own"),
+        ("the same without a checkpoint", &[one_database, released_partition, flushed], "Continues own own"),
+        ("the same on another machine", &[one_database, released_partition, flushed, second_machine], "Continues own own"),
         ("a command at another address", &[other_target, command], SAME),
         ("a command that accepts an environment", &[staging, command], COPY),
         ("a record of another partition", &[record_of_other_partition], SAME),

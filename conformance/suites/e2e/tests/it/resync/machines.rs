@@ -242,3 +242,38 @@ async fn flags_continue_with_the_stored_form_of_values() {
     )
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_copied_directory_gets_what_a_release_has_written_to_its_original() {
+    let site = Site::new().await;
+    site.init(&site.turbopuffer(), "").await;
+    site.command("run --once", 0).await;
+    let record = site.state_file("ledger").await.with_extension("json");
+    let released = e2e::edited(
+        &fs::read_to_string(&record).unwrap(),
+        "\"numbers\"",
+        "\"unknown\"",
+    );
+    fs::write(record, released).unwrap();
+    let (original, copy) = (site.world.file("user-state"), site.world.file("copy"));
+    let copied = Command::new("cp")
+        .arg("-R")
+        .args([&original, &copy])
+        .status();
+    assert!(copied.unwrap().success());
+    site.sql(&["INSERT INTO data.blue VALUES (8, 'one'), (8, 'two')"])
+        .await;
+    site.command("run --once", 0).await;
+
+    site.gap().await;
+    let worker = site.start_with("run --once", &[("XDG_STATE_HOME", copy.to_str().unwrap())]);
+    worker
+        .end(PATIENCE)
+        .await
+        .unwrap()
+        .assert(0, &["copy of its state", "resynced"]);
+    site.forget_records();
+    fs::rename(copy, original).unwrap();
+    assert_eq!(site.dead_letters().await, 1);
+}

@@ -82,10 +82,10 @@ async fn leased_sinks_with_other_numbers_or_keys_leave_each_other_alone() {
         assert_eq!(output.contains("sink.table changed"), is_first, "{output}");
     }
 
-    assert_eq!(command("retire --yes --delete-data", sinks[2]).await.1, 1);
     let (output, deleted) = command("retire --yes", edited).await;
     assert!(
-        deleted == 0 && output.contains("the sink b may write"),
+        deleted == 0 && output.contains("the sink b or c may write"),
         "{output}"
     );
+    assert_eq!(command("retire --yes --delete-data", edited).await.1, 1);
 }
