@@ -48,6 +48,7 @@ export function localeWarnings({ code, map }) {
       warnings.set(place, `${place}: ${name} ${problem}`);
       // Clients fold and sort the names of headers, which are ASCII.
     } else if (!SELF_CONTAINED.includes(owner) && !/Case$|Compare$/.test(name)) {
+      if (warnings.has(owner) && name !== 'Intl') return;
       warnings.set(owner, `the package ${owner} uses ${name}, which ${problem}`);
     }
   };

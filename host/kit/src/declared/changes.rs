@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
+use mz_sink_core::typed::Type;
+
 use super::DeclaredTable;
 use crate::materialize::{Change, Column, Key, Row};
 use crate::scenario::{Scenario, Step, ViewSpec};
@@ -12,6 +14,22 @@ struct Substitute<'a> {
     table: &'a DeclaredTable,
     spec: ViewSpec,
     original: &'a ViewSpec,
+}
+
+impl Substitute<'_> {
+    /// The columns that get long numbers, because no text distinguishes the events of one key.
+    fn marker_columns(&self) -> Vec<usize> {
+        let mut markers = Vec::new();
+        for (at, column) in self.spec.columns.iter().enumerate() {
+            match self.table.unsampled_type(column) {
+                _ if self.spec.key.contains(&at) => {}
+                Some(Type::Text) => return Vec::new(),
+                Some(Type::Int32 | Type::Int64 | Type::Uint64 | Type::Numeric) => markers.push(at),
+                _ => {}
+            }
+        }
+        markers
+    }
 }
 
 /// Numbers keys and rows across all tables, so that the values of different rows differ.
@@ -44,7 +62,10 @@ impl<'a> Generator<'a> {
         };
         let key_number = number(&mut self.keys, (&table.name, key));
         let row_number = number(&mut self.rows, (&table.name, change.row.clone()));
-        let row = table.row(spec, key_number, row_number);
+        let mut row = table.row(spec, key_number, row_number);
+        for at in substitute.marker_columns() {
+            row[at] = Some((1_246_000_000 + row_number).to_string());
+        }
         let key = spec.key_of(&row);
         if *self
             .owners

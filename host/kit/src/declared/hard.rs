@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use mz_sink_core::typed::Type;
 
-use super::{Adapted, DeclaredTable, values};
+use super::{Adapted, DeclaredTable, TOO_FEW_KEYS, values};
 use crate::materialize::{Column, Op};
 use crate::scenario::{Scenario, Step, ViewSpec};
 
@@ -101,13 +101,19 @@ impl Theme {
             number += 1;
             number
         };
-        for table in tables {
+        let mut reason = "no declared column has such values";
+        // Events are recognized by their keys, so each table has its own.
+        for (table, first_key) in tables.iter().zip((1..).step_by(1000)) {
             let spec = table.spec();
-            let first = table.row(&spec, 1, next());
+            let first = table.row(&spec, first_key, next());
             let mut keys = HashSet::from([spec.key_of(&first)]);
             snapshot.push(spec.change(Op::Insert, first));
             for (index, overrides) in self.overrides(table, &spec).into_iter().enumerate() {
-                let key = if self.is_about_keys() { 1 } else { index + 2 };
+                let key = if self.is_about_keys() {
+                    first_key
+                } else {
+                    first_key + 1 + index
+                };
                 let hard_row = |number| {
                     let mut row = table.row(&spec, key, number);
                     for (at, value) in &overrides {
@@ -117,6 +123,7 @@ impl Theme {
                 };
                 let row = hard_row(next());
                 if !keys.insert(spec.key_of(&row)) {
+                    reason = TOO_FEW_KEYS;
                     continue;
                 }
                 hard.push(spec.change(Op::Replace, row.clone()));
@@ -133,7 +140,7 @@ impl Theme {
             }
         }
         if hard.is_empty() {
-            return Err("no declared column has such values");
+            return Err(reason);
         }
         let again = (!again.is_empty()).then_some(again);
         let batches = [snapshot, hard, afterwards].into_iter().chain(again);

@@ -23,6 +23,8 @@ use crate::materialize::Column;
 use crate::scenario::{Scenario, ViewSpec};
 pub use values::ordinary_value;
 
+const TOO_FEW_KEYS: &str = "the key has too few values; put {n} into its samples";
+
 /// A configured view of a sink that declares its columns.
 #[derive(Clone, Debug)]
 pub struct DeclaredTable {
@@ -181,7 +183,7 @@ fn adapt_builtin(tables: &[DeclaredTable], scenario: &Scenario) -> Adapted {
     match changes::with_generated_rows(tables, scenario) {
         // Faults are worth injecting even with fewer rows.
         (adapted, is_complete) if is_complete || scenario.has_faults => Ok(adapted),
-        _ => Err("the key has too few values; put {n} into its samples"),
+        _ => Err(TOO_FEW_KEYS),
     }
 }
 

@@ -99,19 +99,18 @@ async fn the_rest_sink_passes_and_a_misspelled_column_fails_the_type_check() {
 #[ignore = "needs the test components and their compilers"]
 async fn slow_both_sinks_pass_and_fail_without_a_status_check_or_an_await() {
     let (rest, chat) = (block("ts", 0), block("ts", 1));
-    let unchecked_chat = edited(chat, "if (!response.ok)", "// ");
     for (options, source, unchecked, unawaited) in [
         (
             "typescript",
             rest,
-            &edited(rest, "exact) });", "exact) }).then(() => {});"),
+            edited(rest, "exact) });", "exact) }).then(() => {});"),
             edited(rest, "rows.map", "rows.forEach"),
         ),
         (
             "typescript --events",
             chat,
-            &unchecked_chat,
-            edited(&unchecked_chat, "await ", ""),
+            edited(chat, "if (!response.ok)", "// "),
+            edited(chat, "await post", "post"),
         ),
     ] {
         let project = Project::new(options).await;
