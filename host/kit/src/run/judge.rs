@@ -28,8 +28,8 @@ const TRIES: usize = 5;
 /// Letters of a value that are shown.
 const VALUE: usize = 40;
 
-const NEEDS_UNIQUE_VALUES: &str = "the test recognizes an event only by a value that is unique to its \
-    row: send the key or a text column, and put {n} into any samples of that column";
+const NEEDS_UNIQUE_VALUES: &str = "events were only counted, because none has a value that is unique to \
+    its row: send the key or a text column, and put {n} into any samples of that column";
 
 impl<T: Target> Run<'_, T> {
     /// Compares the target with the views. After a crash, a target without transactions may have rows
@@ -108,7 +108,9 @@ impl<T: Target> Run<'_, T> {
                     "the sink ignored a failed request, and no value shows that its event arrived";
                 return Err(Problem::NotSent(vec![text.into()]));
             }
-            self.notes.push(NEEDS_UNIQUE_VALUES.into());
+            let name = &self.scenario.name;
+            self.notes.push(format!("{name}: {NEEDS_UNIQUE_VALUES}"));
+            return Ok(());
         }
         self.notes.extend(note.map(str::to_owned));
         Ok(())

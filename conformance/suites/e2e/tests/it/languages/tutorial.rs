@@ -117,7 +117,7 @@ async fn slow_both_sinks_pass_and_fail_without_a_status_check_or_an_await() {
         project.test(source, "", 0, "ok   random").await;
         project
             .test(
-                unchecked,
+                &unchecked,
                 "--only changes/unauthorized",
                 1,
                 "(check-answers)",
