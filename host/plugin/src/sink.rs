@@ -251,6 +251,8 @@ impl PluginSink {
                     true
                 }
                 Err(_) if self.account.usage.overruns() != overruns => true,
+                // A rate limit counts requests, and smaller pages need more of them.
+                Err(SinkError::Retryable(failure)) if failure.code.ends_with("-429") => false,
                 // The page may have timed out or overloaded the target. The caller decides whether to
                 // retry.
                 Err(SinkError::Retryable(_)) => {

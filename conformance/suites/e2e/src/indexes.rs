@@ -45,8 +45,7 @@ pub struct State {
     pub contents: Contents,
     /// Its behaviour.
     pub quirks: Quirks,
-    /// The number of listings so far.
-    pub reads: u64,
+    reads: u64,
     writes: u64,
     /// The contents before each write that listings do not show yet.
     history: VecDeque<(Instant, Contents)>,

@@ -352,6 +352,10 @@ async fn a_later_snapshot_refuses_rows_that_a_comparison_or_a_changed_number_put
             .run(&format!("{run}{flags}"))
             .await
             .assert(1, &["error[other-rows]"]);
+        fixture
+            .run(&format!("retire --yes{flags}"))
+            .await
+            .assert(0, &["the rows stay"]);
         assert_eq!(fixture.keys("main"), "a b x");
     }
 }

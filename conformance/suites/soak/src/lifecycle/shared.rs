@@ -8,7 +8,7 @@ use super::source::SECOND_VIEW;
 use super::targets::Target;
 
 /// No view has this key or a higher one.
-pub const FIRST_FOREIGN_KEY: i64 = 1000;
+pub const FIRST_FOREIGN_KEY: i64 = 1_000_000;
 
 /// The target stores this key without its sign.
 const SIGNED_KEY: i64 = -700;

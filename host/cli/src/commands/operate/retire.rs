@@ -2,6 +2,7 @@
 
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::message::{Message, short_command};
+use mz_sink_core::verification::Unrepaired;
 use mz_sink_driver::{Belongings, SteerFailure};
 use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters, last_failure};
@@ -56,6 +57,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             .successor()
             .map(|id| format!("the sink {id} has written them since")))
         .or_else(|| state.doubt_about_rows().filter(|_| !found.is_empty()))
+        .or_else(|| {
+            let has_other_rows = state.verification()?.unrepaired == Some(Unrepaired::OtherRows);
+            (has_other_rows && !found.is_empty())
+                .then(|| "the last comparison found rows that may belong to another writer".into())
+        })
         .filter(|_| !(arguments.keep_data || arguments.delete_data));
         if let Some(reason) = &doubt {
             output::print(&format!(

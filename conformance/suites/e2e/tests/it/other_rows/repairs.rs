@@ -193,3 +193,22 @@ async fn a_comparison_during_which_writes_are_throttled_is_reported_and_postpone
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_rate_limit_does_not_make_pages_smaller() {
+    let fixture = Fixture::new(Quirks {
+        throttles_reads: Some(2),
+        ..Quirks::default()
+    })
+    .await;
+    (0..3000).for_each(|key| fixture.add_foreign("main", &key.to_string()));
+    fixture.server.start_recording();
+    fixture
+        .run(KEEP)
+        .await
+        .assert(0, &["slows down", "beside 3000 other rows"]);
+    let mut listings = fixture.server.take_recording();
+    listings.retain(|request| request.uri.contains("limit="));
+    assert_eq!(listings[1].uri, listings[2].uri);
+}
