@@ -197,5 +197,11 @@ async fn a_callers_long_text_is_cut_in_the_response_and_in_the_log() {
             .unwrap();
     }
     let (lines, _) = log.read(usize::MAX, |_| true);
-    assert!(lines.iter().map(|line| line.text.len()).sum::<usize>() < 2 * MAX_ERROR);
+    assert!(
+        lines
+            .iter()
+            .map(|typed| typed.line.text.len())
+            .sum::<usize>()
+            < 2 * MAX_ERROR
+    );
 }

@@ -145,6 +145,12 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let file = one_line(&file.to_string_lossy());
             output::print(&format!("kept {file}, which belongs to another address\n"))?;
         }
+        for (key, count) in dead_letters::other_partitions(&state.config()).unwrap_or_default() {
+            let letters = mz_sink_core::plural::counted(count, "dead letter", "dead letters");
+            output::print(&format!(
+                "kept {letters} of another address, under the key {key}\n"
+            ))?;
+        }
         output::print(
             "removed. Also remove the configuration, or the sink will start again from scratch\n",
         )
