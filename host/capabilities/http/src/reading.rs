@@ -141,9 +141,9 @@ mod tests {
             ("http://a.example\\b", "reads as a.example"),
             ("http://a.example/\n", "a control character"),
             ("http://a.example/..\\b", "a backslash"),
-            ("http://a.example/a/../b", ".. in its path"),
-            ("http://a.example/a/%2e%2E/b", ".. in its path"),
-            ("http://a.example/a/.", ".. in its path"),
+            ("http://a.example/a/../b", "a dot segment"),
+            ("http://a.example/a/%2e%2E/b", "a dot segment"),
+            ("http://a.example/a/.", "a dot segment"),
             ("http://a.example/?q=a ", "a trailing space"),
         ] {
             let reason = read(text).unwrap_err();

@@ -354,6 +354,18 @@ spec:
                 - running
                 - paused
                 type: string
+              target:
+                description: What a leased sink may assume about its target.
+                properties:
+                  other_rows:
+                    description: "What to do with rows that the sink has not written. Default: a first snapshot clears them."
+                    enum:
+                    - refuse
+                    - keep
+                    - replace
+                    type: string
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               verify:
                 description: When the sink compares its target with its views, and whether it repairs it.
                 properties:
@@ -377,6 +389,14 @@ spec:
                   repair:
                     description: Whether differences that a second comparison confirms are rewritten.
                     type: boolean
+                  settle_time:
+                    description: "How long a difference must last to count. Default: 10s for a leased sink, and otherwise 0s."
+                    maxLength: 1024
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be a duration with a unit (ms, s, min, h or days), such as 10s
+                      rule: >-
+                        self.matches(r'^[\pZ\pC]*(0|([0-9][0-9.\pZ\pC]*(m|(?i:nanos|millis|[nuµm]s(ec)?|s|sec(ond)?s?|min(ute)?s?|h|h(ou)?rs?|d|days?|w|w(ee)?ks?|months?|y|y(ea)?rs?))[\pZ\pC]*)+)[\pZ\pC]*$')
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               version:
