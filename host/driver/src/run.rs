@@ -142,6 +142,7 @@ impl<B: RowBlock> Run<B> {
                 sink,
                 prepare.clone(),
                 ledger,
+                policy.clone(),
                 options.sink_threads,
                 progress.clone(),
                 sink_id(),

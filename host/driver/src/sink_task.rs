@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mz_sink_core::batch::{BatchInfo, SinkError};
 use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::ledger::Report;
 use mz_sink_core::owner::Origin;
 use mz_sink_core::session::{Command, Event, Session, Write};
@@ -159,6 +160,7 @@ pub(crate) fn spawn<S: Sink>(
     mut sink: S,
     prepare: Prepare,
     ledger: Option<Ledger>,
+    policy: SchemaPolicy,
     threads: Option<Handle>,
     progress: Arc<Progress>,
     sink_id: String,
@@ -167,7 +169,9 @@ pub(crate) fn spawn<S: Sink>(
     let (outbox, events) = mpsc::unbounded_channel();
     let threads = threads.unwrap_or_else(Handle::current);
     let task = threads.spawn(async move {
-        let mut writer = Writer::new(&mut sink, ledger).with_intent(Intent::Run);
+        let mut writer = Writer::new(&mut sink, ledger)
+            .with_intent(Intent::Run)
+            .with_policy(policy);
         // After an error, the instance may be gone until the sink is opened again.
         let mut has_instance = false;
         while let Some((command, poll, origin)) = inbox.recv().await {

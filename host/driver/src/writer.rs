@@ -84,6 +84,7 @@ impl WriteError {
 pub(crate) struct Writer<'a, S> {
     sink: &'a mut S,
     state: Option<Arc<dyn SinkState>>,
+    policy: SchemaPolicy,
     ledger: Option<Ledger>,
     /// As of the last successful [`Self::open`].
     views: Vec<View>,
@@ -99,8 +100,11 @@ pub(crate) struct Writer<'a, S> {
 
 impl<'a, S: Sink> Writer<'a, S> {
     pub(crate) fn new(sink: &'a mut S, ledger: Option<Ledger>) -> Self {
+        let state = sink.state();
+        let policy = state.as_ref().map(|state| &state.spec().settings().schema);
         Self {
-            state: sink.state(),
+            policy: policy.cloned().unwrap_or_default(),
+            state,
             sink,
             ledger,
             views: Vec::new(),
@@ -115,6 +119,11 @@ impl<'a, S: Sink> Writer<'a, S> {
 
     pub(crate) fn with_intent(self, intent: Intent) -> Self {
         Self { intent, ..self }
+    }
+
+    /// Sets the worker's policy, which must also apply to a sink that has no [`SinkState`].
+    pub(crate) fn with_policy(self, policy: SchemaPolicy) -> Self {
+        Self { policy, ..self }
     }
 
     /// See [`Identity::replaces_component`].
@@ -134,10 +143,7 @@ impl<'a, S: Sink> Writer<'a, S> {
     }
 
     pub(crate) fn policy(&self) -> SchemaPolicy {
-        self.state
-            .as_ref()
-            .map(|it| it.spec().settings().schema.clone())
-            .unwrap_or_default()
+        self.policy.clone()
     }
 
     pub(crate) fn object_names(
