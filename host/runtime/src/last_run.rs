@@ -131,6 +131,17 @@ impl LastRun {
     }
 }
 
+/// Records that the difference with which the last `--once` run failed is gone.
+pub(crate) fn clear_difference(config: &Config) {
+    if let Some(mut run) = LastRun::of(config).filter(|run| !run.is_alive)
+        && let Some((_, outcome)) = &mut run.end
+        && matches!(outcome, RunOutcome::Failed { code, .. } if code == "different")
+    {
+        *outcome = RunOutcome::CaughtUp;
+        RunRecorder { run, lock: None }.write();
+    }
+}
+
 /// Writes the record of this process.
 pub struct RunRecorder {
     run: LastRun,

@@ -19,7 +19,7 @@ use mz_sink_core::types::Guarantee;
 use mz_sink_core::verification::MAX_REPAIRS;
 use mz_sink_driver::{Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress};
 
-use crate::{Deployment, Failure, checkpoints, dead_letters};
+use crate::{Deployment, Failure, checkpoints, dead_letters, last_run};
 use pacing::ReadPacer;
 pub use repair::{Repaired, repair, rows_to_repair};
 #[doc(hidden)]
@@ -69,11 +69,11 @@ pub async fn compare(
 ) -> Result<Vec<Verified>, Failure> {
     let is_complete = request.view.is_none() && request.sample >= 1.0;
     let verified = compare_settled(deployment, &request, progress, is_right).await?;
-    if is_complete
-        && is_right(&verified)
-        && let Err(error) = deployment.state()?.clear_verification_alert()
-    {
-        tracing::warn!("the result of the last verification could not be removed: {error}");
+    if is_complete && is_right(&verified) {
+        last_run::clear_difference(&deployment.config);
+        if let Err(error) = deployment.state()?.clear_verification_alert() {
+            tracing::warn!("the result of the last verification could not be removed: {error}");
+        }
     }
     Ok(verified)
 }
