@@ -198,6 +198,15 @@ impl Deployment {
         self.other_rows() == Some(OtherRows::Keep)
     }
 
+    /// Treats the target of a leased sink as its own, unless the target is configured as shared. Internal.
+    #[doc(hidden)]
+    pub fn assume_exclusive_target(&mut self) {
+        if checkpoints::is_leased(&self.inspection) && !self.shares_target() {
+            self.config.set_other_rows(OtherRows::Replace);
+            self.state.take();
+        }
+    }
+
     pub(crate) fn can_read_back(&self) -> bool {
         self.component.has_read_back()
     }

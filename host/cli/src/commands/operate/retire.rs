@@ -39,7 +39,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let (component, config) = arguments.sink.find()?;
     announce_local(&component, &config, Intent::action("retire", arguments.yes));
     block_on(async {
-        let deployment = Deployment::load(&component, config, None).await?;
+        let mut deployment = Deployment::load(&component, config, None).await?;
+        if arguments.delete_data {
+            // An earlier `retire` may have removed the checkpoint that claimed the target.
+            deployment.assume_exclusive_target();
+        }
         let session = deployment.session();
         let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
         let found = mz_sink_driver::belongings(&mut source, &mut sink, &session).await;
