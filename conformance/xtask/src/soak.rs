@@ -56,6 +56,14 @@ pub fn test(share: &share::Share) -> Result<()> {
     soak(&["lifecycle", "--seed", LIFECYCLE_SEEDS, "--shrink", "0"])?;
     let seeds = if share.is_full { "200" } else { "4" };
     soak(&["lifecycle", "--second-address", "--seeds", seeds])?;
+    let seeds = if share.is_full { "200" } else { "2" };
+    soak(&[
+        "lifecycle",
+        "--sink=leased-shared",
+        "--length=3",
+        "--seeds",
+        seeds,
+    ])?;
     if share.is_full {
         for sink in ["sqs", "pubsub", "turbopuffer-tenants"] {
             soak(&["lifecycle", "--sink", sink, "--seed", LIFECYCLE_SEEDS])?;

@@ -438,7 +438,7 @@ mod tests {
                 403,
                 "security_exception",
                 "no permissions for [indices:data/write/bulk] and User [name=joe]",
-                "User [name=joe]. The user needs",
+                "User [name=joe]”. The user needs",
             ),
             (
                 429,

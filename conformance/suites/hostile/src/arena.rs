@@ -28,7 +28,7 @@ const TRIES: u32 = 3;
 
 /// A randomly generated component may work: it gets rows for a while, and is then stopped.
 const STREAM: StopAfter = StopAfter {
-    text: " found ",
+    text: " starting: ",
     time: Duration::from_millis(200),
 };
 

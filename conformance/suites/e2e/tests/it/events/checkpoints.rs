@@ -72,10 +72,7 @@ async fn after_a_crash_no_change_is_missing_and_a_repeat_can_be_recognised() {
         events.insert(5).await;
         events.receives(5, &mut host).await;
         let output = stopped(host).await.output;
-        assert!(
-            output.contains("each change is sent at least once"),
-            "{output}"
-        );
+        assert!(output.contains(r#"guarantee="at-least-once""#), "{output}");
 
         let all: BTreeSet<_> = received(&events.receiver).into_iter().collect();
         let keys: Vec<_> = all.iter().map(|change| change.key).collect();

@@ -63,8 +63,10 @@ async fn check_calls_list_and_fails_only_on_refused_credentials() {
         (400, 0, "`list` failed with http-400"),
         (401, 1, "http-401"),
     ] {
+        store.clear_faults();
         store.add_faults([kv_sim::FaultRule {
             method: Some("GET".into()),
+            times: u64::MAX,
             ..kv_sim::FaultRule::next_change(kv_sim::Fault::Status {
                 code: status,
                 retry_after_s: None,

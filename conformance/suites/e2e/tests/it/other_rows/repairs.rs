@@ -208,7 +208,12 @@ async fn a_rate_limit_does_not_make_pages_smaller() {
         .run(KEEP)
         .await
         .assert(0, &["slows down", "beside 3000 other rows"]);
-    let mut listings = fixture.server.take_recording();
-    listings.retain(|request| request.uri.contains("limit="));
-    assert_eq!(listings[1].uri, listings[2].uri);
+    // The recording has only the successful requests: one before the first 429, and those after it.
+    let recording = fixture.server.take_recording();
+    let limits: Vec<_> = recording
+        .iter()
+        .filter_map(|request| request.uri.split_once("limit=")?.1.split('&').next())
+        .map(|limit| limit.parse::<u32>().unwrap())
+        .collect();
+    assert!(limits.len() > 1 && limits.is_sorted(), "{limits:?}");
 }
