@@ -1,4 +1,5 @@
 # Runs the default tests for each change, and all of them every night and before a release.
+# This workflow has not run yet.
 name: test
 
 on:
@@ -46,9 +47,16 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # Caches the compiled dependencies. Only main saves, so pull requests cannot evict its cache.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: .ci/run ${{ (inputs.full || github.event_name == 'schedule') && '--full' || '' }}
+      # The cache would empty the folders of servers and tools, and restore them incomplete.
+      - name: Keep only the debug build for the cache
+        run: find target -mindepth 1 -maxdepth 1 ! -name debug -exec rm -rf {} +
 
-  # The tests that need no server. This job has not run yet, so it does not hold up a release.
+  # The tests that need no server. macOS is untested, so a failure here does not hold up a release.
   macos:
     runs-on: macos-15
     continue-on-error: true
@@ -56,5 +64,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: cargo build --workspace --all-targets
       - run: cargo test --no-fail-fast
