@@ -1,4 +1,6 @@
 # Publishes a GitHub release, the image and the chart when the workspace's version changes.
+# The repository variables PUBLISH_PYPI and PUBLISH_NPM enable the registries; see CONTRIBUTING.md.
+# This workflow has not run yet.
 name: release
 
 on:
@@ -37,7 +39,7 @@ jobs:
     with:
       full: true
 
-  # Proves that the embedded sinks come from their source. This job has not run yet.
+  # Proves that the embedded sinks come from their source.
   builtins:
     needs: version
     if: needs.version.outputs.tag != ''
@@ -141,3 +143,47 @@ jobs:
           for folder in artifacts/*; do cp "$folder"/mz* .; done
           sha256sum mz* > SHA256SUMS
           gh release create "$TAG" --target "$GITHUB_SHA" --generate-notes mz* SHA256SUMS
+
+  pypi:
+    needs: publish
+    if: vars.PUBLISH_PYPI == 'true'
+    runs-on: ubuntu-24.04
+    environment: pypi
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          path: artifacts
+      - name: Select the program's wheels
+        run: mkdir dist && cp artifacts/*/mz_wasm_sink-[0-9]*.whl dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          # Lets a second attempt finish an upload that failed between two wheels.
+          skip-existing: true
+
+  npm:
+    needs: publish
+    if: vars.PUBLISH_NPM == 'true'
+    runs-on: ubuntu-24.04
+    environment: npm
+    permissions:
+      contents: read
+      id-token: write
+    steps:
+      - uses: actions/checkout@v4
+      # Trusted publishing needs npm 11.5.1 or newer, which the latest Node.js 24 includes.
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+          check-latest: true
+      - uses: actions/download-artifact@v4
+        with:
+          path: artifacts
+      - name: Merge the packages of all platforms, and run the demo from the result
+        run: |
+          .github/merge-npm-packages.sh package "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" artifacts/*/mz-wasm-sink-[0-9]*.tgz
+          npm pack ./package
+          npm install --offline --prefix installed ./mz-wasm-sink-*.tgz
+          installed/node_modules/.bin/mz-wasm-sink demo
+      - run: npm publish ./mz-wasm-sink-*.tgz
