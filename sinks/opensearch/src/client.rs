@@ -444,7 +444,7 @@ mod tests {
                 429,
                 "cluster_block_exception",
                 "index [docs] blocked by: [read-only-allow-delete block];",
-                "block]. If the disk was full",
+                "block]”. If the disk was full",
             ),
             (
                 400,
