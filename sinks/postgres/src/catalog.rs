@@ -97,6 +97,19 @@ SELECT json_build_object(
         WHERE l.oid = a.attcollation AND NOT l.collisdeterministic))
     FROM pg_catalog.pg_attribute a
     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum),
+  'serials', ARRAY(
+    SELECT json_build_object('column', a.attnum, 'denied_sequences', ARRAY(
+      SELECT s.oid::regclass::text FROM pg_catalog.pg_depend p JOIN pg_catalog.pg_class s ON s.oid = p.refobjid
+      WHERE p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid AND p.refclassid = 'pg_class'::regclass
+        AND CASE s.relkind WHEN 'S' THEN NOT has_sequence_privilege(s.oid, 'USAGE, UPDATE') END))
+    FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type y ON y.oid = a.atttypid
+    LEFT JOIN pg_catalog.pg_attrdef d ON d.adrelid = c.oid AND d.adnum = a.attnum
+    WHERE a.attrelid = c.oid AND a.attnum > 0 AND a.attgenerated = '' AND (a.attidentity <> ''
+      OR coalesce(pg_get_expr(d.adbin, d.adrelid), y.typdefault) LIKE '%nextval(%'
+      OR EXISTS (
+        SELECT FROM pg_catalog.pg_depend p JOIN pg_catalog.pg_proc f ON f.oid = p.refobjid
+        WHERE p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid
+          AND p.refclassid = 'pg_proc'::regclass AND f.provolatile = 'v'))),
   'indexes', ARRAY(
     SELECT json_build_object(
       'columns', ARRAY(
@@ -167,6 +180,7 @@ pub(crate) struct Relation {
     pub is_owned: bool,
     pub missing_privileges: Vec<String>,
     pub columns: Vec<Column>,
+    pub serials: Vec<Serial>,
     /// Those that some rows cannot be in together.
     pub indexes: Vec<Index>,
     /// Foreign keys of other tables to this one.
@@ -193,6 +207,15 @@ impl Relation {
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.name == name)
     }
+}
+
+/// A column whose default may advance a sequence, directly or in a volatile function of the user.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Serial {
+    /// The column's [number](Column::number).
+    pub column: i16,
+    /// The SQL names of the sequences in the default that the role may not advance.
+    pub denied_sequences: Vec<String>,
 }
 
 /// A partition at any level.

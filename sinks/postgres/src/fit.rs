@@ -6,6 +6,7 @@ use crate::catalog::{self, Relation};
 use crate::conversion::Conversion;
 use crate::deferred::Deferred;
 use crate::form::Form;
+use crate::names::quoted;
 use crate::table::{Column, Room, Source, Table};
 
 /// A table and what it can be used for.
@@ -62,6 +63,7 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
             )));
         }
     }
+    table.serials = serials(table, found)?;
     table.keeps_stale_rows = !table.is_counted
         && (!found.references.is_empty()
             || found
@@ -73,6 +75,33 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
         table.deferred = Deferred::all(found);
     }
     Ok(Fit::Good)
+}
+
+/// Returns [`Table::serials`], or the grant that the role needs to insert a row.
+fn serials(table: &Table, found: &Relation) -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
+    for serial in &found.serials {
+        let column = found
+            .columns
+            .iter()
+            .find(|column| column.number == serial.column);
+        let Some(column) = column.filter(|column| !table.writes(&column.name)) else {
+            continue;
+        };
+        if let Some(sequence) = serial.denied_sequences.first() {
+            let message = format!(
+                "the role {:?} may not fill the column {:?} of the table {}: run GRANT USAGE ON \
+                 SEQUENCE {sequence} TO {}",
+                found.role,
+                column.name,
+                table.sql,
+                quoted(&found.role)
+            );
+            return Err(Error::permanent("missing-privilege", message));
+        }
+        names.push(quoted(&column.name));
+    }
+    Ok(names)
 }
 
 /// Checks that the sink can write to a relation at all. `remedy` says how to choose another one.
@@ -112,7 +141,7 @@ pub(crate) fn missing_grant(name: &str, found: &Relation) -> Option<String> {
         format!(
             "the role {:?} may not write to the table {name}: run GRANT {missing} ON {name} TO {}",
             found.role,
-            crate::names::quoted(&found.role)
+            quoted(&found.role)
         )
     })
 }

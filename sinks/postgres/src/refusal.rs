@@ -11,6 +11,9 @@ use crate::config::OnViolation;
 /// A unique value that another row has, and two rows that an exclusion constraint keeps apart.
 const COLLISIONS: [&str; 2] = ["23505", "23P01"];
 
+/// A data exception that any new row would cause.
+const SEQUENCE_EXHAUSTED: &str = "2200H";
+
 /// The classes of the server's own errors (PostgreSQL documentation, appendix A), without that of
 /// PL/pgSQL. A trigger or function of the user's own raises all others.
 const OF_SERVER: [&str; 43] = [
@@ -22,13 +25,15 @@ const OF_SERVER: [&str; 43] = [
 /// Whether a row is the cause, so that the others may be written.
 pub(crate) fn is_about_rows(refusal: &Refusal) -> bool {
     // Values that do not fit, constraints, and values that are too long for an index.
-    let mut classes = ["22", "23", "54"].into_iter();
-    classes.any(|class| refusal.code.starts_with(class)) || is_raised(&refusal.code)
+    let mut classes = ["23", "54"].into_iter();
+    is_about_value(refusal)
+        || classes.any(|class| refusal.code.starts_with(class))
+        || is_raised(&refusal.code)
 }
 
 /// Whether a value is out of range, malformed or outside of the database's encoding.
 pub(crate) fn is_about_value(refusal: &Refusal) -> bool {
-    refusal.code.starts_with("22")
+    refusal.code.starts_with("22") && refusal.code != SEQUENCE_EXHAUSTED
 }
 
 /// Whether a cast has failed because of its value. Some types report that as a syntax error
@@ -130,6 +135,14 @@ pub(crate) fn error(refusal: Refusal) -> Error {
             format!("a statement is refused by {}", reason(&refusal)),
         ),
         "25006" => read_only(),
+        SEQUENCE_EXHAUSTED => permanent(
+            "sqlstate-2200h",
+            format!(
+                "no row can be inserted: {}. Widen the sequence and its column to bigint, and start \
+                 the sink again",
+                refusal.message
+            ),
+        ),
         // The server names the cause only in the error's detail, which could quote rows.
         "42P10" if refusal.message.starts_with("cannot ") => permanent(
             "sqlstate-42p10",

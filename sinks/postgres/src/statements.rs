@@ -20,9 +20,41 @@ use crate::table::{Room, Source, Table};
 impl Table {
     /// Inserts rows, and updates those that are there.
     pub fn put(&self, chunk: &Chunk, rows: &[Change]) -> Statement {
+        let Relation { sql, params } = Relation::new(self, 0..self.columns.len(), chunk, rows);
+        let sql = if self.serials.is_empty() {
+            self.upsert(&sql, &[])
+        } else {
+            self.upsert_without_using_ids(&sql)
+        };
+        Statement { sql, params }
+    }
+
+    /// An upsert evaluates defaults even if it ends as an update, so existing rows are proposed with
+    /// their stored ids. Unlike `UPDATE` or `MERGE`, that treats row triggers and concurrent writes as any
+    /// other upsert does. The server runs `added` last, when the updates have freed their unique values.
+    fn upsert_without_using_ids(&self, rows: &str) -> String {
+        let serials = self.serials.iter().enumerate();
+        let stored: Vec<_> = serials
+            .map(|(at, name)| format!("t.{name} AS s{at}"))
+            .collect();
+        format!(
+            "WITH proposed AS (SELECT * FROM {rows} LEFT JOIN LATERAL (SELECT true AS is_stored, {} \
+             FROM {} AS t WHERE {} LIMIT 1) AS stored ON true), added AS ({}) {}",
+            stored.join(", "),
+            self.own_rows,
+            self.matches(),
+            self.upsert("proposed AS n WHERE is_stored IS NULL", &[]),
+            self.upsert("proposed AS n WHERE is_stored", &self.serials),
+        )
+    }
+
+    /// Upserts the relation `n`, which has the values of `serials` as `s0`, `s1` and so on.
+    fn upsert(&self, rows: &str, serials: &[String]) -> String {
         let all = || 0..self.columns.len();
-        let new = Relation::new(self, all(), chunk, rows);
-        let values: Vec<_> = all().map(|at| format!("n.c{at}")).collect();
+        let mut names = vec![self.names(all())];
+        names.extend_from_slice(serials);
+        let mut values: Vec<_> = all().map(|at| format!("n.c{at}")).collect();
+        values.extend((0..serials.len()).map(|at| format!("n.s{at}")));
         let changed = all().filter(|at| !self.is_key(*at)).map(|at| {
             let name = &self.columns[at].sql;
             match self.columns[at].source {
@@ -35,18 +67,14 @@ impl Table {
             true => "NOTHING".into(),
             false => format!("UPDATE SET {}", changed.join(", ")),
         };
-        Statement {
-            sql: format!(
-                "INSERT INTO {} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {} \
-                 ON CONFLICT ({}) DO {conflict}",
-                self.sql,
-                self.names(all()),
-                values.join(", "),
-                new.sql,
-                self.names(self.key.iter().copied()),
-            ),
-            params: new.params,
-        }
+        format!(
+            "INSERT INTO {} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {rows} \
+             ON CONFLICT ({}) DO {conflict}",
+            self.sql,
+            names.join(", "),
+            values.join(", "),
+            self.names(self.key.iter().copied()),
+        )
     }
 
     /// Deletes rows, or counts them down.

@@ -35,6 +35,8 @@ pub(crate) struct Table {
     pub own_rows: String,
     /// The columns that the sink writes.
     pub columns: Vec<Column>,
+    /// The SQL names of the other columns whose defaults may advance a sequence.
+    pub serials: Vec<String>,
     /// Indexes of the columns that identify a row.
     pub key: Vec<usize>,
     /// Whether the view has no key, so that equal rows are counted.
@@ -153,6 +155,7 @@ impl Table {
             own_rows: qualified(&config.schema, &name),
             name,
             columns,
+            serials: Vec::new(),
             key,
             is_counted,
             replaces_nul: config.on_nul == OnNul::Replace,

@@ -14,6 +14,7 @@ mod random_graphs;
 mod read_back;
 mod rows;
 mod schema_changes;
+mod sequences;
 mod server;
 mod snapshots;
 mod takeover;
