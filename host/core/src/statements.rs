@@ -4,7 +4,7 @@ mod duplicates;
 
 use std::time::Duration;
 
-pub(crate) use duplicates::{rows_by_bucket, subscribe_duplicated_texts};
+pub(crate) use duplicates::{has_key, rows_by_bucket, subscribe_duplicated_texts};
 pub use duplicates::{rows_by_key, subscribe_duplicates};
 
 use crate::hold::HoldTarget;

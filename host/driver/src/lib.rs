@@ -63,6 +63,8 @@ pub use names::NameWatch;
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 #[doc(hidden)]
 pub use progress::{SinkEvent, Staleness, StoppedSource};
+#[doc(hidden)]
+pub use replay::{PauseWorker, RepairHooks, repair};
 pub use replay::{ReplayFailure, ReplayOptions, replay, replay_keeping, replay_with};
 pub use retire::{Belongings, belongings, retire};
 pub use run::Options;

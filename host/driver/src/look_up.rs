@@ -157,15 +157,31 @@ pub async fn views(
     config: &SessionConfig,
 ) -> Result<(Vec<ResolvedObject>, Vec<View>), SessionError> {
     let cluster = connect(source, config.cluster.as_deref()).await?;
-    let results = look_up_all(source, names, &cluster).await?;
+    let is_known = knows_objects(source).await?;
+    let results = if is_known {
+        source.known_objects().iter().cloned().map(Ok).collect()
+    } else {
+        look_up_all(source, names, &cluster).await?
+    };
     let (mut objects, mut views) = (Vec::new(), Vec::new());
     for (view, result) in config.views.iter().zip(results) {
         let mut found = result?;
-        if config.envelope == Envelope::Upsert && view.key.is_empty() {
+        if config.envelope == Envelope::Upsert && view.key.is_empty() && !is_known {
             prove_keys(source, &mut found).await?;
         }
         views.push(found.view(view.name.as_deref(), &view.key, config.envelope)?);
         objects.push(found);
     }
     Ok((objects, views))
+}
+
+/// Whether [`Source::known_objects`] can replace a lookup on this connection.
+async fn knows_objects(source: &mut impl Source) -> Result<bool, SessionError> {
+    let known = source.known_objects();
+    if known.is_empty() || !known.iter().all(ResolvedObject::follows_clock) {
+        return Ok(false);
+    }
+    let environment = run(source, statements::ENVIRONMENT).await?;
+    let release = source.server_version().and_then(spelling::release);
+    Ok(source.known_objects()[0].is_from_server(&environment, release))
 }

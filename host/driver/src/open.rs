@@ -216,6 +216,15 @@ pub(crate) async fn open(
     config: &SessionConfig,
 ) -> Result<Option<Opened>, SessionError> {
     let seen = see_any_environment(source, writer, config).await?;
+    admit(seen, writer, config).await
+}
+
+/// The second half of [`open`], which reads the checkpoint again.
+pub(crate) async fn admit(
+    seen: Seen,
+    writer: &mut Writer<'_, impl Sink>,
+    config: &SessionConfig,
+) -> Result<Option<Opened>, SessionError> {
     let policy = writer.policy();
     let admit = |stored: &str| {
         let found = Checkpoint::parse(stored, &config.sink_id)?;

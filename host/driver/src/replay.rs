@@ -2,6 +2,7 @@
 
 mod read;
 
+use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
 
 use mz_sink_core::batch::SinkError;
@@ -15,7 +16,7 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use crate::command::{CommandFailure, TRIES, release, write};
 use crate::command_rows::Rows;
 use crate::dead_letter::DeadLetters;
-use crate::open::{Opened, open};
+use crate::open::{Opened, admit, open, see_any_environment};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
 use crate::writer::Writer;
@@ -71,6 +72,23 @@ pub struct ReplayOptions {
     pub owner_epoch: Option<u64>,
     /// Whether a duplicated key gets its first row by text, instead of staying as it is.
     pub writes_first_rows: bool,
+    /// Whether a few keys are read with a filter, instead of with the whole view.
+    pub selects_keys: bool,
+}
+
+/// Pauses a worker's delivery when it is awaited, and yields [`ReplayOptions::owner_epoch`]. `None` cancels
+/// the repair. Internal.
+#[doc(hidden)]
+pub type PauseWorker<'a> = Pin<Box<dyn Future<Output = Option<u64>> + Send + 'a>>;
+
+/// The services that a repair needs and a replay does not. Internal.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct RepairHooks<'a> {
+    /// Stores rejected rows before the commit.
+    pub dead_letters: Option<Arc<dyn DeadLetters>>,
+    /// Awaited once Materialize is connected and the sink is open.
+    pub pause: Option<PauseWorker<'a>>,
 }
 
 /// Reads what is to be written for `entries` and, unless `is_rehearsal`, writes it. `seed` must
@@ -100,7 +118,16 @@ pub async fn replay(
         is_rehearsal,
         ..ReplayOptions::default()
     };
-    let outcome = attempt::<_, NoPages>(source, sink, config, seed, entries, options, None).await;
+    let outcome = attempt::<_, NoPages>(
+        source,
+        sink,
+        config,
+        seed,
+        entries,
+        options,
+        RepairHooks::default(),
+    )
+    .await;
     sink.close().await;
     source.disconnect().await;
     outcome
@@ -136,6 +163,27 @@ pub async fn replay_keeping(
     options: ReplayOptions,
     dead_letters: Option<Arc<dyn DeadLetters>>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
+    let hooks = RepairHooks {
+        dead_letters,
+        pause: None,
+    };
+    repair(source, sink, config, seed, entries, options, hooks).await
+}
+
+/// [`replay_with`] for the rows that a comparison has found to differ. Internal.
+///
+/// # Errors
+/// [`ReplayFailure`].
+#[doc(hidden)]
+pub async fn repair(
+    source: &mut impl Source,
+    sink: &mut impl ReadBack,
+    config: &SessionConfig,
+    seed: u64,
+    entries: Vec<Entry>,
+    options: ReplayOptions,
+    hooks: RepairHooks<'_>,
+) -> Result<Vec<Replayed>, ReplayFailure> {
     const PAGE_ROWS: u32 = 1000;
     struct Pages;
     impl<S: ReadBack> PageReader<S> for Pages {
@@ -147,8 +195,7 @@ pub async fn replay_keeping(
             sink.rows(view, after, PAGE_ROWS).await
         }
     }
-    let outcome =
-        attempt::<_, Pages>(source, sink, config, seed, entries, options, dead_letters).await;
+    let outcome = attempt::<_, Pages>(source, sink, config, seed, entries, options, hooks).await;
     sink.close().await;
     source.disconnect().await;
     outcome
@@ -161,15 +208,19 @@ async fn attempt<S: Sink, R: PageReader<S>>(
     seed: u64,
     entries: Vec<Entry>,
     options: ReplayOptions,
-    dead_letters: Option<Arc<dyn DeadLetters>>,
+    hooks: RepairHooks<'_>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
+    let RepairHooks {
+        dead_letters,
+        pause,
+    } = hooks;
     let writer = &mut Writer::for_command(sink, config, seed);
     if options.is_rehearsal {
         let opened = open(source, writer, config).await?;
         let opened = opened.ok_or(ReplayError::NothingCommitted)?;
         return read_all::<S, R>(source, writer, config, &opened, entries, options).await;
     }
-    let (opened, writes) = hold(source, writer, config, seed, options.owner_epoch).await?;
+    let (opened, writes) = hold(source, writer, config, seed, options.owner_epoch, pause).await?;
     let mut held = writes.claim.clone();
     let outcome = async {
         let mut replayed =
@@ -271,11 +322,16 @@ async fn hold(
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
     seed: u64,
-    owner_epoch: Option<u64>,
+    mut owner_epoch: Option<u64>,
+    mut pause: Option<PauseWorker<'_>>,
 ) -> Result<(Opened, Writes), ReplayFailure> {
     let mut attempt = 0;
     loop {
-        let opened = open(source, writer, config).await?;
+        let seen = see_any_environment(source, writer, config).await?;
+        if let Some(pause) = pause.take() {
+            owner_epoch = Some(pause.await.ok_or(CommandFailure::Overtaken)?);
+        }
+        let opened = admit(seen, writer, config).await?;
         let mut opened = opened.ok_or(ReplayError::NothingCommitted)?;
         if owner_epoch.is_some_and(|epoch| epoch != opened.found.epoch) {
             return Err(CommandFailure::Overtaken.into());

@@ -176,7 +176,14 @@ impl<B: RowBlock> Run<B> {
                 self.shared.look_up(id, request).ok_or("catalog")?
             }
             Command::WatchNames(names) => self.shared.watch(names).ok_or("names")?,
-            Command::Tell(notice) => self.reporter.report(&notice),
+            Command::Tell(notice) => {
+                if let Notice::Subscribing { .. } = notice {
+                    self.reporter
+                        .progress
+                        .set_subscribed_objects(session.objects());
+                }
+                self.reporter.report(&notice);
+            }
             Command::Spill { id, chunk } => {
                 let (spill, bytes) = (self.prepare.spill.clone(), chunk.byte_len());
                 spill.add(id, chunk);

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use mz_sink_core::budget::MemoryBudget;
-use mz_sink_core::catalog::Table;
+use mz_sink_core::catalog::{ResolvedObject, Table};
 use mz_sink_core::decode::Fields;
 use mz_sink_core::server_error::ServerError;
 use mz_sink_core::session::SourceCommand;
@@ -93,6 +93,12 @@ pub trait Source: Send + 'static {
     #[doc(hidden)]
     fn allowed_objects(&self) -> Option<&[String]> {
         None
+    }
+
+    /// The objects that a running worker has looked up, for its own comparisons and repairs. Internal.
+    #[doc(hidden)]
+    fn known_objects(&self) -> &[ResolvedObject] {
+        &[]
     }
 
     /// Closes the connection, if there is one.

@@ -6,7 +6,7 @@ use mz_sink_checkpoints::Checkpoints;
 use mz_sink_config::{ComponentPlace, Config, KeyViolation, NewColumns, WriteFailure};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_core::admission;
-use mz_sink_core::catalog::IdentityPolicy;
+use mz_sink_core::catalog::{IdentityPolicy, ResolvedObject};
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::recovery::{Keyword, SinkSpec};
@@ -44,6 +44,8 @@ pub struct Deployment {
     pub inspection: Inspection,
     /// The quotas that its sinks are charged to.
     pub accounting: Option<Accounting>,
+    /// The objects of a running worker, which save its comparisons a lookup.
+    pub(crate) known_objects: Vec<ResolvedObject>,
     state: OnceLock<State>,
     failures: OnceLock<Arc<FailureFile>>,
     component: SinkComponent,
@@ -76,6 +78,7 @@ impl Deployment {
             config,
             inspection,
             accounting: None,
+            known_objects: Vec::new(),
             state: OnceLock::new(),
             failures: OnceLock::new(),
             component,
@@ -151,6 +154,7 @@ impl Deployment {
         let password_file = self.config.materialize.password_file.clone();
         let mut source = Materialize::new(self.connect.clone(), password_file);
         source.allowed_objects = self.config.source_settings().allowed_objects;
+        source.known_objects.clone_from(&self.known_objects);
         source.memory_budget = Some(self.config.memory_budget());
         source
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mz_sink_connect::{ConnectOptions, secret};
 use mz_sink_core::budget::MemoryBudget;
-use mz_sink_core::catalog::Table;
+use mz_sink_core::catalog::{ResolvedObject, Table};
 use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_driver::BlockEnd;
 
@@ -21,6 +21,8 @@ pub struct Materialize {
     pub memory_budget: Option<MemoryBudget>,
     #[doc(hidden)]
     pub allowed_objects: Option<Vec<String>>,
+    #[doc(hidden)]
+    pub known_objects: Vec<ResolvedObject>,
 }
 
 impl Materialize {
@@ -32,6 +34,7 @@ impl Materialize {
             session: None,
             memory_budget: None,
             allowed_objects: None,
+            known_objects: Vec::new(),
         }
     }
 
@@ -144,6 +147,10 @@ impl mz_sink_driver::Source for Materialize {
 
     fn allowed_objects(&self) -> Option<&[String]> {
         self.allowed_objects.as_deref()
+    }
+
+    fn known_objects(&self) -> &[ResolvedObject] {
+        &self.known_objects
     }
 
     fn memory_budget(&self) -> Option<MemoryBudget> {

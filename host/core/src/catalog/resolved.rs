@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{CatalogError, Object, Table};
 use crate::declared::Declaration;
-use crate::types::{Envelope, Frontier, View};
+use crate::types::{CLOSED, Envelope, Frontier, View};
 
 /// The history window of an object without `RETAIN HISTORY`. Views and queries get it too, because an
 /// index on any input can shorten theirs at any time.
@@ -66,6 +66,24 @@ impl ResolvedObject {
             stored_inputs: Vec::new(),
             declaration: None,
         }
+    }
+
+    /// Whether the object's frontiers advance with the clock, so that an earlier lookup predicts them. Internal.
+    #[doc(hidden)]
+    pub fn follows_clock(&self) -> bool {
+        let write = self.object.frontiers.map(|frontiers| frontiers.write);
+        write.is_some_and(|write| write != 0 && write != CLOSED)
+            && !self.is_scheduled()
+            && !self.object.has_own_timeline
+    }
+
+    /// Whether a new connection has reached the server of this lookup. An address can lead to another
+    /// environment by now, in which the same ids mean other objects. Internal.
+    #[doc(hidden)]
+    pub fn is_from_server(&self, environment: &Table, release: Option<u32>) -> bool {
+        self.environment.is_some()
+            && self.environment.as_deref() == environment.text(0, 0)
+            && self.release == release
     }
 
     /// An object whose details have yet to be looked up.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::checkpoint::FORMAT;
+use crate::checkpoint::{Checkpoint, FORMAT};
 use crate::chunk::Value;
 use crate::dead_letter::{Letters, Refused};
 use crate::decode::tests::{change, decoder_for, deletion, progress, view};

@@ -90,9 +90,7 @@ impl Scan {
             budget,
             write: write.unwrap_or_default(),
             looked_up,
-            follows_clock: write.is_some_and(|write| write != 0 && write != CLOSED)
-                && !found.is_scheduled()
-                && !found.object.has_own_timeline,
+            follows_clock: found.follows_clock(),
             snapshot_bytes,
             opened: 0,
             received: 0,

@@ -365,7 +365,12 @@ impl Session {
                 }
                 self.reader.reconnect(&mut self.commands);
             }
-            writer::Outcome::Taken if self.ending.is_some() => {}
+            writer::Outcome::Taken | writer::Outcome::Returned if self.ending.is_some() => {}
+            writer::Outcome::Returned => {
+                let committed = self.writer.committed();
+                self.reader
+                    .resume_with_known_objects(self.now, committed, &mut self.commands);
+            }
             writer::Outcome::Taken => self.reader.begin_again(&mut self.commands),
             writer::Outcome::Failed(error) => {
                 self.writer.stop();

@@ -69,6 +69,12 @@ impl Session {
         self.pump();
     }
 
+    /// The objects of the views, as of the last lookup. Internal.
+    #[doc(hidden)]
+    pub fn objects(&self) -> &[crate::catalog::ResolvedObject] {
+        self.reader.objects()
+    }
+
     /// The id of the Materialize environment, once it is known.
     pub fn environment(&self) -> Option<&str> {
         self.reader.environment()

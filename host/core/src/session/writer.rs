@@ -111,6 +111,8 @@ pub(super) enum Outcome {
     },
     /// A command has taken the sink, or a write was abandoned: begin again, as if just started.
     Taken,
+    /// A command has written rows, and has given the sink back with an unchanged checkpoint.
+    Returned,
     Failed(SessionError),
 }
 

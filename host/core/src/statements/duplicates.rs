@@ -41,6 +41,12 @@ pub fn rows_by_key(
     keys: &[Vec<Option<String>>],
     as_of: Timestamp,
 ) -> String {
+    let filter = has_key(columns, keys);
+    format!("SELECT * FROM {relation} WHERE {filter} AS OF {as_of}")
+}
+
+/// The predicate of [`rows_by_key`].
+pub(crate) fn has_key(columns: &[String], keys: &[Vec<Option<String>>]) -> String {
     let equals = |(column, value): (&String, &Option<String>)| match value {
         None => format!("{} IS NULL", identifier(column)),
         // The wire protocol cannot carry NUL in a statement.
@@ -55,8 +61,7 @@ pub fn rows_by_key(
         format!("({})", terms.join(" AND "))
     };
     let conditions: Vec<_> = keys.iter().map(condition).collect();
-    let filter = conditions.join(" OR ");
-    format!("SELECT * FROM {relation} WHERE {filter} AS OF {as_of}")
+    conditions.join(" OR ")
 }
 
 /// Selects the rows whose keys are in the buckets of `bitmap`.

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+use mz_sink_core::catalog::ResolvedObject;
 use mz_sink_core::verification::Verification;
 use mz_sink_health::Activity;
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -13,6 +14,7 @@ use super::{Progress, lock};
 pub(super) struct VerificationState {
     last: Mutex<Option<Arc<Verification>>>,
     is_disabled: AtomicBool,
+    objects: Mutex<Vec<ResolvedObject>>,
     /// Shared by the worker's writes, and exclusive during its repair. It only orders them: the
     /// checkpoint fences both.
     writes: RwLock<()>,
@@ -43,6 +45,18 @@ impl Progress {
         let mut last = lock(&self.verification.last);
         self.verification.is_disabled.store(!is_enabled, Relaxed);
         last.take_if(|_| !is_enabled);
+        lock(&self.verification.objects).clear();
+    }
+
+    /// The objects to which the worker has last subscribed, if it makes comparisons.
+    pub fn subscribed_objects(&self) -> Vec<ResolvedObject> {
+        lock(&self.verification.objects).clone()
+    }
+
+    pub(crate) fn set_subscribed_objects(&self, objects: &[ResolvedObject]) {
+        if !self.verification.is_disabled.load(Relaxed) {
+            *lock(&self.verification.objects) = objects.to_vec();
+        }
     }
 
     /// Whether the worker owns the sink and follows its stream, without a snapshot or an error.

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
+use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::{self, CatalogError, ResolvedObject};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
@@ -14,7 +15,7 @@ use mz_sink_core::scan::Scan;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::slice::Relation;
 use mz_sink_core::statements::{self, Isolation};
-use mz_sink_core::types::{CLOSED, Envelope, Guarantee, Timestamp, View};
+use mz_sink_core::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
 use mz_sink_core::verify::PageError;
 
 use super::{ReplayFailure, ReplayOptions};
@@ -84,14 +85,9 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         };
         // Nothing keeps the present readable from one piece to the next.
         let budget = source.memory_budget().filter(|_| latest == CLOSED);
-        let (_, slices) = match budget {
-            // The subscription works without an estimate, or reports the cause itself.
-            Some(_) => estimate(source, &found.object).await.unwrap_or_default(),
-            None => Default::default(),
-        };
-        let scan_with = |config: &SessionConfig, as_of: Timestamp| {
+        let end = Some(frontier).filter(|end| *end != CLOSED);
+        let scan_with = |config: &SessionConfig, as_of: Timestamp, slices: u64| {
             let relation = Relation::new(&found.object, view, config);
-            let end = Some(frontier).filter(|end| *end != CLOSED);
             let mut scan = Scan::new(relation, Start::SnapshotAt(as_of), end);
             scan.slice_snapshot(slices);
             if let Some(budget) = budget {
@@ -99,8 +95,9 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             }
             scan
         };
-        let scan = |as_of| scan_with(config, as_of);
         if config.envelope == Envelope::Diff && !sends_events {
+            let slices = count_slices(source, found, budget).await;
+            let scan = |as_of| scan_with(config, as_of, slices);
             let page = R::page(sink, index as u32, None).await.map_err(unread)?;
             let first = page.as_ref().map(|page| page.rows.as_str());
             let mut replay = CountedReplay::new(&opened.found, index as u32, view, first, entries)?;
@@ -134,17 +131,29 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
                 tokio::time::sleep(Duration::from_millis(LEAD_MS)).await;
             }
             let (sink_id, envelope) = (&config.sink_id, config.envelope);
-            let mut replay =
-                ViewReplay::new(sink_id, index as u32, view, envelope, upper, entries)?;
+            let new_replay =
+                |entries| ViewReplay::new(sink_id, index as u32, view, envelope, upper, entries);
+            // The present would not stay readable for a second attempt.
+            if options.selects_keys && latest == CLOSED {
+                let relation = Relation::new(&found.object, view, config);
+                let replay = new_replay(entries.clone())?;
+                if let Some(replay) = read_keys(source, replay, (relation, view), end).await? {
+                    replayed.push(replay.finish()?);
+                    continue;
+                }
+            }
+            let mut replay = new_replay(entries)?;
             replay.read_no_later_than(latest);
             if let Some(as_of) = replay.reads_at() {
-                read_view(source, scan(as_of), view, config.envelope, &mut replay).await?;
+                let slices = count_slices(source, found, budget).await;
+                let scan = scan_with(config, as_of, slices);
+                read_view(source, scan, view, config.envelope, &mut replay).await?;
                 if options.writes_first_rows
                     && let Some(mut first) = replay.duplicates()
                 {
                     let mut diff = config.clone();
                     diff.envelope = Envelope::Diff;
-                    let scan = scan_with(&diff, as_of);
+                    let scan = scan_with(&diff, as_of, slices);
                     read_view(source, scan, view, Envelope::Diff, &mut first).await?;
                     replay.add_first_rows(first);
                 }
@@ -153,6 +162,41 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         }
     }
     Ok(replayed)
+}
+
+/// The number of slices in which a whole view fits the budget.
+async fn count_slices(
+    source: &mut impl Source,
+    found: &ResolvedObject,
+    budget: Option<MemoryBudget>,
+) -> u64 {
+    match budget {
+        // The subscription works without an estimate, or reports the cause itself.
+        Some(_) => estimate(source, &found.object).await.unwrap_or_default().1,
+        None => 0,
+    }
+}
+
+/// Reads only the rows of a replay's keys. Returns `None` if the whole view has to be read instead.
+async fn read_keys(
+    source: &mut impl Source,
+    mut replay: ViewReplay,
+    (relation, view): (Relation, &View),
+    end: Option<Frontier>,
+) -> Result<Option<ViewReplay>, ReplayFailure> {
+    let (Some(as_of), Some(relation)) = (replay.reads_at(), replay.select_keys(relation)) else {
+        return Ok(None);
+    };
+    let scan = Scan::new(relation, Start::SnapshotAt(as_of), end);
+    // An extra row's key may be an invalid literal. The error could quote it, so it is not reported.
+    if read_view(source, scan, view, Envelope::Upsert, &mut replay)
+        .await
+        .is_err()
+    {
+        run(source, "ROLLBACK").await?;
+        return Ok(None);
+    }
+    Ok((replay.has_found_all_puts() && replay.duplicates().is_none()).then_some(replay))
 }
 
 /// A key violation stands for its key's current row, which only the upsert envelope finds.

@@ -11,7 +11,7 @@ use mz_sink_core::recovery::Runner;
 use mz_sink_core::replay::{Replayed, Stays};
 use mz_sink_core::verification::{MAX_REPAIRS, RepairPlan, Unrepaired, Verdict, Verification};
 use mz_sink_driver::budget::BudgetShare;
-use mz_sink_driver::{Progress, ReplayOptions, Verified, VerifyLimits, VerifyProgress};
+use mz_sink_driver::{Progress, Verified, VerifyLimits, VerifyProgress};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -121,13 +121,16 @@ impl Cycle {
             first = std::mem::take(&mut deletes);
         }
 
-        let between_batches = self.progress.between_batches().await;
-        if self.is_outdated(baseline) {
+        let found_message = result.to_string();
+        let epoch_if_current = || {
+            (!self.is_outdated(baseline)).then(|| {
+                tracing::warn!(sink_id = %self.config.sink_id, "{found_message}; repairing it");
+                baseline.epoch
+            })
+        };
+        let Some(mut must_wait) = self.write(first, &epoch_if_current, result).await? else {
             return Ok(false);
-        }
-        tracing::warn!(sink_id = %self.config.sink_id, "{result}; repairing it");
-        let mut must_wait = self.write(first, baseline.epoch, result).await?;
-        drop(between_batches);
+        };
         let keeps_extra = withheld.is_some() || !deletes.is_empty();
         let is_final =
             |later: &[Verified]| is_right(later) || (keeps_extra && has_only_extra(later));
@@ -136,14 +139,12 @@ impl Cycle {
         let still_wrong = self.keys(&later);
         deletes.retain(|entry| still_wrong.contains(&digest(entry)));
         if !deletes.is_empty() && lacks_nothing(&later) {
-            let between_batches = self.progress.between_batches().await;
-            if *self.shutdown.borrow() {
-                return Ok(false);
-            }
             // The first write has taken an epoch, and the worker may have claimed the next one since.
-            let epoch = self.epoch().max(baseline.epoch + 1);
-            must_wait |= self.write(deletes, epoch, result).await?;
-            drop(between_batches);
+            let epoch = || (!*self.shutdown.borrow()).then(|| self.epoch().max(baseline.epoch + 1));
+            let Some(has_waiting) = self.write(deletes, &epoch, result).await? else {
+                return Ok(false);
+            };
+            must_wait |= has_waiting;
             later = self.differences(None, is_right).await?;
         }
 
@@ -242,16 +243,26 @@ impl Cycle {
     }
 
     /// Writes the rows as `verify --repair` does, unless another worker has the sink by now. Returns
-    /// whether some keys must wait for the next commit.
+    /// whether some keys must wait for the next commit, or `None` if the round is outdated. `owner_epoch`
+    /// decides that once delivery has paused.
     async fn write(
         &self,
         wrong: Vec<Entry>,
-        epoch: u64,
+        owner_epoch: &(dyn Fn() -> Option<u64> + Sync),
         result: &mut Verification,
-    ) -> Result<bool, Failure> {
-        let mut options = ReplayOptions::default();
-        options.owner_epoch = Some(epoch);
-        let replayed = write_rows(&self.deployment()?, wrong, options).await?;
+    ) -> Result<Option<bool>, Failure> {
+        let mut paused = None;
+        let pause = Box::pin(async {
+            let guard = self.progress.between_batches().await;
+            paused.insert((guard, owner_epoch())).1
+        });
+        let replayed = write_rows(&self.deployment()?, wrong, false, Some(pause)).await;
+        let (_guard, epoch) = match paused {
+            Some((guard, Some(epoch))) => (guard, epoch),
+            Some((_, None)) => return Ok(None),
+            None => return replayed.map(|_| None),
+        };
+        let replayed = replayed?;
         let entries = dead_letters::replayed_entries(&replayed);
         let (waiting, tried): (Vec<_>, Vec<_>) =
             entries.partition(|(view, entry)| view.stays(entry) == Some(Stays::JustChanged));
@@ -264,13 +275,14 @@ impl Cycle {
             epoch,
             ..result.clone()
         });
-        Ok(!waiting.is_empty())
+        Ok(Some(!waiting.is_empty()))
     }
 
     /// A deployment with a state of its own, as a command has, because opening a sink replaces it.
     fn deployment(&self) -> Result<Deployment, Failure> {
         let mut deployment = Deployment::with(self.loaded.clone(), Config::clone(&self.config))?;
         deployment.accounting.clone_from(&self.accounting);
+        deployment.known_objects = self.progress.subscribed_objects();
         Ok(deployment)
     }
 

@@ -8,7 +8,10 @@ use mz_sink_core::message::{Message, short_command};
 use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::verification::Unrepaired;
 use mz_sink_core::verify::Fault;
-use mz_sink_driver::{DeadLetters, ReplayOptions, Verified, VerifyProgress, overlapping_views};
+use mz_sink_driver::{
+    DeadLetters, PauseWorker, RepairHooks, ReplayOptions, Verified, VerifyProgress,
+    overlapping_views,
+};
 
 use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys};
 use crate::dead_letters::WorkerDeadLetters;
@@ -93,9 +96,7 @@ impl Repaired {
         wrong: Vec<Entry>,
         dry_run: bool,
     ) -> Result<(), Failure> {
-        let mut options = ReplayOptions::default();
-        options.is_rehearsal = dry_run;
-        let replayed = write_rows(deployment, wrong, options).await?;
+        let replayed = write_rows(deployment, wrong, dry_run, None).await?;
         for (view, entry) in dead_letters::replayed_entries(&replayed) {
             if let Some(reason) = view.stays(entry) {
                 *self.left.entry(reason.to_string()).or_insert(0) += 1;
@@ -147,8 +148,12 @@ pub(super) async fn withhold_unsafe_deletes(
 pub(super) async fn write_rows(
     deployment: &Deployment,
     wrong: Vec<Entry>,
-    mut options: ReplayOptions,
+    dry_run: bool,
+    pause: Option<PauseWorker<'_>>,
 ) -> Result<Vec<Replayed>, Failure> {
+    let mut options = ReplayOptions::default();
+    options.is_rehearsal = dry_run;
+    options.selects_keys = true;
     options.writes_first_rows = keeps_duplicated_keys(deployment);
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let (session, seed) = (deployment.session(), random_seed());
@@ -158,14 +163,18 @@ pub(super) async fn write_rows(
         let state = deployment.state()?.clone();
         Some(Arc::new(WorkerDeadLetters::new(&deployment.config, state)?))
     };
-    let replayed = mz_sink_driver::replay_keeping(
+    let hooks = RepairHooks {
+        dead_letters: letters,
+        pause,
+    };
+    let replayed = mz_sink_driver::repair(
         &mut source,
         &mut sink,
         &session,
         seed,
         wrong,
         options,
-        letters,
+        hooks,
     );
     replayed.await.map_err(dead_letters::replay_failure)
 }

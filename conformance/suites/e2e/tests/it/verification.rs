@@ -1,6 +1,7 @@
 //! A worker compares its target by itself, and repairs it or names the command that does.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod pause;
 mod stopped;
 
 use std::ffi::OsStr;

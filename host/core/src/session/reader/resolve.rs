@@ -17,6 +17,7 @@ use crate::recovery::Recovery;
 use crate::session::command::{CatalogRequest, CatalogResponse, Command, Notice};
 use crate::session::connection::{Connection, SourceError, Step};
 use crate::session::{KeyCheck, Now, OnHistoryLoss};
+use crate::statements;
 use crate::types::{Frontier, Timestamp};
 
 /// Time between two checks of how far the history reaches back and which objects have the names.
@@ -28,6 +29,9 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) enum Resolving {
     Connecting,
+    /// Connects again, and keeps the last lookup if the server is the same.
+    Reconnecting,
+    Environment,
     Cluster,
     Objects {
         cluster: String,
@@ -117,6 +121,16 @@ impl Reader {
             (Resolving::Connecting, Step::Idle) if all_idle => {
                 first.query("SHOW cluster".into(), classify::Phase::SetUp, out);
                 *state = Resolving::Cluster;
+            }
+            (Resolving::Reconnecting, Step::Idle) if all_idle => {
+                first.query(statements::ENVIRONMENT.into(), classify::Phase::SetUp, out);
+                *state = Resolving::Environment;
+            }
+            (Resolving::Environment, Step::Response(table)) => {
+                if self.objects[0].is_from_server(&table, self.release) {
+                    return Ok(self.hold_if_keys_known(now, out));
+                }
+                self.look_up_again(out);
             }
             (Resolving::Cluster, Step::Response(table)) => {
                 let cluster = table.text(0, 0).unwrap_or_default().into();

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Outcome, Phase, Plan, Reader};
-use crate::catalog::CatalogError;
+use super::{Outcome, Phase, Plan, Reader, Resolving};
+use crate::catalog::{CatalogError, Frontiers, ResolvedObject};
 use crate::checkpoint::ViewIdentity;
 use crate::planted::{self, Planted};
 use crate::release::{Start, resume_as_of};
@@ -351,6 +351,35 @@ impl Reader {
     pub(in crate::session) fn begin_again(&mut self, out: &mut VecDeque<Command>) {
         self.reconnect(out);
         self.backlog.held.clear();
+    }
+
+    /// [`Self::begin_again`] without a lookup if the streams were healthy, because a busy server can take
+    /// seconds for each catalog query. The name watch still reports a swap.
+    pub(in crate::session) fn resume_with_known_objects(
+        &mut self,
+        now: Now,
+        committed: Option<Frontier>,
+        out: &mut VecDeque<Command>,
+    ) {
+        let can_reuse = self.is_following()
+            && self.context.watches_names
+            && self.objects.iter().all(ResolvedObject::follows_clock);
+        self.begin_again(out);
+        let Some(committed) = committed.filter(|_| can_reuse) else {
+            return;
+        };
+        self.phase = Phase::Resolving(Resolving::Reconnecting);
+        // These estimates only pace reads and report the margin. The server refuses a time that has expired.
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let looked_up = std::mem::replace(&mut self.estimates.looked_up, now);
+        let elapsed = millis(now.saturating_sub(looked_up));
+        for ResolvedObject { object, .. } in &mut self.objects {
+            if let Some(Frontiers { read, write }) = &mut object.frontiers {
+                *write = write.saturating_add(elapsed).max(committed);
+                let retained = write.saturating_sub(millis(object.retention));
+                *read = retained.min(resume_as_of(committed)).max(*read);
+            }
+        }
     }
 
     pub(super) fn drop_held(&mut self, out: &mut VecDeque<Command>) {

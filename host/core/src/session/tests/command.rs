@@ -78,3 +78,46 @@ fn a_snapshot_that_was_asked_for_is_taken_and_not_forgotten_in_a_crash() {
     assert_eq!(script.on(Event::Written(Ok(()))), ["raise generation to 2"]);
     assert!(script.next_checkpoint().views[0].needs_snapshot);
 }
+
+#[test]
+fn the_lookup_is_kept_only_if_the_checkpoint_and_the_environment_are_unchanged() {
+    for (environment, needs_snapshot, looks_up) in
+        [("a", false, false), ("b", false, true), ("a", true, true)]
+    {
+        let mut script = Script::new(config());
+        script.catalog.environment = Some("a");
+        script.catalog.frontiers = Some(["50", "100"]);
+        script.source();
+        script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
+        let mut claim = script.next_checkpoint();
+        script.on(Event::Written(Ok(())));
+        script.source();
+        script.session.reader.context.watches_names = true;
+        script.rows(&[progress(99), put(100, 1), progress(101)]);
+
+        claim.views[0].needs_snapshot = needs_snapshot;
+        let repaired = crate::replay::Writes::new("", &claim, "d1", 1)
+            .unwrap()
+            .next;
+        script.on(Event::Written(Err(SinkError::Conflict(Some(
+            repaired.clone(),
+        )))));
+        script.session.reader.context.watches_names = false;
+        script.catalog.environment = Some(environment);
+        script.catalog.id = "u8";
+        script.on(connected(Ok(())));
+        if script.source() == ["disconnect", "connect"] {
+            script.on(connected(Ok(())));
+            script.source();
+        }
+        assert_eq!(script.session.objects()[0].object.id == "u8", looks_up);
+        if !looks_up {
+            assert_eq!(
+                script.on(Event::SinkOpened(Ok(Some(repaired)))),
+                ["claim 4"]
+            );
+            script.on(Event::Written(Ok(())));
+            assert_eq!(script.source(), ["declare AS OF 99", "fetch"]);
+        }
+    }
+}

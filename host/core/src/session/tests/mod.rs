@@ -176,6 +176,7 @@ struct Catalog {
     retention: &'static str,
     index: Option<&'static str>,
     exists: bool,
+    environment: Option<&'static str>,
     /// As EXPLAIN prints them.
     keys: &'static str,
     is_scheduled: bool,
@@ -217,6 +218,7 @@ impl Script {
                 retention: "3600000",
                 index: None,
                 exists: true,
+                environment: None,
                 keys: "([0])",
                 is_scheduled: false,
                 frontiers: None,
@@ -468,7 +470,10 @@ impl Script {
             vec![row(&["FOR", catalog.retention])]
         } else if sql.contains("mz_indexes") {
             let index = catalog.index.map(Into::into);
-            vec![vec![index, Some("quickstart".into())]]
+            let (id, environment) = (Some(catalog.id.into()), catalog.environment.map(Into::into));
+            vec![vec![index, Some("quickstart".into()), id, environment]]
+        } else if sql == crate::statements::ENVIRONMENT {
+            vec![vec![catalog.environment.map(Into::into)]]
         } else if let (true, Some([read, write])) =
             (sql.contains("mz_frontiers"), catalog.frontiers)
         {

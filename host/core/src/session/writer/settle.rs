@@ -90,7 +90,11 @@ impl Writer {
                 self.follows_command = true;
                 self.done_segments.extend(in_flight.segments);
                 self.state = State::Unopened;
-                Outcome::Taken
+                if self.is_returned_unchanged(stored) {
+                    Outcome::Returned
+                } else {
+                    Outcome::Taken
+                }
             }
             // Losing the race for an epoch, to another claim or to a commit of the worker before
             // us, is no failure yet. The checkpoint is read again a little later.
@@ -134,6 +138,18 @@ impl Writer {
             }
             Found::Stop(error) => Outcome::Failed(error),
         }
+    }
+
+    /// Whether a command has finished without changing what this worker had committed.
+    fn is_returned_unchanged(&self, stored: Option<&str>) -> bool {
+        let parse = |text: Option<&str>| Checkpoint::parse(text?, &self.config.sink_id).ok();
+        let both = parse(stored).zip(parse(self.expected.as_deref()));
+        both.is_some_and(|(found, own)| {
+            found.is_released()
+                && (found.frontier, found.generation) == (own.frontier, own.generation)
+                && found.views == own.views
+                && found.annotations() == own.annotations()
+        })
     }
 
     /// Gives up a failed write whose rows are gone. A new claim fences its attempts that could still
