@@ -53,7 +53,7 @@ pub type CommandResult<'a, T = Value> = BoxFuture<'a, Result<T, ActionError>>;
 /// A [`Problem`] with the exit code that the command has when it runs locally.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CommandError {
-    /// What went wrong.
+    /// The description of the failure.
     #[serde(flatten)]
     pub problem: Problem,
     /// `None` stands for 1.

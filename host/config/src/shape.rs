@@ -23,7 +23,7 @@ const GUARD: u32 = (2 * LENIENT * DEPTH) as u32;
 /// The most tokens in a text. This bounds the memory of parsing it to well below 1 GiB.
 const MAX_TOKENS: usize = 2_000_000;
 
-/// What a token that can open a table counts for. Even a table with one key takes a kilobyte.
+/// The weight of a token that can open a table. Even a table with one key takes a kilobyte.
 const TABLE_TOKENS: usize = 10;
 
 /// Where a text goes too far, in bytes from its start, and how.

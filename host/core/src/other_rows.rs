@@ -14,7 +14,7 @@ use crate::types::View;
 
 pub const SETTING: &str = "target.other_rows";
 
-/// What a target has under the name of a view.
+/// Whether a target has rows under the name of a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occupancy {
     Empty,
@@ -99,7 +99,7 @@ pub fn views_to_check(
     views.map(|(_, index)| index).collect()
 }
 
-/// What a worker's claim records. Changed settings count as claimed only with a snapshot of all views,
+/// The record for a worker's claim. Changed settings count as claimed only with a snapshot of all views,
 /// because nothing checks their target before that.
 pub(crate) fn claim(
     policy: &SchemaPolicy,

@@ -25,7 +25,7 @@ pub struct ServerError {
     pub message: String,
     /// More about it.
     pub detail: Option<String>,
-    /// What might help. A server's own hint is in quotation marks.
+    /// Advice for the operator. A server's own hint is in quotation marks.
     pub hint: Option<String>,
 }
 

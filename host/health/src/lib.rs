@@ -135,7 +135,7 @@ impl StuckReason {
         Self::Crowded,
     ];
 
-    /// What is wrong. Internal.
+    /// The description of the problem. Internal.
     #[doc(hidden)]
     pub fn problem(self) -> &'static str {
         match self {
@@ -150,7 +150,7 @@ impl StuckReason {
         }
     }
 
-    /// What to do. Internal.
+    /// The remedy. Internal.
     #[doc(hidden)]
     pub fn remedy(self) -> &'static str {
         match self {

@@ -179,7 +179,7 @@ impl LoadError {
                 some(imports)
             ))
             .advise_after("; ", remedy(imports)),
-            // Their strings can end with advice, and can quote the component.
+            // The strings of these errors can end with advice, and can quote the component.
             Self::CacheDirectory { .. }
             | Self::Compiler { .. }
             | Self::Invalid { .. }

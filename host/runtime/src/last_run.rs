@@ -25,13 +25,13 @@ pub enum RunOutcome {
     Stopped,
     /// `--once` caught up.
     CaughtUp,
-    /// Its stream ended.
+    /// The stream ended.
     Finished,
-    /// It ended with an error.
+    /// The run ended with an error.
     Failed {
         /// The code of the error.
         code: String,
-        /// Its message, which has no row values.
+        /// The error's message, which has no row values.
         message: Message,
     },
 }
@@ -42,7 +42,7 @@ pub enum RunOutcome {
 pub struct LastRun {
     /// The sink's id.
     pub sink_id: String,
-    /// What it read and where it wrote.
+    /// The run's views and target.
     pub route: Route,
     /// When the process started.
     pub started_at: u64,

@@ -163,7 +163,7 @@ impl Worker {
         &self.deployment
     }
 
-    /// What it reads and where it writes. Internal.
+    /// The worker's views and target. Internal.
     #[doc(hidden)]
     pub fn route(&self) -> Route {
         Route::of(&self.deployment.config, &self.deployment.inspection.name)

@@ -41,9 +41,9 @@ pub struct Quirks {
 /// Everything that the service stores.
 #[derive(Default)]
 pub struct State {
-    /// Its current documents.
+    /// The service's current documents.
     pub contents: Contents,
-    /// Its behaviour.
+    /// The service's behaviour.
     pub quirks: Quirks,
     reads: u64,
     writes: u64,

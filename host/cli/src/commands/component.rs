@@ -13,7 +13,7 @@ pub fn argument() -> impl TypedValueParser<Value = ComponentPlace> {
     OsStringValueParser::new().try_map(ComponentPlace::read)
 }
 
-/// What to call a component that is not loaded: a built-in sink's name, or else its location.
+/// The name of a component that is not loaded: a built-in sink's name, or else its location.
 pub fn name(component: &ComponentPlace) -> String {
     let builtin = match component {
         ComponentPlace::File(path) => mz_sink_runtime::Builtin::resolve(path),

@@ -1,4 +1,4 @@
-//! What the checkpoint of a leased sink records about its target.
+//! The record of a leased sink's target in its checkpoint.
 
 use std::collections::BTreeSet;
 

@@ -35,7 +35,7 @@ const MENTIONS: [&str; 12] = [
     "test",
 ];
 
-/// Who wrote a string.
+/// The author of a string.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Author {
     Guest,

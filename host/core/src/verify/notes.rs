@@ -1,4 +1,4 @@
-//! What a comparison has noticed besides differences.
+//! The findings of a comparison other than differences.
 
 /// The results of a comparison that its released types have no fields for.
 #[derive(Clone, Copy, Debug, Default)]

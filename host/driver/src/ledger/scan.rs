@@ -25,7 +25,7 @@ pub(super) struct Scan {
     pub(super) key: Vec<u8>,
     /// Its entries after [`reduce`], which may be none.
     pub(super) versions: Vec<Version>,
-    /// Its entries as they are stored, each with whether its run is confirmed.
+    /// The current key's entries as they are stored, each with whether its run is confirmed.
     pub(super) stored: Vec<(Version, bool)>,
 }
 

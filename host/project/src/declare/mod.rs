@@ -10,7 +10,7 @@ use crate::language::Language;
 /// A view that a new sink reads.
 #[derive(Clone, Debug)]
 pub struct SourceView {
-    /// Its full name, as SQL writes it.
+    /// The view's full name, as SQL writes it.
     pub object: String,
     /// The name that the sink sees.
     pub name: String,
@@ -23,9 +23,9 @@ pub struct SourceView {
 /// A column of a [`SourceView`].
 #[derive(Clone, Debug)]
 pub struct SourceColumn {
-    /// Its name.
+    /// The column's name.
     pub name: String,
-    /// Its type as it is declared, such as `timestamptz`.
+    /// The column's type as it is declared, such as `timestamptz`.
     pub sql_type: String,
     /// Whether the catalog allows NULL.
     pub nullable: bool,

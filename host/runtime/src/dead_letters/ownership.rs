@@ -116,7 +116,7 @@ pub(crate) fn take_file(
     stray: Option<PathBuf>,
 ) -> io::Result<()> {
     if let Some(borrowed) = borrowed.filter(|file| file.exists()) {
-        // They are from an earlier time at this address, or from a clone that was here.
+        // These dead letters are from an earlier time at this address, or from a clone that was here.
         if own.metadata().is_ok_and(|metadata| metadata.len() > 0) {
             let replaced = own.with_added_extension("replaced");
             fs::rename(own, &replaced)?;

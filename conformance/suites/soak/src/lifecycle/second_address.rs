@@ -29,7 +29,7 @@ use super::source::{Source, VIEW};
 /// More round trips than a command makes.
 const DELAYED_RESPONSES: usize = 500;
 
-/// What the statements of each store contain.
+/// Substrings that identify the statements of each store.
 const STATEMENTS: [&str; 4] = ["mz_wasm_sink ", "_ledgers", "_dead_letters", "_owners"];
 
 #[derive(Default)]

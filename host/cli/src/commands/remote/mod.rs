@@ -227,7 +227,7 @@ pub async fn worker_report(
 ) -> Option<WorkerReport> {
     let place = ProcessArguments { socket, ..here() };
     let processes = place.processes().ok()?;
-    // One that does not respond has no report, and must not delay the others.
+    // A sink that does not respond has no report, and must not delay the others.
     let requests = processes
         .iter()
         .map(|process| process.get::<Vec<WorkerReport>>("/api/v1/sinks"));

@@ -124,7 +124,7 @@ impl ServedSink {
         Ok(self.report()?.status)
     }
 
-    /// Its whole status.
+    /// The sink's whole status.
     ///
     /// # Errors
     /// As [`Self::status`].

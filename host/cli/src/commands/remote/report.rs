@@ -11,7 +11,7 @@ use serde_json::Value;
 pub struct WorkerReport {
     /// The fields that every release sends.
     pub status: Status,
-    /// Its texts as data.
+    /// The report's messages in typed form.
     pub parts: StatusParts,
     /// The whole response, for the fields that older releases lack.
     pub fields: Value,

@@ -1,4 +1,4 @@
-//! What `status` reads from the target and from Materialize.
+//! The facts that `status` reads from the target and from Materialize.
 
 use std::time::Duration;
 
@@ -51,13 +51,13 @@ pub(super) struct Details<'a> {
     margin_ms: Option<i128>,
     /// How long the sink could be stopped and still resume, as in `sinks`.
     history_left_ms: Option<i128>,
-    /// What the next start does if the history is lost.
+    /// The next start's action if the history is lost.
     recovery: Recovery,
     /// `None` if no file is configured.
     letters: Option<Vec<Entry>>,
     /// The rows in the target by view, if they were counted.
     rows: Vec<(String, u64)>,
-    /// What the process that runs the sink says, if it is on this machine.
+    /// The report of the process that runs the sink, if it is on this machine.
     worker: Option<&'a WorkerReport>,
 }
 
@@ -274,7 +274,7 @@ impl<'a> Details<'a> {
         table(&rows)
     }
 
-    /// What the history means for a stop.
+    /// The consequences of a stop, given the retained history.
     fn margin(&self, audience: &Audience) -> String {
         let lost = |effect: &str| {
             let message = Message::new(format!("LOST: {effect}"))

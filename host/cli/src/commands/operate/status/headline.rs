@@ -49,7 +49,7 @@ impl State {
     }
 }
 
-/// What the checkpoint and Materialize say.
+/// The sink's position according to the checkpoint and Materialize.
 #[derive(Default)]
 pub(super) struct Position {
     pub(super) epoch: Option<u64>,
