@@ -1,7 +1,9 @@
 //! What the host has found out about a configuration that its text does not say. Internal.
 
 use std::path::PathBuf;
+use std::time::Instant;
 
+use mz_sink_core::catalog::ResolvedObject;
 use mz_sink_core::owner::{Hex, ReceiverDigest, TargetDigest};
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +14,8 @@ pub struct Provenance {
     pub overrides: Option<Overridden>,
     /// What `--from` or `--query` has resolved to.
     pub names: Vec<Resolution>,
+    /// The objects behind those names, and when they were looked up.
+    pub lookup: Option<(Instant, Vec<ResolvedObject>)>,
     /// Whether the sink has read its objects before, so that a missing one is not a typo.
     pub has_read_objects: bool,
     /// Set once the sink's part of the store of dead letters is known.

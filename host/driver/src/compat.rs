@@ -86,6 +86,7 @@ pub async fn run_with<S: Source>(
         budget: source_options.budget,
         is_once: false,
         keeps_hold: false,
+        prefetched: Vec::new(),
         prior: policy.has_connected.then_some(PriorRun::Connected),
     };
     policy.keeps_ledger &= services.ledger.is_some();

@@ -115,6 +115,7 @@ impl<B: RowBlock> Run<B> {
         let (config, progress, seed) = (options.session, options.progress, options.seed);
         let sink_id = || config.sink_id.clone();
         let context = services.context(&spec, &progress);
+        let prefetched = std::mem::take(&mut services.prefetched);
         let pairs_rows = spec.declares(Keyword::PreviousRows);
         let ledger = services.ledger.take().filter(|_| spec.keeps_ledger());
         let policy = &spec.settings().schema;
@@ -158,7 +159,9 @@ impl<B: RowBlock> Run<B> {
             stop_within: config.stop_within,
             ends_by: None,
         };
-        (run, Session::with_spec(spec, config, context, seed))
+        let mut session = Session::with_spec(spec, config, context, seed);
+        session.set_prefetched(prefetched);
+        (run, session)
     }
 
     /// Hands a command to the task that executes it.

@@ -95,7 +95,7 @@ pub trait Source: Send + 'static {
         None
     }
 
-    /// The objects that a running worker has looked up, for its own comparisons and repairs. Internal.
+    /// The objects of the views, if the process has looked them up already. Internal.
     #[doc(hidden)]
     fn known_objects(&self) -> &[ResolvedObject] {
         &[]

@@ -1,6 +1,7 @@
 //! A sink with its configuration and its component: what commands that open both ends need.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use mz_sink_checkpoints::Checkpoints;
 use mz_sink_config::{ComponentPlace, Config, KeyViolation, NewColumns, WriteFailure};
@@ -44,7 +45,7 @@ pub struct Deployment {
     pub inspection: Inspection,
     /// The quotas that its sinks are charged to.
     pub accounting: Option<Accounting>,
-    /// The objects of a running worker, which save its comparisons a lookup.
+    /// The objects that this deployment's commands use instead of a lookup.
     pub(crate) known_objects: Vec<ResolvedObject>,
     state: OnceLock<State>,
     failures: OnceLock<Arc<FailureFile>>,
@@ -157,6 +158,23 @@ impl Deployment {
         source.known_objects.clone_from(&self.known_objects);
         source.memory_budget = Some(self.config.memory_budget());
         source
+    }
+
+    /// The objects that `--from` has just resolved to. Empty if they cannot replace a lookup.
+    pub(crate) fn prefetched_objects(&self) -> Vec<ResolvedObject> {
+        const MAX_AGE: Duration = Duration::from_secs(10);
+        match (&self.config.provenance.lookup, self.spec().object_names()) {
+            (Some((at, objects)), Ok(names))
+                if at.elapsed() < MAX_AGE && names.len() == objects.len() =>
+            {
+                let reused = names
+                    .iter()
+                    .zip(objects)
+                    .map(|(name, found)| name.reuse(found));
+                reused.collect::<Option<_>>().unwrap_or_default()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// How the worker deals with short history, keys and view errors.

@@ -245,9 +245,14 @@ impl Worker {
             .once
             .is_none()
             .then(|| caught_up::announce(config.sink_id.clone(), self.progress.clone()));
+        let mut prefetched = first
+            .epoch
+            .is_none()
+            .then(|| self.deployment.prefetched_objects());
         let mut outcome = loop {
             let mut upstream = self.context.upstream.services(&self.deployment);
             upstream.ledger = state.ledger();
+            upstream.prefetched = prefetched.take().unwrap_or_default();
             upstream.is_once = self.once.is_some();
             upstream.keeps_hold = upstream.is_once && (self.precedes_command || verifier.is_some());
             let connected = (self.precedes_command.then_some(PriorRun::Checkpointed))

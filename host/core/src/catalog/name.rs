@@ -137,6 +137,20 @@ impl ObjectName {
         self
     }
 
+    /// The result of this name's lookup, if a plain lookup of the same full name has all of it. Internal.
+    #[doc(hidden)]
+    pub fn reuse(&self, found: &ResolvedObject) -> Option<ResolvedObject> {
+        let lacks_types = self.needs_element_types && found.object.element_types_query().is_some();
+        if self.parts != found.object.full_name || lacks_types || !found.follows_clock() {
+            return None;
+        }
+        let mut found = found.clone();
+        if let Some(declaration) = &self.declaration {
+            found.set_declaration(declaration.clone());
+        }
+        Some(found)
+    }
+
     /// Parses a name as SQL does.
     ///
     /// # Errors

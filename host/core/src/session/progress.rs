@@ -1,6 +1,7 @@
 //! How far a session is, for status, metrics and the driver.
 
 use super::{Now, Session};
+use crate::catalog::ResolvedObject;
 use crate::owner::Origin;
 use crate::types::Frontier;
 
@@ -69,9 +70,15 @@ impl Session {
         self.pump();
     }
 
+    /// Replaces the first lookup by a recent one, which has an object for each view or none. Internal.
+    #[doc(hidden)]
+    pub fn set_prefetched(&mut self, objects: Vec<ResolvedObject>) {
+        self.reader.set_prefetched(objects);
+    }
+
     /// The objects of the views, as of the last lookup. Internal.
     #[doc(hidden)]
-    pub fn objects(&self) -> &[crate::catalog::ResolvedObject] {
+    pub fn objects(&self) -> &[ResolvedObject] {
         self.reader.objects()
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_core::catalog::ResolvedObject;
 use mz_sink_core::hold::{HoldTarget, ResumePoint};
 use mz_sink_core::recovery::{Keyword, SinkSpec};
 use mz_sink_core::session::context::{PriorRun, RunContext};
@@ -35,6 +36,8 @@ pub struct Services {
     pub keeps_hold: bool,
     /// How far earlier workers got.
     pub prior: Option<PriorRun>,
+    /// The objects of the views, if the process has just looked them up.
+    pub prefetched: Vec<ResolvedObject>,
 }
 
 impl Services {

@@ -204,7 +204,8 @@ impl Request<'_> {
     }
 
     pub(super) async fn read_checkpoint(&self, config: Config) -> Option<String> {
-        let deployment = Deployment::load(self.component, config, None).await.ok()?;
+        let mut deployment = Deployment::load(self.component, config, None).await.ok()?;
+        deployment.known_objects = deployment.prefetched_objects();
         let mut sink = deployment.unrecorded_sink().ok()?;
         // These need views to be opened with, and create nothing for them. Others may create tables.
         if self.builtin().is_some_and(|it| it.name != "postgres") {

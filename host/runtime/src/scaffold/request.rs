@@ -1,6 +1,7 @@
 //! From `--from`, `--to` and the other flags to a valid configuration.
 
 use std::path::Path;
+use std::time::Instant;
 
 use mz_sink_builtins::{Builtin, Preset};
 use mz_sink_config::provenance::Resolution;
@@ -70,6 +71,8 @@ impl Request<'_> {
         let config = draft.parse(&draft.edited(None)?)?;
         let resolved = self.resolve(&config, &objects).await?;
         let (sources, scopes): (Vec<_>, Vec<_>) = resolved.into_iter().unzip();
+        let found = sources.iter().map(|source| source.resolved.clone());
+        let lookup = Some((Instant::now(), found.collect::<Vec<_>>()));
         let keys = keys_by_source(&sources, self.keys)?;
         let inspection = if self.builtin().is_none() || self.overrides.sets("sink") {
             Some(inspect(self.component, &config).await?)
@@ -109,6 +112,7 @@ impl Request<'_> {
             let note = "note     the source is large, so source.on_history_loss is \"resync\"";
             configured.summary.push(note.into());
         }
+        configured.config.provenance.lookup.clone_from(&lookup);
         if !self.is_saved && self.continues_typed(&configured.config, inspection).await {
             let set = configured
                 .document
@@ -117,6 +121,7 @@ impl Request<'_> {
             configured.config = draft.parse(&configured.document)?;
         }
         let provenance = &mut configured.config.provenance;
+        provenance.lookup = lookup;
         for ((source, view), scope) in sources.iter().zip(&scaffold.views).zip(scopes) {
             provenance.names.push(Resolution {
                 scope,

@@ -55,7 +55,7 @@ pub(super) fn sql_name(parts: &[String]) -> String {
 
 /// An object as the Materialize at `MATERIALIZE_URL` describes it.
 pub struct SourceObject {
-    resolved: ResolvedObject,
+    pub(super) resolved: ResolvedObject,
     cluster: String,
     role: String,
     /// The SQL and the name of a query.

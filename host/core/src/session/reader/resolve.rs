@@ -55,11 +55,17 @@ pub(super) struct Lookups {
     pub(super) names: NameWatch,
     /// Whether the driver holds the history of some object.
     pub(super) is_holding: bool,
+    /// The objects that replace the first lookup, if the process has just looked them up.
+    prefetched: Vec<ResolvedObject>,
     /// Notices that a later lookup does not repeat.
     reported: Vec<Notice>,
 }
 
 impl Reader {
+    pub(in crate::session) fn set_prefetched(&mut self, objects: Vec<ResolvedObject>) {
+        self.lookups.prefetched = objects;
+    }
+
     /// See `Session::next_statements`.
     pub(in crate::session) fn next_statements(&self, index: usize) -> Vec<String> {
         if let (0, Phase::Resolving(Resolving::Objects { look_up, .. })) = (index, &self.phase) {
@@ -86,6 +92,9 @@ impl Reader {
         let Phase::Resolving(state) = &mut self.phase else {
             return Ok(Outcome::Nothing);
         };
+        if step.is_err() {
+            self.lookups.prefetched.clear();
+        }
         let step = match step {
             // A configured key works without its proof.
             Err(SourceError::Server(phase, error))
@@ -114,6 +123,12 @@ impl Reader {
             .all(|stream| stream.connection.is_idle());
         let first = &mut self.streams[0].connection;
         match (&mut *state, step) {
+            (Resolving::Connecting, Step::Idle)
+                if all_idle && !self.lookups.prefetched.is_empty() =>
+            {
+                let results = self.lookups.prefetched.drain(..).map(Ok).collect();
+                return self.looked_up(now, results, out);
+            }
             (Resolving::Connecting, Step::Idle) if all_idle && self.context.shares_catalog => {
                 *state = Resolving::SharedLookUp;
                 self.request(CatalogRequest::LookUp(self.spec.object_names()?), out);

@@ -212,3 +212,29 @@ async fn the_same_flags_find_their_checkpoint_from_any_folder() {
     shell.expect(&format!("init {sink}"), 0, "").await;
     shell.expect("checkpoint show", 0, "totals").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_with_flags_looks_its_view_up_once() {
+    let shell = Shell::new().await;
+    let receiver = event_receiver::Server::start().await.unwrap();
+    let run = format!(
+        "run webhook --once --from orders --key id --to {}",
+        receiver.url()
+    );
+    let lookups = || {
+        let statements = shell.world.control().unwrap().statements();
+        statements
+            .iter()
+            .filter(|sql| sql.contains("mz_storage_shards"))
+            .count()
+    };
+    // A lookup expires if the start is slow, as when it compiles the sink.
+    for _ in 0..5 {
+        let before = lookups();
+        shell.expect(&run, 0, "caught up").await;
+        if lookups() == before + 1 {
+            return;
+        }
+    }
+    panic!("five starts made {} lookups", lookups());
+}
