@@ -50,9 +50,9 @@ pub(crate) fn check_snapshot(
         && batch.info.snapshot_of.iter().any(is_cleared)
     {
         let problem = "a snapshot would delete the extra rows that the last comparison has found";
-        return Err(SessionError::OtherRows(
-            advise(Message::new(problem)).into(),
-        ));
+        let message = advise(Message::new(problem))
+            .advise("If those rows are gone by now, one run with \"replace\" is enough");
+        return Err(SessionError::OtherRows(message.into()));
     }
     Ok(())
 }

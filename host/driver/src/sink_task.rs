@@ -206,7 +206,7 @@ pub(crate) fn spawn<S: Sink>(
                     };
                     let written = async {
                         if !batch.info.snapshot_of.is_empty()
-                            && let Some(last) = progress.verification()
+                            && let Some(last) = writer.last_comparison().or(progress.verification())
                         {
                             check_snapshot(&writer.policy(), &last, &batch, plan.as_ref())?;
                         }

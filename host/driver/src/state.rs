@@ -7,6 +7,7 @@ use mz_sink_core::owner::{Claim, Origin, Stamp};
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::View;
+use mz_sink_core::verification::Verification;
 
 use crate::ledger::LedgerOptions;
 
@@ -82,4 +83,9 @@ pub trait SinkState: std::fmt::Debug + Send + Sync {
 
     /// The ledger, if the sink keeps one. It follows the selection.
     fn ledger(&self) -> Option<LedgerOptions>;
+
+    /// The stored result of the last comparison, which a command may have made. Blocks.
+    fn last_comparison(&self) -> Option<Verification> {
+        None
+    }
 }

@@ -20,6 +20,7 @@ use mz_sink_core::owner::{Claim, Claimed, Origin, Owner};
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::{SessionConfig, SessionError, Write};
 use mz_sink_core::types::{Envelope, Frontier, Guarantee, View};
+use mz_sink_core::verification::Verification;
 use tracing::Instrument as _;
 use tracing::field::display;
 
@@ -144,6 +145,15 @@ impl<'a, S: Sink> Writer<'a, S> {
 
     pub(crate) fn policy(&self) -> SchemaPolicy {
         self.policy.clone()
+    }
+
+    /// See [`SinkState::last_comparison`].
+    pub(crate) fn last_comparison(&self) -> Option<Arc<Verification>> {
+        let state = self
+            .state
+            .as_ref()
+            .filter(|_| self.policy.other_rows.is_some())?;
+        blocking(|| state.last_comparison()).map(Arc::new)
     }
 
     pub(crate) fn object_names(

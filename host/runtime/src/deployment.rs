@@ -220,13 +220,10 @@ impl Deployment {
         self.other_rows() == Some(OtherRows::Keep)
     }
 
-    /// Treats the target of a leased sink as its own, unless the target is configured as shared. Internal.
-    #[doc(hidden)]
-    pub fn assume_exclusive_target(&mut self) {
-        if checkpoints::is_leased(&self.inspection) && !self.shares_target() {
-            self.config.set_other_rows(OtherRows::Replace);
-            self.state.take();
-        }
+    /// Whether an extra row may belong to another writer, because nobody has said who owns the target.
+    pub(crate) fn has_unknown_writers(&self) -> bool {
+        checkpoints::is_leased(&self.inspection)
+            && matches!(self.other_rows(), None | Some(OtherRows::Refuse))
     }
 
     pub(crate) fn can_read_back(&self) -> bool {

@@ -16,7 +16,7 @@ use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::message::{command, short_command};
 use mz_sink_core::session::{KeyCheck, OnKeyViolation, SessionError};
 use mz_sink_core::types::Guarantee;
-use mz_sink_core::verification::MAX_REPAIRS;
+use mz_sink_core::verification::{MAX_REPAIRS, Unrepaired};
 use mz_sink_driver::{Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress};
 
 use crate::{Deployment, Failure, checkpoints, dead_letters, last_run};
@@ -58,7 +58,8 @@ impl VerifyRequest {
     }
 }
 
-/// Compares the target with its views. A complete match clears a worker's stored alert.
+/// Compares the target with its views. A complete match clears a worker's stored alert. Rows that may
+/// belong to another writer are recorded, so that no snapshot or retirement clears them.
 ///
 /// # Errors
 /// When either side or the dead letters cannot be read.
@@ -73,6 +74,16 @@ pub async fn compare(
         last_run::clear_difference(&deployment.config);
         if let Err(error) = deployment.state()?.clear_verification_alert() {
             tracing::warn!("the result of the last verification could not be removed: {error}");
+        }
+    } else if cycle::has_other_rows(deployment, &verified) {
+        let state = deployment.state()?;
+        let mut result = state.verification().unwrap_or_default();
+        (result.time, result.repaired) = (cycle::now_ms(), 0);
+        cycle::set_findings(&mut result, &verified, Some(Unrepaired::OtherRows));
+        if let Err(error) = state.store_verification(&result) {
+            tracing::warn!(
+                "the extra rows could not be recorded, so a snapshot may delete them: {error}"
+            );
         }
     }
     Ok(verified)

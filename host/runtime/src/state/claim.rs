@@ -12,6 +12,7 @@ use mz_sink_core::owner::Claim;
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::View;
+use mz_sink_core::verification::Verification;
 use mz_sink_driver::ledger::LedgerOptions;
 use mz_sink_driver::state::{IdentifyFuture, Identity, Intent, Opening, SinkState};
 
@@ -285,6 +286,10 @@ impl State {
 }
 
 impl SinkState for State {
+    fn last_comparison(&self) -> Option<Verification> {
+        self.verification()
+    }
+
     fn spec(&self) -> &SinkSpec {
         &self.spec
     }

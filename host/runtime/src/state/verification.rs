@@ -49,8 +49,13 @@ impl State {
 
     /// Removes a stored alert that a later comparison has disproved. Blocks.
     pub(crate) fn clear_verification_alert(&self) -> io::Result<()> {
-        match self.verification().map(|it| it.verdict) {
-            Some(Verdict::Differs | Verdict::Failed) => fs::remove_file(self.verification_file()),
+        match self
+            .verification()
+            .map(|last| (last.verdict, last.unrepaired))
+        {
+            Some((Verdict::Differs | Verdict::Failed, _) | (_, Some(_))) => {
+                fs::remove_file(self.verification_file())
+            }
             _ => Ok(()),
         }
     }

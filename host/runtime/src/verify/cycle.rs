@@ -6,7 +6,6 @@ use std::time::UNIX_EPOCH;
 
 use mz_sink_config::Config;
 use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::recovery::Runner;
 use mz_sink_core::replay::{Replayed, Stays};
 use mz_sink_core::verification::{MAX_REPAIRS, RepairPlan, Unrepaired, Verdict, Verification};
@@ -334,6 +333,9 @@ impl Cycle {
         } else {
             self.report(Verification {
                 verdict: Verdict::Skipped,
+                unrepaired: result
+                    .unrepaired
+                    .filter(|cause| *cause == Unrepaired::OtherRows),
                 large_at: result.large_at,
                 ..Verification::default()
             });
@@ -391,14 +393,16 @@ async fn withhold_deletes(
     found: &[Verified],
     deletes: &mut Vec<Entry>,
 ) -> Result<Option<Unrepaired>, Failure> {
-    if checkpoints::is_leased(&deployment.inspection)
-        && matches!(deployment.other_rows(), None | Some(OtherRows::Refuse))
-        && found.iter().any(|view| view.counts.extra > 0)
-    {
+    if has_other_rows(deployment, found) {
         deletes.clear();
         return Ok(Some(Unrepaired::OtherRows));
     }
     withhold_unsafe_deletes(deployment, deletes).await
+}
+
+/// Whether a comparison has found rows that may belong to another writer.
+pub(super) fn has_other_rows(deployment: &Deployment, found: &[Verified]) -> bool {
+    deployment.has_unknown_writers() && found.iter().any(|view| view.counts.extra > 0)
 }
 
 fn has_only_extra(views: &[Verified]) -> bool {
@@ -411,7 +415,11 @@ fn is_truncated(view: &Verified) -> bool {
     view.differences.len() > MAX_REPAIRS
 }
 
-fn set_findings(result: &mut Verification, views: &[Verified], cause: Option<Unrepaired>) {
+pub(super) fn set_findings(
+    result: &mut Verification,
+    views: &[Verified],
+    cause: Option<Unrepaired>,
+) {
     result.missing = views.iter().map(|view| view.counts.missing).sum();
     result.extra = views.iter().map(|view| view.counts.extra).sum();
     result.different = views.iter().map(|view| view.counts.different).sum();

@@ -39,11 +39,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let (component, config) = arguments.sink.find()?;
     announce_local(&component, &config, Intent::action("retire", arguments.yes));
     block_on(async {
-        let mut deployment = Deployment::load(&component, config, None).await?;
-        if arguments.delete_data {
-            // An earlier `retire` may have removed the checkpoint that claimed the target.
-            deployment.assume_exclusive_target();
-        }
+        let deployment = Deployment::load(&component, config, None).await?;
         let session = deployment.session();
         let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
         let found = mz_sink_driver::belongings(&mut source, &mut sink, &session).await;
@@ -68,9 +64,15 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         })
         .filter(|_| !(arguments.keep_data || arguments.delete_data));
         if let Some(reason) = &doubt {
+            // Once the checkpoint is gone, only this setting says that the target is the sink's own.
+            let setting = if state.is_leased() {
+                " --other-rows replace"
+            } else {
+                ""
+            };
             output::print(&format!(
                 "the rows stay in the target, because {}; to clear it anyway, run this command with \
-                 --delete-data\n",
+                 --delete-data{setting}\n",
                 one_line(reason)
             ))?;
         }

@@ -217,3 +217,25 @@ async fn a_rate_limit_does_not_make_pages_smaller() {
         .collect();
     assert!(limits.len() > 1 && limits.is_sorted(), "{limits:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn extra_rows_that_the_verify_command_has_found_are_not_cleared() {
+    let fixture = Fixture::new(Quirks::default()).await;
+    let run = async |command: &str| {
+        fixture
+            .run(&format!(
+                "{command} --other-rows refuse --set verify.on_start=false"
+            ))
+            .await
+    };
+    run("run --once").await.assert_clean();
+    fixture.add_foreign("main", "x");
+    run("verify").await.assert(1, &["only in the target"]);
+    run("resnapshot --yes").await.assert_clean();
+    run("run --once")
+        .await
+        .assert(1, &["a snapshot would delete"]);
+    run("retire --yes").await.assert(0, &["the rows stay"]);
+    assert_eq!(fixture.keys("main"), "a b x");
+}

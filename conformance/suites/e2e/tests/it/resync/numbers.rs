@@ -87,5 +87,9 @@ async fn leased_sinks_with_other_numbers_or_keys_leave_each_other_alone() {
         deleted == 0 && output.contains("the sink b or c may write"),
         "{output}"
     );
-    assert_eq!(command("retire --yes --delete-data", edited).await.1, 1);
+    // Nothing records any more that the target was not shared.
+    assert_eq!(command("retire --yes --delete-data", edited).await.1, 0);
+    let (_, advised) = output.split_once("run this command with ").unwrap();
+    let advised = format!("retire --yes {}", advised.lines().next().unwrap());
+    assert_eq!(command(&advised, edited).await.1, 1);
 }
