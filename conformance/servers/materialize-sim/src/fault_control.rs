@@ -10,6 +10,7 @@ use crate::row::Change;
 use crate::world::DEFAULT_MAX_RESULT_SIZE;
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// Faults of connections.
 impl Control {
@@ -155,6 +156,12 @@ impl Control {
         lock(&self.object(name)?.faults).stalled = stalled;
         self.world.notify();
         Ok(())
+    }
+
+    /// Delays each `SELECT` from the catalog, as an overloaded server does.
+    #[doc(hidden)]
+    pub fn delay_catalog(&self, delay: Duration) {
+        self.world.inner().catalog_delay = delay;
     }
 
     /// Stops the subscriptions to names and columns in the catalog, or lets them continue.

@@ -59,6 +59,10 @@ impl Session {
         tokens: Vec<Token>,
         as_of: Option<u64>,
     ) -> Result<(), Stop> {
+        let delay = self.world.inner().catalog_delay;
+        if !delay.is_zero() && reads_catalog(&tokens) {
+            tokio::time::sleep(delay).await;
+        }
         let (sql, objects) = self.replace_objects(&tokens)?;
         let failure = self.world.inner().catalog_failure.clone();
         if let Some(failure) = failure.filter(|_| reads_catalog(&tokens)) {

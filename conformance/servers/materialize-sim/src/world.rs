@@ -90,6 +90,8 @@ pub(crate) struct Inner {
     pub(crate) hidden_shard_queries: usize,
     /// Whether subscriptions to the catalog send nothing.
     pub(crate) stalls_names: bool,
+    /// How long each query of the catalog waits before it runs.
+    pub(crate) catalog_delay: Duration,
     pub(crate) subscriptions: BTreeMap<u64, Subscription>,
     pub(crate) names: Names,
     pub(crate) privileges: Privileges,
@@ -173,6 +175,7 @@ impl World {
                 role_defaults: BTreeMap::new(),
                 hidden_shard_queries: 0,
                 stalls_names: false,
+                catalog_delay: Duration::ZERO,
                 subscriptions: BTreeMap::new(),
                 names: Names::new(),
                 privileges: Privileges::default(),

@@ -1,6 +1,6 @@
 //! The parts of the catalog that a consumer uses.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
@@ -180,4 +180,18 @@ async fn names_that_need_quotes_have_them_in_notices_and_errors() {
     let answer = raw.query(r#"FETCH ALL "My ""C""""#).await;
     let expected = r#"subscribe has been terminated because underlying relation "materialize.public.Order \"Lines\"" was dropped"#;
     assert_eq!(told(&answer), expected);
+}
+
+#[tokio::test]
+async fn a_delay_holds_up_only_queries_of_the_catalog() {
+    let server = server().await;
+    let client = prepared(&server, OBJECTS).await;
+    server.control().delay_catalog(Duration::from_secs(3600));
+    rows(&client, "SELECT id FROM ct").await.unwrap();
+    let delayed = rows(&client, "SELECT id FROM mz_catalog.mz_objects");
+    assert!(
+        tokio::time::timeout(Duration::from_millis(200), delayed)
+            .await
+            .is_err()
+    );
 }
