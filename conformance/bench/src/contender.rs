@@ -231,7 +231,7 @@ impl Contender {
 /// The configuration of a run.
 pub fn configuration(materialize_url: &str, turbopuffer_url: &str) -> String {
     format!(
-        "sink_id = \"bench\"\n[materialize]\nurl = {url}\n[source]\nobject = \"{OBJECT}\"\nkey = [\"id\"]\n\
+        "version = 2\nsink_id = \"bench\"\n[materialize]\nurl = {url}\n[source]\nobject = \"{OBJECT}\"\nkey = [\"id\"]\n\
          [grants]\nhttp = [{target}]\n[secrets.turbopuffer_api_key]\nenv = \"API_KEY\"\nhosts = [{target}]\n\
          [sink]\nbase_url = {target}\nnamespace = \"bench\"\n",
         url = json!(materialize_url),

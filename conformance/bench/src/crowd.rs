@@ -7,10 +7,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use e2e::{Directory, Kv, World};
+use e2e::{Directory, Host, Kv, World};
 use tokio::runtime::Builder;
 
-use crate::process;
+use crate::program::{Lineup, Program};
+use crate::{median_of, process};
 
 /// What to measure.
 #[derive(clap::Args)]
@@ -21,6 +22,11 @@ pub struct Arguments {
     /// Changes whose latency is measured.
     #[arg(long, default_value_t = 1000)]
     samples: usize,
+    /// Let Materialize prove no keys, so that each sink has a second subscription to watch its key.
+    #[arg(long)]
+    watch_keys: bool,
+    #[command(flatten)]
+    lineup: Lineup,
 }
 
 const TABLES: usize = 20;
@@ -33,8 +39,39 @@ const POLL: Duration = Duration::from_micros(200);
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
+struct Run {
+    commits_per_second: f64,
+    cores: f64,
+    p50: Duration,
+    p99: Duration,
+}
+
 /// Measures, and prints the result.
 pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
+    let (bench, sink) = (std::env::current_exe()?, "kv-rust");
+    let own = Program::own(bench.parent().context("no folder")?, sink.as_ref());
+    let programs = arguments.lineup.programs(own, sink);
+    let runs = arguments
+        .lineup
+        .take_turns(&programs, async |program| run(arguments, program).await);
+    let runs = runs.await?;
+    println!("beside {} sinks (aim: a p99 of 15ms)", arguments.sinks);
+    for (program, runs) in programs.iter().zip(runs) {
+        let all = Vec::from_iter(runs.iter().map(|run| run.p99));
+        let run = median_of(runs, |run| run.p99.as_secs_f64());
+        println!(
+            "{}: {:.0} commits/s, at {:.0} % of one core: p50 {:.1?}, p99 {:.1?} of {all:.1?}",
+            program.name,
+            run.commits_per_second,
+            100.0 * run.cores,
+            run.p50,
+            run.p99,
+        );
+    }
+    Ok(())
+}
+
+async fn run(arguments: &Arguments, program: &Program) -> anyhow::Result<Run> {
     let world = || {
         World::ticking(materialize_sim::Options {
             tick: Duration::from_secs(1),
@@ -44,18 +81,35 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let kv = Kv::with(world().await?, "kv-rust").await?;
     let directory = Directory::with(kv, arguments.sinks.div_ceil(2), TABLES).await?;
     directory.commit_every("1s")?;
+    let prove_key = |world: &World, table: &str| -> anyhow::Result<()> {
+        if !arguments.watch_keys {
+            world
+                .control()
+                .context("no simulator")?
+                .set_proved_key(table, &[0])?;
+        }
+        Ok(())
+    };
+    for (name, table, _) in &directory.sinks {
+        prove_key(&directory.kv.world, &table.name)?;
+        let file = format!("sinks/{name}.toml");
+        let settings = std::fs::read_to_string(directory.path(&file))?;
+        directory.write(&file, &format!("version = 2\n{settings}"))?;
+    }
 
     let servers = Builder::new_current_thread().enable_all().build()?;
     let probe = servers.spawn(async move { Kv::with(world().await?, "kv-rust").await });
-    std::thread::spawn(move || servers.block_on(std::future::pending::<()>()));
+    let (_running, ended) = tokio::sync::oneshot::channel::<()>();
+    std::thread::spawn(move || servers.block_on(ended));
     let probe = probe.await??;
     let table = probe.world.table(&[("k", "int"), ("v", "text")]).await?;
+    prove_key(&probe.world, &table.name)?;
     let (url, store) = (probe.world.url(), probe.server.url());
     let tenant = format!(
         "objects = ['materialize.public.*']\nmaterialize.url = '{url}'\ngrants.http = ['{store}']"
     );
     let sink = format!(
-        "source = {{ object = 'materialize.public.{}', key = ['k'] }}\n\
+        "version = 2\nsource = {{ object = 'materialize.public.{}', key = ['k'] }}\n\
          sink = {{ url = '{store}', store = 'probe' }}",
         table.name
     );
@@ -64,7 +118,14 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     std::fs::copy(probe.component(), directory.path("sinks/probe/s.wasm"))?;
     let probe = probe.other("probe");
 
-    let mut host = directory.serve(&[])?;
+    let root = directory.path("");
+    let serve = ["serve".as_ref(), "--config-dir".as_ref(), root.as_os_str()];
+    let mut host = Host::start_program(
+        &program.path,
+        &serve,
+        root.parent().context("no folder")?,
+        &[],
+    )?;
     for kv in directory.sinks.iter().map(|sink| &sink.2).chain([&probe]) {
         kv.committed(0, &mut host).await?;
     }
@@ -97,13 +158,10 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
     let cpu_seconds = process::usage(host.id())?.cpu_seconds - before.1.cpu_seconds;
     latencies.sort();
     let at = |percent: usize| latencies[latencies.len() * percent / 100];
-    println!(
-        "beside {} sinks with {:.0} commits/s, at {:.0} % of one core: p50 {:.1?}, p99 {:.1?} (aim 10ms)",
-        directory.sinks.len(),
-        (commits() - before.0) as f64 / seconds,
-        100.0 * cpu_seconds / seconds,
-        at(50),
-        at(99),
-    );
-    Ok(())
+    Ok(Run {
+        commits_per_second: (commits() - before.0) as f64 / seconds,
+        cores: cpu_seconds / seconds,
+        p50: at(50),
+        p99: at(99),
+    })
 }

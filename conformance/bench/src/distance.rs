@@ -136,7 +136,7 @@ impl Bench<'_> {
         };
         let config = self.folder.path().join("bench.toml");
         let text = format!(
-            "sink_id = 'bench'\nmaterialize.url = '{materialize}'\n\
+            "version = 2\nsink_id = 'bench'\nmaterialize.url = '{materialize}'\n\
              source = {{ object = 'bench', key = 'id' }}\n{section}.main.url = '{target}'\n"
         );
         std::fs::write(&config, text)?;

@@ -37,6 +37,7 @@ mod native;
 mod opensearch;
 mod postgres;
 mod process;
+mod program;
 mod queues;
 mod redis;
 mod resync;
@@ -81,6 +82,8 @@ enum Command {
     Scale(postgres::scale::Arguments),
     /// Measure a reload that duplicates every key, into PostgreSQL.
     Reload(postgres::reload::Arguments),
+    /// Measure how long a repair pauses delivery into PostgreSQL while the catalog is slow.
+    Repair(postgres::repair::Arguments),
     /// Measure the sink for OpenSearch beside the bulk helper of the official client.
     Opensearch(opensearch::Arguments),
     /// Measure the webhook sink beside a loop in Rust and one in Python.
@@ -153,6 +156,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Postgres(arguments) => postgres::measure(&arguments).await,
         Command::Scale(arguments) => postgres::scale::measure(&arguments).await,
         Command::Reload(arguments) => postgres::reload::measure(&arguments).await,
+        Command::Repair(arguments) => postgres::repair::measure(&arguments).await,
         Command::Opensearch(arguments) => opensearch::measure(&arguments).await,
         Command::Webhook(arguments) => webhook::measure(&arguments).await,
         Command::Queues(arguments) => queues::measure(&arguments).await,

@@ -161,7 +161,7 @@ async fn ask(client: &reqwest::Client, url: &str, path: &str) -> anyhow::Result<
 
 fn configuration(materialize_url: &str, url: &str) -> String {
     format!(
-        "sink_id = \"bench\"\n[materialize]\nurl = {source}\n[source]\nobject = \"{OBJECT}\"\n\
+        "version = 2\nsink_id = \"bench\"\n[materialize]\nurl = {source}\n[source]\nobject = \"{OBJECT}\"\n\
          key = [\"id\"]\n[grants]\nhttp = [{url}]\n[sink]\nurl = {url}\nindex = \"bench\"\n",
         source = json!(materialize_url),
         url = json!(url),

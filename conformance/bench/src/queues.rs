@@ -147,12 +147,13 @@ impl Arguments {
             ..BenchOptions::default()
         };
         control.create_bench("bench", options)?;
+        control.set_proved_key("bench", &[0])?;
         let folder = tempfile::tempdir()?;
         let checkpoint = folder.path().join("checkpoint");
         let mut process = if is_sink {
             let config = folder.path().join("bench.toml");
             let text = format!(
-                "sink_id = 'bench'\nmaterialize.url = '{}'\ncheckpoint.store = 'file:checkpoint'\n\
+                "version = 2\nsink_id = 'bench'\nmaterialize.url = '{}'\ncheckpoint.store = 'file:checkpoint'\n\
                  source = {{ object = '{OBJECT}', key = ['id'], key_check = 'trust' }}\n{}",
                 materialize.url(),
                 service.config(origin, queue, "API_KEY"),

@@ -200,7 +200,7 @@ impl Bench<'_> {
         self.server.query::<()>(&["FLUSHALL"]).await?;
         let config = self.folder.join("bench.toml");
         let text = format!(
-            "sink_id = 'bench'\nmaterialize.url = '{materialize}'\nsource = {{ object = 'bench', key = 'id' }}\ncapabilities.redis.main.url = '{}'\n",
+            "version = 2\nsink_id = 'bench'\nmaterialize.url = '{materialize}'\nsource = {{ object = 'bench', key = 'id' }}\ncapabilities.redis.main.url = '{}'\n",
             self.server.url()
         );
         std::fs::write(&config, text)?;

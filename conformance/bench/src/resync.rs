@@ -129,6 +129,7 @@ async fn resync(built: &Built, rows: u64, changed: u64) -> Result<Resync> {
 
     site.control.drop_object(TABLE)?;
     site.control.create_changed_bench(TABLE, rows, changed)?;
+    site.control.set_proved_key(TABLE, &[0])?;
     let resync = site.run("on_schema_change = 'follow'", before + 1).await?;
     let query = json!({
         "aggregate_by": { "n": ["Count"] },
@@ -182,6 +183,7 @@ impl<'a> Site<'a> {
         let (turbopuffer, url) = Process::server(&mut emulator)?;
         let materialize = Server::start(Options::default()).await?;
         materialize.control().create_bench(TABLE, options)?;
+        materialize.control().set_proved_key(TABLE, &[0])?;
         Ok(Self {
             built,
             control: materialize.control(),

@@ -37,6 +37,7 @@ pub async fn first_fetch(
             ..BenchOptions::default()
         },
     )?;
+    control.set_proved_key("bench", &[0])?;
     let folder = tempfile::tempdir()?;
     let config = folder.path().join("bench.toml");
     std::fs::write(&config, configuration(&materialize.url()))?;

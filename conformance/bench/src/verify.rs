@@ -1,16 +1,20 @@
 //! Measures `mz-wasm-sink verify` beside what it costs to read both sides alone: COPY in psql, piped
 //! into md5sum, first of the table in PostgreSQL and then of the object in the simulated Materialize.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::ensure;
+use anyhow::{Result, ensure};
 use postgres_server::{Cluster, Options};
 use serde_json::json;
+use tempfile::TempDir;
 
 use crate::process::{Process, Usage};
-use crate::{contender, mib, start, target};
+use crate::program::{Lineup, Program};
+use crate::{contender, median_of, mib, target};
+
+const CONFIG: &str = "bench.toml";
 
 /// How much to measure, and where things are.
 #[derive(clap::Args)]
@@ -21,6 +25,8 @@ pub struct Arguments {
     /// Rows of the view that a running worker compares while it changes.
     #[arg(long, default_value_t = 1_000_000)]
     changing_rows: u64,
+    #[command(flatten)]
+    lineup: Lineup,
     /// Folder with the release binaries.
     #[arg(long, hide = true)]
     binaries: PathBuf,
@@ -29,49 +35,98 @@ pub struct Arguments {
     guests: PathBuf,
 }
 
+impl Arguments {
+    fn programs(&self, sink: &str) -> Vec<Program> {
+        let own = Program::own(&self.binaries, &self.guests.join(format!("{sink}.wasm")));
+        self.lineup.programs(own, sink)
+    }
+
+    /// Prints the median of each sink, and its ratio to a baseline that took `baseline` seconds.
+    fn print(
+        &self,
+        title: &str,
+        sinks: &[Loaded],
+        runs: Vec<Vec<(f64, Usage)>>,
+        baseline: Option<f64>,
+    ) {
+        println!("\n{title:<40}    rows/s  own CPU s  peak MiB  ratio");
+        for (sink, runs) in sinks.iter().zip(runs) {
+            let (seconds, usage) = median_of(runs, |run| run.0);
+            println!(
+                "{:<40} {:>9.0} {:>10.2} {:>9.0} {:>6}",
+                sink.program.name,
+                self.rows as f64 / seconds,
+                usage.cpu_seconds,
+                mib(usage.peak_bytes),
+                baseline.map_or(String::new(), |baseline| format!(
+                    "{:.2}",
+                    baseline / seconds
+                )),
+            );
+        }
+    }
+}
+
 /// Measures everything and prints it.
-pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
+pub async fn measure(arguments: &Arguments) -> Result<()> {
     let rows = arguments.rows;
     let mut server = Command::new(arguments.binaries.join("materialize-sim"));
     let (_materialize, url) = Process::server(server.args(["--bench", &rows.to_string()]))?;
-    println!(
-        "{:<38} {:>11} {:>9} {:>5} {:>9}",
-        format!("{rows} rows"),
-        "rows/s",
-        "of it",
-        "aim",
-        "peak MiB"
-    );
+    println!("verify of {rows} rows");
     postgres(arguments, &url).await?;
     turbopuffer(arguments, &url).await?;
-    let component = arguments.guests.join("postgres.wasm");
-    crate::postgres::comparison::measure(&arguments.binaries, &component, arguments.changing_rows)
-        .await
+    let own = &arguments.programs("postgres")[0];
+    crate::postgres::comparison::measure(own, arguments.changing_rows).await
 }
 
-async fn postgres(arguments: &Arguments, materialize: &str) -> anyhow::Result<()> {
+async fn postgres(arguments: &Arguments, materialize: &str) -> Result<()> {
     let cluster = Cluster::start(Options::default()).await?;
-    let database = cluster.database().await?;
-    let config = format!(
-        "sink_id = \"bench\"\n[materialize]\nurl = {}\n[source]\nobject = \"bench\"\nkey = [\"id\"]\n\
-         [postgres.main]\nurl = {}\n[sink]\n",
-        json!(materialize),
-        json!(database.url()),
+    let (mut sinks, mut url) = (Vec::new(), String::new());
+    for program in arguments.programs("postgres") {
+        let database = cluster.database().await?;
+        url = database.url();
+        let config = format!(
+            "version = 2\nsink_id = 'bench'\nmaterialize.url = {}\npostgres.main.url = {}\n\
+             source = {{ object = 'bench', key = ['id'] }}",
+            json!(materialize),
+            json!(url),
+        );
+        let client = database.connect().await?;
+        let is_committed = async || {
+            let found = client
+                .query("SELECT FROM mz_wasm_sink WHERE frontier > 0", &[])
+                .await;
+            Ok(found.is_ok_and(|rows| !rows.is_empty()))
+        };
+        sinks.push(Loaded::new(program, &config, is_committed).await?);
+        // Otherwise the first reader would have to set the hint bits of all rows.
+        client.batch_execute("VACUUM ANALYZE bench").await?;
+    }
+    let mut copies = Vec::new();
+    let runs = arguments.lineup.take_turns(&sinks, async |sink| {
+        copies.push(copy_both(&cluster, &url, materialize)?);
+        sink.verify().await
+    });
+    let runs = runs.await?;
+    let copied = median_of(copies, |seconds| *seconds);
+    arguments.print(
+        "PostgreSQL (aim: a ratio of 0.6)",
+        &sinks,
+        runs,
+        Some(copied),
     );
-    let client = database.connect().await?;
-    let is_committed = async || {
-        let found = client
-            .query("SELECT FROM mz_wasm_sink WHERE frontier > 0", &[])
-            .await;
-        Ok(found.is_ok_and(|rows| !rows.is_empty()))
-    };
-    let (verified, usage) = verified(arguments, "postgres", &config, is_committed).await?;
+    let rate = arguments.rows as f64 / copied;
+    println!("{:<40} {rate:>9.0}", "psql COPY | md5sum of both sides");
+    Ok(())
+}
 
+/// Returns the seconds that the baseline takes.
+fn copy_both(cluster: &Cluster, postgres: &str, materialize: &str) -> Result<f64> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
     let psql = cluster.program("psql");
     let started = Instant::now();
     for (url, sql) in [
-        (database.url(), "COPY bench TO STDOUT".to_owned()),
+        (postgres.to_owned(), "COPY bench TO STDOUT".to_owned()),
         (
             materialize.to_owned(),
             format!("COPY (SUBSCRIBE bench UP TO {}) TO STDOUT", now + 1),
@@ -100,76 +155,60 @@ async fn postgres(arguments: &Arguments, materialize: &str) -> anyhow::Result<()
             "{sql} has failed"
         );
     }
-    let copied = started.elapsed().as_secs_f64();
-    let per_second = |seconds: f64| arguments.rows as f64 / seconds;
-    println!(
-        "{:<38} {:>11.0} {:>9.2} {:>5} {:>9.0}",
-        "verify, PostgreSQL",
-        per_second(verified),
-        copied / verified,
-        0.4,
-        mib(usage.peak_bytes)
-    );
-    println!(
-        "{:<38} {:>11.0}",
-        "psql COPY | md5sum of both sides",
-        per_second(copied)
-    );
-    Ok(())
+    Ok(started.elapsed().as_secs_f64())
 }
 
-async fn turbopuffer(arguments: &Arguments, materialize: &str) -> anyhow::Result<()> {
-    let mut server = Command::new(arguments.binaries.join("turbopuffer-sim"));
-    let (_turbopuffer, url) = Process::server(&mut server)?;
-    let config = contender::configuration(materialize, &url);
+async fn turbopuffer(arguments: &Arguments, materialize: &str) -> Result<()> {
     let client = reqwest::Client::new();
-    let is_committed = async || target::is_committed(&client, &url).await;
-    let (verified, usage) = verified(arguments, "turbopuffer", &config, is_committed).await?;
-    println!(
-        "{:<38} {:>11.0} {:>9} {:>5} {:>9.0}",
-        "verify, turbopuffer emulator",
-        arguments.rows as f64 / verified,
-        "",
-        "",
-        mib(usage.peak_bytes)
-    );
+    let (mut sinks, mut emulators) = (Vec::new(), Vec::new());
+    for program in arguments.programs("turbopuffer") {
+        let mut server = Command::new(arguments.binaries.join("turbopuffer-sim"));
+        let (emulator, url) = Process::server(&mut server)?;
+        emulators.push(emulator);
+        let config = contender::configuration(materialize, &url);
+        let is_committed = async || target::is_committed(&client, &url).await;
+        sinks.push(Loaded::new(program, &config, is_committed).await?);
+    }
+    let runs = arguments
+        .lineup
+        .take_turns(&sinks, async |sink| sink.verify().await)
+        .await?;
+    arguments.print("the turbopuffer emulator", &sinks, runs, None);
     Ok(())
 }
 
-/// Writes the rows with the sink, and then compares them. Returns the seconds of the comparison.
-async fn verified(
-    arguments: &Arguments,
-    sink: &str,
-    config: &str,
-    is_committed: impl AsyncFn() -> anyhow::Result<bool>,
-) -> anyhow::Result<(f64, Usage)> {
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("bench.toml");
-    std::fs::write(&file, config)?;
-    let component = arguments.guests.join(format!("{sink}.wasm"));
-    let mut writing = start::program(&arguments.binaries, &component, &file)?;
-    while !is_committed().await? {
-        writing.check_running()?;
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    drop(writing);
-    let started = Instant::now();
-    let usage = program(&arguments.binaries, &component, &file)?
-        .finished()
-        .await?;
-    Ok((started.elapsed().as_secs_f64(), usage))
+/// A stopped sink that has written all rows.
+struct Loaded {
+    program: Program,
+    folder: TempDir,
 }
 
-/// Starts `mz-wasm-sink verify`. It fails if one row differs.
-fn program(binaries: &Path, component: &Path, config: &Path) -> anyhow::Result<Process> {
-    Process::start(
-        Command::new(binaries.join("mz-wasm-sink"))
-            .arg("verify")
-            .arg(component)
-            .arg("--config")
-            .arg(config)
-            .env("API_KEY", "bench-key")
-            .env("RUST_LOG", "warn")
-            .stdout(Stdio::null()),
-    )
+impl Loaded {
+    async fn new(
+        program: Program,
+        config: &str,
+        is_committed: impl AsyncFn() -> Result<bool>,
+    ) -> Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let file = folder.path().join(CONFIG);
+        std::fs::write(&file, config)?;
+        let mut writing = Process::start(&mut program.run(&file))?;
+        while !is_committed().await? {
+            writing.check_running()?;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(Self { program, folder })
+    }
+
+    /// Runs `mz-wasm-sink verify`, which fails if one row differs. Returns its seconds and its usage.
+    async fn verify(&self) -> Result<(f64, Usage)> {
+        let mut command = self
+            .program
+            .command(&["verify"], &self.folder.path().join(CONFIG));
+        let started = Instant::now();
+        let usage = Process::start(command.stdout(Stdio::null()))?
+            .finished()
+            .await?;
+        Ok((started.elapsed().as_secs_f64(), usage))
+    }
 }

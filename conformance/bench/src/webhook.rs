@@ -158,7 +158,7 @@ impl Arguments {
 
 fn configuration(materialize_url: &str, url: &str, in_flight: usize) -> String {
     format!(
-        "sink_id = \"bench\"\n[materialize]\nurl = {source}\n[source]\nobject = \"{OBJECT}\"\nkey = [\"id\"]\n\
+        "version = 2\nsink_id = \"bench\"\n[materialize]\nurl = {source}\n[source]\nobject = \"{OBJECT}\"\nkey = [\"id\"]\n\
          [checkpoint]\nstore = \"file:checkpoint\"\n[grants]\nhttp = [{url}]\n[limits]\n\
          http_in_flight = {in_flight}\n[sink]\nurl = {url}\nin_flight = {in_flight}\n",
         source = json!(materialize_url),

@@ -55,6 +55,9 @@ const SCALE: &str = "scale";
 /// With this one, a table is reloaded while the PostgreSQL sink watches its key.
 const RELOAD: &str = "reload";
 
+/// The benchmark of the pause in delivery during a repair.
+const REPAIR: &str = "repair";
+
 /// With this one, good sinks run beside components that compute without an end.
 const NEIGHBOURS: &str = "neighbours";
 
@@ -76,7 +79,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     toolchain::ready()?;
     if matches!(
         arguments.first().map(String::as_str),
-        Some(POSTGRES | REDIS | VERIFY | SCALE | RELOAD | DISTANCE)
+        Some(POSTGRES | REDIS | VERIFY | SCALE | RELOAD | REPAIR | DISTANCE)
     ) {
         crate::setup::servers()?;
     }
@@ -111,7 +114,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         Some((first, others)) if first == QUEUES || first == SUBSCRIBE => {
             with_python(first, others)?
         }
-        Some((first, others)) if first == SCALE || first == RELOAD => {
+        Some((first, others)) if [SCALE, RELOAD, REPAIR].contains(&first.as_str()) => {
             alone(first, POSTGRES, others)?
         }
         Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,

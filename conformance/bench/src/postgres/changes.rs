@@ -6,6 +6,7 @@ use materialize_sim::{Options, Server};
 
 use super::source::{COLUMNS, ROWS, Source};
 use super::{Arguments, Contender, Run, TABLE, Target, Watch, print};
+use crate::program::Program;
 
 const DIFFERENT: &str = "the programs have written different rows";
 
@@ -13,58 +14,72 @@ const DIFFERENT: &str = "the programs have written different rows";
 /// setting, it makes many commits. A smaller size would change nothing.
 const MANY_COMMITS: &str = "commit.max_bytes = \"1MiB\"";
 
-/// Measures all contenders and prints a table.
+/// Measures all contenders with both sizes of commits, and prints a table for each.
 pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<()> {
-    let materialize = Server::start(Options::default()).await?;
-    let url = materialize.url();
-    let mut source = Source::new(materialize.control())?;
-    let mut contenders = [
-        Contender::new("mz-wasm-sink run", None),
-        Contender::new("psycopg, executemany from objects", Some(5.0)),
-        Contender::new("psycopg, and reading from Materialize", None),
-        Contender::new("limit: SQL from tables of the server", Some(0.9)),
-        Contender::new("mz-wasm-sink run, larger commits", None),
-    ];
-    target.note_frontiers().await?;
-    let mut counts = [0; 2];
-    for round in 1..=arguments.rounds {
-        eprintln!("round {round}/{}: changes", arguments.rounds);
-        let many = sink(arguments, target, &url, &mut source, MANY_COMMITS).await?;
-        let expected = target.digest(TABLE).await?;
-
-        let subscribe = format!(
-            "SUBSCRIBE {TABLE} ENVELOPE UPSERT (KEY (id)) WITH (SNAPSHOT = false) AS OF {} UP TO {}",
-            many.first - 1,
-            many.last + 1
-        );
-        let psycopg = |what| arguments.psycopg(what, &url, &subscribe, &many.frontiers, target);
-        target.restore(TABLE, &many.before).await?;
-        let [writing, with_reading] = psycopg("changes")?;
-        ensure!(target.digest(TABLE).await? == expected, DIFFERENT);
-
-        psycopg("stage")?;
-        target.restore(TABLE, &many.before).await?;
-        let limit = write_staged(target, &many.frontiers).await?;
-        ensure!(target.digest(TABLE).await? == expected, DIFFERENT);
-
-        let few = sink(arguments, target, &url, &mut source, "").await?;
-        counts = [many.frontiers.len(), few.frontiers.len()];
-        let runs = [many.run, writing, with_reading, limit, few.run];
-        for (contender, run) in contenders.iter_mut().zip(runs) {
-            contender.runs.push(run);
-        }
-    }
     let (commits, changes) = (arguments.commits, arguments.changes);
     println!(
         "\n{commits} commits in a table of {ROWS} rows, each with {changes} changes: 3/5 updates, \
          1/5 inserts, 1/5 deletes"
     );
-    print(contenders, commits * changes);
-    println!(
-        "while the sink is behind, it joins them: here to {} in PostgreSQL, also for psycopg; with \
-         the default size to {}",
-        counts[0], counts[1]
-    );
+    measure_with(arguments, target, None).await?;
+    measure_with(arguments, target, Some(MANY_COMMITS)).await
+}
+
+/// The peers repeat the commits of this build, with the same netted rows.
+async fn measure_with(
+    arguments: &Arguments,
+    target: &Target,
+    setting: Option<&str>,
+) -> anyhow::Result<()> {
+    let programs = arguments.built.programs(&arguments.lineup);
+    let sinks = programs
+        .iter()
+        .map(|program| Contender::new(&program.name, None));
+    let mut contenders = Vec::from_iter(sinks);
+    let aim = setting.is_none().then_some(0.85);
+    contenders.push(Contender::new("SQL from tables of the server", aim));
+    if setting.is_some() {
+        contenders.extend([
+            Contender::new("psycopg, executemany from objects", Some(5.0)),
+            Contender::new("psycopg, and reading from Materialize", None),
+        ]);
+    }
+    let mut counts = Vec::new();
+    for round in 1..=arguments.lineup.rounds() {
+        eprintln!("round {round}/{}: changes", arguments.lineup.rounds());
+        let own = sink(arguments, &programs[0], target, setting).await?;
+        let expected = target.digest(TABLE).await?;
+        let mut runs = vec![own.run];
+        for other in &programs[1..] {
+            runs.push(sink(arguments, other, target, setting).await?.run);
+            ensure!(target.digest(TABLE).await? == expected, DIFFERENT);
+        }
+
+        let subscribe = format!(
+            "SUBSCRIBE {TABLE} ENVELOPE UPSERT (KEY (id)) WITH (SNAPSHOT = false) AS OF {} UP TO {}",
+            own.first - 1,
+            own.last + 1
+        );
+        let url = own.materialize.url();
+        let psycopg = |what| arguments.psycopg(what, &url, &subscribe, &own.frontiers, target);
+        psycopg("stage")?;
+        target.restore(TABLE, &own.before).await?;
+        runs.push(write_staged(target, &own.frontiers).await?);
+        ensure!(target.digest(TABLE).await? == expected, DIFFERENT);
+
+        if setting.is_some() {
+            target.restore(TABLE, &own.before).await?;
+            runs.extend(psycopg("changes")?);
+            ensure!(target.digest(TABLE).await? == expected, DIFFERENT);
+        }
+        counts.push(own.frontiers.len());
+        for (contender, run) in contenders.iter_mut().zip(runs) {
+            contender.runs.push(run);
+        }
+    }
+    let setting = setting.unwrap_or("default settings");
+    println!("\nwith {setting}, joined to {counts:?} commits in PostgreSQL");
+    print(contenders, arguments.commits * arguments.changes);
     Ok(())
 }
 
@@ -99,6 +114,7 @@ async fn write_staged(target: &Target, frontiers: &[u64]) -> anyhow::Result<Run>
 /// What a sink did.
 struct Changed {
     run: Run,
+    materialize: Server,
     /// The rows of the table before the first commit, in the text format of COPY.
     before: Bytes,
     /// The timestamps of the first and the last commit.
@@ -111,14 +127,20 @@ struct Changed {
 /// Measures from the moment when all commits can be read to the commit of the last one.
 async fn sink(
     arguments: &Arguments,
+    program: &Program,
     target: &Target,
-    url: &str,
-    source: &mut Source,
-    settings: &str,
+    setting: Option<&str>,
 ) -> anyhow::Result<Changed> {
-    target.empty(TABLE).await?;
-    let mut sink = arguments.built.sink(url, &target.url(), settings)?;
+    let materialize = Server::start(Options::default()).await?;
+    let mut source = Source::new(materialize.control())?;
+    target.drop_tables().await?;
+    let mut sink = program.sink(
+        &materialize.url(),
+        &target.url(),
+        setting.unwrap_or_default(),
+    )?;
     target.committed(&mut sink.process, 1).await?;
+    target.note_frontiers().await?;
     let before = target.copy_out(&format!("COPY {TABLE} TO STDOUT")).await?;
     target.settle().await?;
 
@@ -134,6 +156,7 @@ async fn sink(
     target.committed(&mut sink.process, last + 1).await?;
     Ok(Changed {
         run: watch.stop(sink.process.usage()?.cpu_seconds - own)?,
+        materialize,
         before,
         first,
         last,

@@ -8,7 +8,7 @@ use materialize_sim::{Options, Server};
 use pg_proxy::{Action, Proxy, Target as Message};
 
 use super::source::Source;
-use super::{Arguments, TABLE, Target};
+use super::{Arguments, Target};
 
 /// The number of commits. They are made one after the other.
 const COMMITS: usize = 500;
@@ -30,10 +30,11 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
     let materialize = Server::start(Options::default()).await?;
     let mut source = Source::new(materialize.control())?;
     let proxy = Proxy::start(target.address()).await?;
-    target.empty(TABLE).await?;
+    target.drop_tables().await?;
     let url = target.url_at(proxy.address());
     let mut sink = arguments
         .built
+        .program()
         .sink(&materialize.url(), &url, ONLY_CHANGES)?;
     target.committed(&mut sink.process, 1).await?;
     target.settle().await?;

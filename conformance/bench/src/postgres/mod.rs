@@ -14,7 +14,9 @@
 mod changes;
 pub mod comparison;
 mod latency;
+mod probe;
 pub mod reload;
+pub mod repair;
 pub mod scale;
 mod snapshot;
 pub mod source;
@@ -29,7 +31,8 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::process::Process;
-use crate::{Built, median_of, start};
+use crate::program::{Lineup, Program};
+use crate::{Built, median_of};
 use target::Target;
 
 /// The name of the table, in Materialize and in PostgreSQL.
@@ -47,9 +50,8 @@ pub struct Arguments {
     /// Changed rows in each of them.
     #[arg(long, default_value_t = 1000)]
     changes: u64,
-    /// Rounds, in which all take turns; the median counts.
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
+    #[command(flatten)]
+    lineup: Lineup,
     #[command(flatten)]
     built: Built,
     /// A Python with psycopg.
@@ -66,19 +68,29 @@ pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 impl Built {
+    fn program(&self) -> Program {
+        Program::own(&self.binaries, &self.component)
+    }
+
+    fn programs(&self, lineup: &Lineup) -> Vec<Program> {
+        lineup.programs(self.program(), "postgres")
+    }
+}
+
+impl Program {
     /// Starts the sink for the table. `settings` are lines for its configuration.
     fn sink(&self, materialize: &str, postgres: &str, settings: &str) -> anyhow::Result<Sink> {
         let folder = tempfile::tempdir()?;
         let config = folder.path().join("bench.toml");
         let text = format!(
-            "sink_id = \"bench\"\n{settings}\n[materialize]\nurl = {}\n[source]\n\
+            "version = 2\nsink_id = \"bench\"\n{settings}\n[materialize]\nurl = {}\n[source]\n\
              object = \"{TABLE}\"\nkey = [\"id\"]\n[postgres.main]\nurl = {}\n[sink]\n",
             json!(materialize),
             json!(postgres),
         );
         std::fs::write(&config, text)?;
         Ok(Sink {
-            process: start::program(&self.binaries, &self.component, &config)?,
+            process: Process::start(&mut self.run(&config))?,
             _folder: folder,
         })
     }
@@ -161,16 +173,16 @@ impl<'t> Watch<'t> {
 
 /// A contender with all its rounds.
 struct Contender {
-    name: &'static str,
+    name: String,
     /// How many times as fast the sink should be.
     aim: Option<f64>,
     runs: Vec<Run>,
 }
 
 impl Contender {
-    fn new(name: &'static str, aim: Option<f64>) -> Self {
+    fn new(name: &str, aim: Option<f64>) -> Self {
         Self {
-            name,
+            name: name.into(),
             aim,
             runs: Vec::new(),
         }
@@ -180,14 +192,14 @@ impl Contender {
 /// Prints the medians. The first contender is the sink.
 fn print(contenders: impl IntoIterator<Item = Contender>, rows: u64) {
     println!(
-        "{:<36} {:>9} {:>9} {:>5} {:>10} {:>13}",
+        "{:<40} {:>9} {:>9} {:>5} {:>10} {:>13}",
         "", "rows/s", "sink / it", "aim", "own CPU s", "server CPU s"
     );
     let mut sink = None;
     for Contender { name, aim, runs } in contenders {
         let median = median_of(runs, |run| run.seconds);
         println!(
-            "{name:<36} {:>9.0} {:>9.2} {:>5} {:>10.2} {:>13.2}",
+            "{name:<40} {:>9.0} {:>9.2} {:>5} {:>10.2} {:>13.2}",
             rows as f64 / median.seconds,
             median.seconds / *sink.get_or_insert(median.seconds),
             aim.map(|aim| aim.to_string()).unwrap_or_default(),

@@ -2,14 +2,24 @@
 //!
 //! Each time starts once the simulator has applied the change, so it leaves out the server's dataflow.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::ensure;
-use materialize_sim::{Column, Options, Server};
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use materialize_sim::{Options, Server};
 
-use super::source::{COLUMNS, row};
-use super::{TABLE, Target};
-use crate::{Built, mib};
+use super::source::{COLUMNS, create_table, row};
+use super::{Run, TABLE, Target, Watch};
+use crate::process::own_cpu_seconds;
+use crate::program::{Lineup, Program};
+use crate::{Built, median_of, mib};
+
+/// The name of each step, with the version and the multiplicity of the rows that it changes.
+const STEPS: [(&str, Option<(u64, i64)>); 3] = [
+    ("snapshot", None),
+    ("insert the new rows", Some((1, 1))),
+    ("delete the old rows", Some((0, -1))),
+];
 
 /// How much to measure.
 #[derive(clap::Args)]
@@ -18,66 +28,136 @@ pub struct Arguments {
     #[arg(long, default_value_t = 500_000)]
     rows: u64,
     #[command(flatten)]
+    lineup: Lineup,
+    #[command(flatten)]
     built: Built,
 }
 
-/// Measures a snapshot and both steps of a reload, and prints a table.
-pub async fn measure(arguments: &Arguments) -> anyhow::Result<()> {
-    let target = Target::start().await?;
-    let server = Server::start(Options::default()).await?;
-    let (control, rows) = (server.control(), arguments.rows);
-    let columns = COLUMNS.map(|(name, sql_type)| Column::new(name, sql_type));
-    let columns = columns.into_iter().collect::<Result<_, _>>()?;
-    control.create_table(TABLE, columns, Some(3_600_000))?;
-    let apply = |version, diff| {
-        let changes = (0..rows).map(|id| (row(id, version), diff));
-        control.apply(TABLE, changes.collect())
-    };
-    let loaded = apply(0, 1)?;
+#[derive(Clone, Copy)]
+struct Step {
+    run: Run,
+    simulator_cpu_seconds: f64,
+    scans: usize,
+    peak_bytes: u64,
+}
 
-    let mut sink = arguments
-        .built
-        .sink(&server.url(), &target.url(), "version = 2")?;
+/// Measures a snapshot and both steps of a reload, and prints a table for each build.
+pub async fn measure(arguments: &Arguments) -> Result<()> {
+    let (target, rows) = (Target::start().await?, arguments.rows);
+    let programs = arguments.built.programs(&arguments.lineup);
+    let mut baselines = Vec::new();
+    let rounds = arguments.lineup.take_turns(&programs, async |program| {
+        let steps = reload(program, &target, rows).await?;
+        if program.name == programs[0].name {
+            baselines.push(copy_and_update(&target, rows).await?);
+        }
+        Ok(steps)
+    });
+    let rounds = rounds.await?;
+    let baseline = median_of(baselines, |run| run.seconds);
+    println!("reload of {rows} rows with 8 columns and an integer key");
+    println!(
+        "baseline, COPY into a temporary table and UPDATE ... FROM: {:.2} s, {:.2} server CPU s",
+        baseline.seconds, baseline.server_cpu_seconds
+    );
+    for (program, rounds) in programs.iter().zip(rounds) {
+        println!("\n{}", program.name);
+        println!(
+            "{:<20} seconds  own CPU s  server CPU s  simulator CPU s  scans  peak MiB",
+            ""
+        );
+        let median = |at: usize| {
+            let steps = rounds.iter().map(|steps| steps[at]);
+            median_of(steps.collect(), |step| step.run.seconds)
+        };
+        for (at, (name, _)) in STEPS.iter().enumerate() {
+            let step = median(at);
+            println!(
+                "{name:<20} {:>7.2} {:>10.2} {:>13.2} {:>16.2} {:>6} {:>9.0}",
+                step.run.seconds,
+                step.run.cpu_seconds,
+                step.run.server_cpu_seconds,
+                step.simulator_cpu_seconds,
+                step.scans,
+                mib(step.peak_bytes),
+            );
+        }
+        // The simulator partly runs beside the others, so the first ratio is a lower bound.
+        let last = median(STEPS.len() - 1);
+        println!(
+            "the delete over the baseline (aim 1.5): {:.2} less the simulator's CPU time, {:.2} as \
+             the CPU time of host and server",
+            (last.run.seconds - last.simulator_cpu_seconds) / baseline.seconds,
+            (last.run.cpu_seconds + last.run.server_cpu_seconds) / baseline.seconds,
+        );
+    }
+    Ok(())
+}
+
+async fn reload(program: &Program, target: &Target, rows: u64) -> Result<Vec<Step>> {
+    target.drop_tables().await?;
+    let server = Server::start(Options::default()).await?;
+    let control = server.control();
+    let mut time = create_table(&control, rows)?;
+    let mut sink = program.sink(&server.url(), &target.url(), "")?;
     // Neither compiling the component nor hydrating the key watch counts.
     let is_snapshot = |sql: &String| sql.contains("ENVELOPE UPSERT");
     while !control.statements().iter().any(is_snapshot) {
         sink.process.check_running()?;
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    println!("reload of {rows} rows with 8 columns and an integer key");
-    println!(
-        "{:<20} {:>9} {:>11} {:>10} {:>6}",
-        "", "seconds", "/ snapshot", "own CPU s", "scans"
-    );
-    let (mut snapshot, mut cpu_seconds, mut scans) = (None, sink.process.usage()?.cpu_seconds, 0);
-    for (step, change) in [
-        ("snapshot", None),
-        ("insert the new rows", Some((1, 1))),
-        ("delete the old rows", Some((0, -1))),
-    ] {
-        let time = change.map_or(Ok(loaded), |(version, diff)| apply(version, diff))?;
-        let started = Instant::now();
-        target.committed(&mut sink.process, time + 1).await?;
-        let seconds = started.elapsed().as_secs_f64();
-        let used = sink.process.usage()?.cpu_seconds;
-        let statements = control.statements();
-        let all_scans = statements
-            .iter()
+    let scans = || {
+        let statements = control.statements().into_iter();
+        statements
             .filter(|sql| sql.starts_with("SELECT * "))
-            .count();
-        println!(
-            "{step:<20} {seconds:>9.2} {:>11.2} {:>10.2} {:>6}",
-            seconds / *snapshot.get_or_insert(seconds),
-            used - std::mem::replace(&mut cpu_seconds, used),
-            all_scans - std::mem::replace(&mut scans, all_scans),
-        );
+            .count()
+    };
+    let mut steps = Vec::new();
+    for (_, change) in STEPS {
+        if let Some((version, diff)) = change {
+            target.settle().await?;
+            let changes = (0..rows).map(|id| (row(id, version), diff));
+            time = control.apply(TABLE, changes.collect())?;
+        }
+        let (before, simulator, earlier_scans) =
+            (sink.process.usage()?, own_cpu_seconds()?, scans());
+        let watch = Watch::start(target)?;
+        target.committed(&mut sink.process, time + 1).await?;
+        let after = sink.process.usage()?;
+        steps.push(Step {
+            run: watch.stop(after.cpu_seconds - before.cpu_seconds)?,
+            simulator_cpu_seconds: own_cpu_seconds()? - simulator,
+            scans: scans() - earlier_scans,
+            peak_bytes: after.peak_bytes,
+        });
     }
+    check_reloaded(target, rows).await?;
+    Ok(steps)
+}
+
+/// Measures how a script would replace all rows, if it had them in the text format of COPY.
+async fn copy_and_update(target: &Target, rows: u64) -> Result<Run> {
+    let text = |version| {
+        let line = |id| Vec::from_iter(row(id, version).into_iter().flatten()).join("\t") + "\n";
+        Bytes::from((0..rows).map(line).collect::<String>())
+    };
+    target.restore(TABLE, &text(0)).await?;
+    let new_rows = text(1);
+    let set = COLUMNS.map(|(name, _)| format!("{name} = n.{name}"))[1..].join(", ");
+    let watch = Watch::start(target)?;
+    let create = format!("BEGIN; CREATE TEMPORARY TABLE n (LIKE {TABLE}) ON COMMIT DROP");
+    target.run(&create).await?;
+    target.copy_in("COPY n FROM STDIN", &new_rows).await?;
+    let update = format!("UPDATE {TABLE} AS t SET {set} FROM n WHERE t.id = n.id; COMMIT");
+    target.run(&update).await?;
+    let run = watch.stop(0.0)?;
+    check_reloaded(target, rows).await?;
+    Ok(run)
+}
+
+async fn check_reloaded(target: &Target, rows: u64) -> Result<()> {
     target.check_count(TABLE, rows).await?;
     let old = format!("COPY (SELECT id FROM {TABLE} WHERE note NOT LIKE '%v1') TO STDOUT");
     ensure!(target.copy_out(&old).await?.is_empty(), "old rows are left");
-    println!(
-        "\naim: the delete takes at most 3 times the snapshot; peak memory: {:.0} MiB",
-        mib(sink.process.usage()?.peak_bytes)
-    );
     Ok(())
 }

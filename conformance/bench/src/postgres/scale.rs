@@ -49,8 +49,12 @@ async fn load(arguments: &Arguments, gigabytes: f64) -> anyhow::Result<f64> {
     };
     let rows = (gigabytes * 1e9) as u64 / table.row_size();
     control.create_bench(TABLE, BenchOptions { rows, ..table })?;
+    control.set_proved_key(TABLE, &[0])?;
 
-    let mut sink = arguments.built.sink(&server.url(), &target.url(), "")?;
+    let mut sink = arguments
+        .built
+        .program()
+        .sink(&server.url(), &target.url(), "")?;
     // Compiling the component does not count.
     while control.connections() == 0 {
         sink.process.check_running()?;

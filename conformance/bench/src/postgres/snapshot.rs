@@ -4,6 +4,7 @@ use std::process::Command;
 
 use super::{Arguments, Contender, Run, TABLE, Target, Watch, print};
 use crate::process::{self, Process};
+use crate::program::Program;
 
 /// Measures all contenders and prints a table.
 pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<()> {
@@ -11,26 +12,37 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
     let mut server = Command::new(arguments.built.binaries.join("materialize-sim"));
     let (_materialize, url) = Process::server(server.args(["--bench", &rows.to_string()]))?;
     // This compiles the component and creates the table. The others write the same rows.
-    sink(arguments, target, &url).await?;
+    let programs = arguments.built.programs(&arguments.lineup);
+    for program in &programs {
+        target.drop_tables().await?;
+        sink(program, target, &url).await?;
+    }
     let text = target.copy_out(&format!("COPY {TABLE} TO STDOUT")).await?;
     let as_binary = format!("COPY {TABLE} TO STDOUT (FORMAT binary)");
     let binary = target.copy_out(&as_binary).await?;
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(&file, &text)?;
 
-    let mut contenders = [
-        Contender::new("mz-wasm-sink run", None),
+    let sinks = programs
+        .iter()
+        .map(|program| Contender::new(&program.name, None));
+    let mut contenders = Vec::from_iter(sinks);
+    contenders.extend([
         Contender::new("psql, \\copy from a file", Some(1.0)),
         Contender::new("psycopg, COPY from objects", Some(2.0)),
         Contender::new("psycopg, and reading from Materialize", None),
         Contender::new("limit: COPY of ready bytes, text", None),
         Contender::new("limit: COPY of ready bytes, binary", None),
-    ];
-    for round in 1..=arguments.rounds {
-        eprintln!("round {round}/{}: a snapshot", arguments.rounds);
-        prepare(target).await?;
-        let sink = sink(arguments, target, &url).await?;
-        target.check_count(TABLE, rows).await?;
+    ]);
+    for round in 1..=arguments.lineup.rounds() {
+        eprintln!("round {round}/{}: a snapshot", arguments.lineup.rounds());
+        let mut runs = Vec::new();
+        for program in &programs {
+            target.drop_tables().await?;
+            target.settle().await?;
+            runs.push(sink(program, target, &url).await?);
+            target.check_count(TABLE, rows).await?;
+        }
 
         prepare(target).await?;
         let watch = Watch::start(target)?;
@@ -46,17 +58,16 @@ pub async fn measure(arguments: &Arguments, target: &Target) -> anyhow::Result<(
             arguments.psycopg("snapshot", &url, &subscribe, &[], target)?;
         target.check_count(TABLE, rows).await?;
 
-        let mut ready = Vec::new();
+        runs.extend([psql, writing, with_reading]);
         for (format, data) in [("text", &text), ("binary", &binary)] {
             prepare(target).await?;
             let own = process::own_cpu_seconds()?;
             let watch = Watch::start(target)?;
             let sql = format!("COPY {TABLE} FROM STDIN (FORMAT {format})");
             target.copy_in(&sql, data).await?;
-            ready.push(watch.stop(process::own_cpu_seconds()? - own)?);
+            runs.push(watch.stop(process::own_cpu_seconds()? - own)?);
             target.check_count(TABLE, rows).await?;
         }
-        let runs = [sink, psql, writing, with_reading].into_iter().chain(ready);
         for (contender, run) in contenders.iter_mut().zip(runs) {
             contender.runs.push(run);
         }
@@ -72,9 +83,9 @@ async fn prepare(target: &Target) -> anyhow::Result<()> {
 }
 
 /// Measures from the start of the program to its commit.
-async fn sink(arguments: &Arguments, target: &Target, url: &str) -> anyhow::Result<Run> {
+async fn sink(program: &Program, target: &Target, url: &str) -> anyhow::Result<Run> {
     let watch = Watch::start(target)?;
-    let mut sink = arguments.built.sink(url, &target.url(), "")?;
+    let mut sink = program.sink(url, &target.url(), "")?;
     target.committed(&mut sink.process, 1).await?;
     watch.stop(sink.process.usage()?.cpu_seconds)
 }

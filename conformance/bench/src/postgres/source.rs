@@ -42,10 +42,7 @@ pub struct Source {
 impl Source {
     /// Creates the table with its rows.
     pub fn new(control: Control) -> anyhow::Result<Self> {
-        let columns = COLUMNS.map(|(name, sql_type)| Column::new(name, sql_type));
-        let columns = columns.into_iter().collect::<Result<_, _>>()?;
-        control.create_table(TABLE, columns, Some(3_600_000))?;
-        control.apply(TABLE, (0..ROWS).map(|id| (row(id, 0), 1)).collect())?;
+        create_table(&control, ROWS)?;
         Ok(Self {
             control,
             first: 0,
@@ -82,6 +79,14 @@ impl Source {
         }
         Ok(self.control.apply(TABLE, batch)?)
     }
+}
+
+/// Creates the table with the first version of its rows, and returns their timestamp.
+pub fn create_table(control: &Control, rows: u64) -> anyhow::Result<u64> {
+    let columns = COLUMNS.map(|(name, sql_type)| Column::new(name, sql_type));
+    let columns = columns.into_iter().collect::<Result<_, _>>()?;
+    control.create_table(TABLE, columns, Some(3_600_000))?;
+    Ok(control.apply(TABLE, (0..rows).map(|id| (row(id, 0), 1)).collect())?)
 }
 
 /// A row after so many updates.

@@ -81,6 +81,12 @@ impl Target {
         self.run(&format!("TRUNCATE {table}, mz_wasm_sink")).await
     }
 
+    /// Drops all tables, so that the next sink finds nothing of another build.
+    pub async fn drop_tables(&self) -> anyhow::Result<()> {
+        self.run("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+            .await
+    }
+
     /// Gives a table exactly these rows, which are in the text format of COPY, and stores a checkpoint
     /// that other programs than the sink can change.
     pub async fn restore(&self, table: &str, rows: &Bytes) -> anyhow::Result<()> {

@@ -1,0 +1,87 @@
+//! Measures how long delivery pauses while a worker repairs a few rows of a large table, and every
+//! catalog query is slow.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use materialize_sim::{Options, Server};
+
+use super::probe::Probe;
+use super::source::create_table;
+use crate::program::{Lineup, Program};
+use crate::{Built, median_of};
+
+const DAMAGED_ROWS: u64 = 10;
+
+/// A repair that takes longer has failed.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How much to measure.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Rows of the table.
+    #[arg(long, default_value_t = 1_000_000)]
+    rows: u64,
+    /// The delay of each catalog query, in milliseconds.
+    #[arg(long, default_value_t = 2000)]
+    catalog_delay: u64,
+    #[command(flatten)]
+    lineup: Lineup,
+    #[command(flatten)]
+    built: Built,
+}
+
+struct Repair {
+    pause_ms: f64,
+    /// From the worker's first commit until delivery has resumed.
+    seconds: f64,
+}
+
+/// Measures and prints.
+pub async fn measure(arguments: &Arguments) -> Result<()> {
+    let programs = arguments.built.programs(&arguments.lineup);
+    let rounds = arguments
+        .lineup
+        .take_turns(&programs, async |program| repair(arguments, program).await);
+    let rounds = rounds.await?;
+    println!(
+        "repair of {DAMAGED_ROWS} of {} rows, with {} ms for each catalog query (aim: a pause below 1000 ms)",
+        arguments.rows, arguments.catalog_delay
+    );
+    println!("{:<40} pause ms  found and repaired after s", "");
+    for (program, rounds) in programs.iter().zip(rounds) {
+        let Repair { pause_ms, seconds } = median_of(rounds, |repair| repair.pause_ms);
+        println!("{:<40} {pause_ms:>8.0} {seconds:>27.1}", program.name);
+    }
+    Ok(())
+}
+
+async fn repair(arguments: &Arguments, program: &Program) -> Result<Repair> {
+    let materialize = Server::start(Options::default()).await?;
+    let control = materialize.control();
+    create_table(&control, arguments.rows)?;
+    let mut probe = Probe::load(&materialize, program).await?;
+    let ids = (0..DAMAGED_ROWS).map(|at| (at * arguments.rows / DAMAGED_ROWS).to_string());
+    let ids = Vec::from_iter(ids).join(", ");
+    let damage = format!("UPDATE bench SET note = 'damaged' WHERE id IN ({ids})");
+    probe.client.batch_execute(&damage).await?;
+    let damaged = format!("SELECT FROM bench WHERE id IN ({ids}) AND note = 'damaged'");
+
+    let settings = "verify = { interval = '24h', repair = true }";
+    let mut worker = probe.start(program, settings).await?;
+    control.delay_catalog(Duration::from_millis(arguments.catalog_delay));
+    let started = Instant::now();
+    // A commit is nearly always pending, so the one that follows the repair has waited for all of it.
+    loop {
+        let pause_ms = probe.commit(&mut worker).await?;
+        if probe.client.query_typed(&damaged, &[]).await?.is_empty() {
+            let seconds = started.elapsed().as_secs_f64();
+            return Ok(Repair { pause_ms, seconds });
+        }
+        ensure!(
+            started.elapsed() < TIMEOUT,
+            "the rows were not repaired: {:?}",
+            probe.verification()?
+        );
+    }
+}
