@@ -63,7 +63,12 @@ pub async fn run_spec<S: Source>(
     spec: SinkSpec,
     services: Services,
 ) -> Outcome {
+    // Only a process with many sinks gives them threads of their own.
+    let (has_neighbours, seed) = (options.sink_threads.is_some(), options.seed);
     let (mut run, mut session) = Run::spawn(sources, sink, options, spec, services);
+    if has_neighbours {
+        session.spread_idle_commits(seed);
+    }
     if run.shared.services.keeps_hold {
         session.finish_within_hold();
     }

@@ -103,6 +103,8 @@ pub struct Session {
     has_flushed_progress: bool,
     /// See [`Self::finish_within_hold`].
     finishes_within_hold: bool,
+    /// See [`Self::spread_idle_commits`].
+    idle_slots: Option<schedule::IdleSlots>,
     now: Now,
     /// How the session ends, once this is known.
     ending: Option<Outcome>,
@@ -161,6 +163,7 @@ impl Session {
             held_from: None,
             has_flushed_progress: false,
             finishes_within_hold: false,
+            idle_slots: None,
             now: Duration::ZERO,
             ending: None,
             ends_by: None,

@@ -4,11 +4,66 @@ use std::time::Duration;
 
 use super::{Now, Outcome, Session};
 use crate::hold;
+use crate::retry::Entropy;
 
 /// Unlike a commit, a heartbeat is not paced by the source.
 const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
 
+/// How often Materialize advances frontiers, for all subscriptions at the same moment.
+const SOURCE_TICK: Duration = Duration::from_secs(1);
+
+/// The times at which a sink may start a commit that only advances its frontier: once in each period,
+/// at a random phase.
+#[derive(Debug)]
+pub(super) struct IdleSlots {
+    period: Duration,
+    phase: Duration,
+    /// Since when the source has been ahead of the last batch.
+    advanced_at: Option<Now>,
+}
+
+impl IdleSlots {
+    /// The last slot up to `due`, or the first one after the source has advanced if that is later.
+    fn slot(&self, due: Now, now: Now) -> Now {
+        let after = due
+            .saturating_sub(self.period)
+            .max(self.advanced_at.unwrap_or(now));
+        let into_period =
+            (after.as_nanos() + self.phase.as_nanos()).checked_rem(self.period.as_nanos());
+        after.saturating_add(self.period - Duration::from_nanos(into_period.unwrap_or(0) as u64))
+    }
+}
+
 impl Session {
+    /// Moves each commit without rows by up to a second, so that the sinks of one process do not all
+    /// commit when Materialize ticks. `seed` must differ between them. Internal.
+    #[doc(hidden)]
+    pub fn spread_idle_commits(&mut self, seed: u64) {
+        let period = self.config.idle_interval().min(SOURCE_TICK);
+        self.idle_slots = Some(IdleSlots {
+            period,
+            phase: period.mul_f64(Entropy::new(seed).unit()),
+            advanced_at: None,
+        });
+    }
+
+    fn next_idle_commit(&self) -> Now {
+        let after = |interval| self.writer.last_commit().saturating_add(interval);
+        let due = after(self.config.idle_interval());
+        let slot = self
+            .idle_slots
+            .as_ref()
+            .map_or(due, |slots| slots.slot(due, self.now));
+        slot.max(after(self.config.commit_interval))
+    }
+
+    fn note_advance(&mut self) {
+        if let Some(slots) = &mut self.idle_slots {
+            let is_ahead = self.reader.closed() > self.reader.backlog.lower;
+            slots.advanced_at = is_ahead.then(|| slots.advanced_at.unwrap_or(self.now));
+        }
+    }
+
     /// When the next commit may start, if there is something to commit.
     pub(super) fn next_commit(&self) -> Option<Now> {
         if !self.writer.is_ready() {
@@ -55,7 +110,7 @@ impl Session {
         {
             self.config.commit_interval
         } else {
-            self.config.idle_interval()
+            return Some(self.next_idle_commit());
         };
         Some(self.writer.last_commit().saturating_add(interval))
     }
@@ -89,6 +144,7 @@ impl Session {
     }
 
     pub(super) fn write_if_due(&mut self) {
+        self.note_advance();
         if self.next_commit().is_none_or(|at| at > self.now) {
             return;
         }
@@ -117,6 +173,7 @@ impl Session {
         } else {
             return;
         };
+        self.note_advance();
         if let Err(error) = written {
             self.writer.stop();
             self.fail(error);

@@ -136,6 +136,48 @@ fn a_change_in_a_quiet_hour_does_not_wait_for_the_idle_interval() {
 }
 
 #[test]
+fn idle_commits_of_neighbours_are_spread_over_a_second_and_keep_their_interval() {
+    for seconds in [1, 10] {
+        let interval = Duration::from_secs(seconds);
+        let mut tenths = [0; 10];
+        for seed in 0..200 {
+            let config = SessionConfig {
+                idle_commit_interval: interval,
+                ..config()
+            };
+            let mut script = Script::resumed(config, 100);
+            script.session.spread_idle_commits(seed);
+            assert!(script.rows(&[progress(200)]).is_empty());
+            assert_eq!(script.later(), ["write 100..200"]);
+            let first = script.now;
+            assert!(first <= interval);
+            tenths[first.subsec_millis() as usize / 100] += 1;
+            script.on(Event::Written(Ok(())));
+
+            script.now = interval;
+            assert!(script.rows(&[progress(300)]).is_empty());
+            assert_eq!(script.later(), ["write 200..300"]);
+            assert_eq!(script.now, first + interval);
+        }
+        assert!(
+            tenths.iter().all(|count| (5..40).contains(count)),
+            "{tenths:?}"
+        );
+    }
+}
+
+#[test]
+fn an_overdue_idle_commit_waits_for_its_slot_but_rows_do_not() {
+    let mut script = Script::resumed(config(), 100);
+    script.session.spread_idle_commits(1);
+    script.now = Duration::from_secs(30);
+    assert!(script.rows(&[progress(200)]).is_empty());
+    assert!(script.session.poll_timeout().unwrap() <= Duration::from_secs(31));
+    let told = script.rows(&[put(210, 1), progress(220)]);
+    assert_eq!(told, ["write 100..220 with 1 rows"]);
+}
+
+#[test]
 fn commits_keep_their_distance() {
     let config = SessionConfig {
         commit_interval: Duration::from_secs(60),
