@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mz_sink_guest::postgres::Transaction;
 use mz_sink_guest::{Batch, Chunk, Error, Info};
 
+use crate::bulk::BulkWriter;
 use crate::config::Settings;
 use crate::deletes::{Blocked, Deletes};
 use crate::key_set::KeySet;
@@ -16,12 +17,13 @@ use crate::table::Table;
 use crate::validate;
 use crate::work::{Stop, Work};
 
-/// Writes all rows, and commits.
+/// Writes all rows, and commits. With `is_bulk`, changes may go through temporary tables.
 pub(crate) fn write<T: Transaction, B: Batch>(
     mut work: Work<T>,
     tables: &[Table],
     batch: &mut B,
     config: &Settings,
+    is_bulk: bool,
 ) -> Result<Blocked, Stop> {
     let mut deletes = Deletes::new(tables);
     let info = batch.info();
@@ -71,6 +73,11 @@ pub(crate) fn write<T: Transaction, B: Batch>(
                 &info,
                 config,
             )?;
+            continue;
+        }
+        if is_bulk && let Some(writer) = BulkWriter::new(table, &chunk) {
+            let following = writer.write(&mut work, batch, chunk, config.on_violation)?;
+            next = following.map(|chunk| (chunk, 0));
             continue;
         }
         let changes = validate::changes(&mut work, table, &chunk, from..chunk.len())?;

@@ -4,7 +4,7 @@
 //!   open ──► catalog: what is there ──► fit, foreign_keys: is it safe? ──► Table: names, types, key
 //!
 //!   write ─► fast ───── replace the checkpoint, deletes, upserts, deletes of parents, commit
-//!              │        (snapshot: COPY)
+//!              │        (snapshot or many changes: COPY)
 //!              │ refused because of a row
 //!              ▼
 //!            careful ── the same in two passes, so that unique values can change places;
@@ -16,6 +16,7 @@
 
 mod binary;
 mod bisect;
+mod bulk;
 mod careful;
 mod catalog;
 mod cell;

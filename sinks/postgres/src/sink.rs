@@ -16,7 +16,7 @@ use crate::names::{self, qualified};
 use crate::schema_change::Ddl;
 use crate::table::Table;
 use crate::work::{Stop, Work};
-use crate::{careful, fast, ownership, prepare, refusal, schema_change};
+use crate::{bulk, careful, fast, ownership, prepare, refusal, schema_change};
 
 /// How often one write starts again because a table was altered.
 const MAX_RELOADS: usize = 3;
@@ -41,6 +41,8 @@ pub struct TableSink<H> {
     pub(crate) postponed: Option<Error>,
     /// Whether the last write claimed a table or removed a view, so that `relations` is outdated.
     has_altered: bool,
+    /// Whether the server has refused a [bulk] write, so that this instance attempts no more.
+    avoids_bulk: bool,
 }
 
 impl<H: Postgres + Log> Sink for TableSink<H> {
@@ -78,6 +80,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             obstacle: None,
             postponed: None,
             has_altered: false,
+            avoids_bulk: false,
         };
         let stored = sink.prepare(tables)?;
         let is_gone = |at: &usize| {
@@ -163,7 +166,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
 impl<H: Postgres + Log> TableSink<H> {
     /// Writes a batch into the tables as they were last checked.
     fn write_once<B: Batch>(
-        &self,
+        &mut self,
         batch: &mut B,
         expected: Option<&str>,
         next: &str,
@@ -172,7 +175,18 @@ impl<H: Postgres + Log> TableSink<H> {
     ) -> Result<(), Stop> {
         let info = batch.info();
         let begin = || self.begin(&info, expected, next, claims, removals);
-        let blocked = match fast::write(begin()?, &self.tables, batch, &self.config) {
+        let is_bulk =
+            !self.avoids_bulk && info.snapshot_of.is_empty() && info.rows >= bulk::MIN_BATCH_ROWS;
+        let blocked = match fast::write(begin()?, &self.tables, batch, &self.config, is_bulk) {
+            Err(Stop::Refused(refusal)) if is_bulk && bulk::may_have_caused(&refusal) => {
+                let text =
+                    "the database refused a large batch; writing changes without temporary tables";
+                self.host
+                    .log(Level::Info, text, &[("sqlstate", &refusal.code)]);
+                self.avoids_bulk = true;
+                batch.rewind();
+                return self.write_once(batch, expected, next, claims, removals);
+            }
             Err(Stop::Refused(refusal)) if self.can_be_careful(&refusal, &info) => {
                 let reason = refusal::reason(&refusal);
                 let text = "the database refused a row; retrying the batch to isolate it";

@@ -133,7 +133,7 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
     Ok(next)
 }
 
-/// A temporary table with rows of a snapshot. Its columns are `c0`, `c1` and so on, as in a
+/// A temporary table with rows of a batch. Its columns are `c0`, `c1` and so on, as in a
 /// [`Relation`](crate::relation::Relation).
 pub(crate) struct Staging<'t> {
     table: &'t Table,

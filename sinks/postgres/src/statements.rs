@@ -21,12 +21,17 @@ impl Table {
     /// Inserts rows, and updates those that are there.
     pub fn put(&self, chunk: &Chunk, rows: &[Change]) -> Statement {
         let Relation { sql, params } = Relation::new(self, 0..self.columns.len(), chunk, rows);
-        let sql = if self.serials.is_empty() {
-            self.upsert(&sql, &[])
-        } else {
-            self.upsert_without_using_ids(&sql)
-        };
+        let sql = self.put_from(&sql);
         Statement { sql, params }
+    }
+
+    /// The SQL that upserts the rows of a relation with the names of a [`Relation`].
+    pub fn put_from(&self, rows: &str) -> String {
+        if self.serials.is_empty() {
+            self.upsert(rows, &[])
+        } else {
+            self.upsert_without_using_ids(rows)
+        }
     }
 
     /// An upsert evaluates defaults even if it ends as an update, so existing rows are proposed with

@@ -1,6 +1,7 @@
 //! The sink against a real PostgreSQL.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod bulk;
 mod changes;
 mod collisions;
 mod conversions;

@@ -1,0 +1,101 @@
+//! Writes many changes of a table through a temporary table.
+//!
+//! The server reads a binary COPY faster than arrays, and does so while the sink encodes the next rows.
+//! It then upserts the rows in key order, which visits each page of the index once.
+
+use mz_sink_guest::postgres::{CopyIn, Refusal, Statement, Transaction};
+use mz_sink_guest::{Batch, Chunk};
+
+use crate::binary;
+use crate::cell::Cells;
+use crate::changes::Changes;
+use crate::config::OnViolation;
+use crate::rejected::reject;
+use crate::staging::{PIECE, Staging};
+use crate::table::{Room, Table};
+use crate::work::{Stop, Work};
+
+/// A smaller batch does not make up for the temporary table and the further round trips.
+pub(crate) const MIN_BATCH_ROWS: u64 = 20_000;
+
+/// A chunk with fewer rows belongs to a view with few changes, or has rows so wide that storing them
+/// twice costs more than it saves.
+const MIN_CHUNK_ROWS: usize = 1000;
+
+/// The most chunks for one upsert. This bounds its duration and the memory of the waiting deletes.
+const MAX_CHUNKS: usize = 32;
+
+/// Whether the batch may succeed without a temporary table: the role may not create one, an event trigger
+/// or a proxy forbids it, it exceeds a resource limit, or its upsert exceeds the statement timeout.
+pub(crate) fn may_have_caused(refusal: &Refusal) -> bool {
+    matches!(refusal.code.as_str(), "42501" | "P0001" | "0A000" | "57014")
+        || refusal.code.starts_with("53")
+}
+
+/// Writes the changes of one view.
+pub(crate) struct BulkWriter<'t> {
+    table: &'t Table,
+    encoder: binary::Rows,
+}
+
+impl<'t> BulkWriter<'t> {
+    /// Returns `None` if the changes that begin with `first` are better written as arrays.
+    pub fn new(table: &'t Table, first: &Chunk) -> Option<Self> {
+        let allows_any_order =
+            !table.is_counted && table.room == Room::NotNeeded && table.children.is_empty();
+        // A check is a query, which cannot run during a COPY.
+        if !allows_any_order || table.checks().next().is_some() || first.len() < MIN_CHUNK_ROWS {
+            return None;
+        }
+        let encoder = binary::Rows::new(table, &Vec::from_iter(0..table.columns.len()))?;
+        Some(Self { table, encoder })
+    }
+
+    /// Writes `first` and the following chunks of its view. Returns the first chunk of another view.
+    pub fn write<T: Transaction, B: Batch>(
+        &self,
+        work: &mut Work<T>,
+        batch: &mut B,
+        first: Chunk,
+        on_violation: OnViolation,
+    ) -> Result<Option<Chunk>, Stop> {
+        let (table, view) = (self.table, first.view());
+        let staged = Staging::create(work, table, view)?.name;
+        let key = Vec::from_iter(table.key.iter().map(|at| format!("c{at}"))).join(", ");
+        let upsert = table.put_from(&format!("(SELECT * FROM {staged} ORDER BY {key}) AS n"));
+        let (mut cells, mut buffer) = (Cells::new(table), Vec::new());
+        let mut next = Some(first);
+        while next.as_ref().is_some_and(|chunk| chunk.view() == view) {
+            let stream = work.copy_in(&format!("COPY {staged} FROM STDIN (FORMAT binary)"))?;
+            stream.write(binary::HEADER)?;
+            let mut statements = Vec::new();
+            for _ in 0..MAX_CHUNKS {
+                let Some(chunk) = next.take_if(|chunk| chunk.view() == view) else {
+                    break;
+                };
+                let changes = Changes::new(table, &chunk, 0..chunk.len());
+                reject(batch, table, &chunk, &changes.refused, on_violation)?;
+                if !changes.gone.is_empty() {
+                    statements.extend(table.remove(&chunk, &changes.gone));
+                }
+                buffer.clear();
+                for change in &changes.puts {
+                    self.encoder.write(&mut cells, &chunk, change, &mut buffer);
+                }
+                stream.write(&buffer)?;
+                next = batch.next(PIECE)?;
+            }
+            stream.write(&binary::END)?;
+            stream.finish()?;
+            statements.extend([
+                Statement::new(&upsert),
+                Statement::new(format!("TRUNCATE {staged}")),
+            ]);
+            for statement in statements {
+                work.push(statement)?;
+            }
+        }
+        work.push(Statement::new(format!("DROP TABLE {staged}")))?;
+        Ok(next)
+    }
+}
