@@ -3,19 +3,18 @@
 //! With typed values, the host is told how each attribute rounds. Without them, rounded columns and vectors
 //! are left out. A lossy key column is restored from `mz_key` or the id.
 
+mod documents;
 mod foreign;
 mod identity;
-
-use std::collections::BTreeMap;
 
 use base64_simd::STANDARD;
 use mz_sink_guest::convergent::missing;
 use mz_sink_guest::json::PlainText;
-use mz_sink_guest::text::Type;
+use mz_sink_guest::text::{Type, append};
 use mz_sink_guest::{Clock, Error, Http, Level, Log, Page, ReadBack};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::client::Trouble;
 use crate::ids::IdRule;
@@ -24,6 +23,8 @@ use crate::sink::Turbopuffer;
 use crate::tenants::{self, template};
 use crate::transform::EMPTY_TEXTS;
 use crate::types::{AttributeType, Encoding};
+use documents::{Document, DocumentTable};
+use foreign::Marker;
 
 /// The maximum number of documents that turbopuffer returns at once.
 const MAX_PAGE: u32 = 10_000;
@@ -37,25 +38,44 @@ const MAX_TENANTS: usize = 100;
 /// The largest integer that every JSON reader keeps exact: 2^53.
 const EXACT: u64 = 1 << 53;
 
-type Document = Map<String, Value>;
-
-type Row<'a> = BTreeMap<&'a str, Cell>;
+/// The value of each column of the view; `None` if the column is not compared.
+type Row = Vec<Option<Cell>>;
 
 /// The rows of documents, and the cursor of the next page.
-type Documents<'a> = (Vec<PageRow<'a>>, Option<Value>);
+type Documents = (Vec<PageRow>, Option<Value>);
 
-#[derive(Serialize)]
-struct PageRow<'a> {
-    /// What the sink cannot have written, so that the row differs whatever its values. It must come first.
-    #[serde(rename = "mz:extra", skip_serializing_if = "Vec::is_empty")]
+struct PageRow {
+    /// What the sink cannot have written, so that the row differs whatever its values.
     extra: Vec<String>,
-    #[serde(flatten)]
-    values: Row<'a>,
+    values: Row,
 }
 
 #[derive(Deserialize)]
 struct Found {
-    rows: Vec<Document>,
+    rows: DocumentTable,
+}
+
+/// Where the documents of a page have the sink's attributes.
+struct Positions {
+    id: Option<usize>,
+    exact_key: Option<usize>,
+    empty_texts: Option<usize>,
+    /// One for each of [`Table::attributes`].
+    attributes: Vec<Option<usize>>,
+}
+
+impl Positions {
+    fn new(table: &Table, found: &DocumentTable) -> Self {
+        let attributes = table.attributes.iter();
+        Self {
+            id: found.position("id"),
+            exact_key: table.exact_key.as_ref().and(found.position(EXACT_KEY)),
+            empty_texts: found.position(EMPTY_TEXTS),
+            attributes: attributes
+                .map(|attribute| found.position(&attribute.name))
+                .collect(),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -94,7 +114,7 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
         {
             self.client.host().log(Level::Warn, &warning, &[]);
         }
-        let (mut rows, next) = if self.is_routed(namespace)? {
+        let (rows, next) = if self.is_routed(namespace)? {
             self.documents_of_tenants(table, namespace, after, limit)?
         } else {
             match self.documents(table, namespace, after, limit)? {
@@ -102,18 +122,43 @@ impl<H: Http + Clock + Log> ReadBack for Turbopuffer<H> {
                 None => return Err(missing(self, view, namespace)),
             }
         };
-        if let Some(PageRow { values: first, .. }) = rows.first_mut() {
-            // A rejected row leaves a tombstone, so a live document under its key is foreign.
-            first.insert("mz:rejected", Cell::Value(json!("absent")));
-            if table.has_typed_values {
-                first.insert("mz:normalize", Cell::Value(normalizations(table)));
-            }
-        }
         Ok(Page {
-            rows: serde_json::to_string(&rows)?,
+            rows: page_json(table, &rows)?,
             next: next.map(|cursor| cursor.to_string().into_bytes()),
         })
     }
+}
+
+fn page_json(table: &Table, rows: &[PageRow]) -> Result<String, Error> {
+    let members = Vec::from_iter(table.columns.iter().map(|name| format!("{}:", json!(name))));
+    let mut json = b"[".to_vec();
+    for (index, row) in rows.iter().enumerate() {
+        json.push(b'{');
+        // The host looks for this member only in the first place.
+        if !row.extra.is_empty() {
+            json.extend(format!(r#""mz:extra":{},"#, json!(row.extra)).bytes());
+        }
+        if index == 0 {
+            // A rejected row leaves a tombstone, so a live document under its key is foreign.
+            json.extend_from_slice(br#""mz:rejected":"absent","#);
+            if table.has_typed_values {
+                json.extend(format!(r#""mz:normalize":{},"#, normalizations(table)).bytes());
+            }
+        }
+        for (member, cell) in members.iter().zip(&row.values) {
+            if let Some(cell) = cell {
+                append(member.as_bytes(), &mut json);
+                serde_json::to_writer(&mut json, cell)?;
+                json.push(b',');
+            }
+        }
+        json.pop_if(|last| *last == b',');
+        json.extend_from_slice(b"},");
+    }
+    json.pop_if(|last| *last == b',');
+    json.push(b']');
+    String::from_utf8(json)
+        .map_err(|_| Error::permanent("unreadable-value", "a value is not UTF-8"))
 }
 
 fn invalid_cursor(_: serde_json::Error) -> Error {
@@ -122,13 +167,13 @@ fn invalid_cursor(_: serde_json::Error) -> Error {
 
 impl<H: Http + Clock + Log> Turbopuffer<H> {
     /// The cursor is the last tenant, with its last id unless it has no more documents.
-    fn documents_of_tenants<'a>(
+    fn documents_of_tenants(
         &self,
-        table: &'a Table,
+        table: &Table,
         incarnation: &str,
         after: Option<Value>,
         limit: usize,
-    ) -> Result<Documents<'a>, Error> {
+    ) -> Result<Documents, Error> {
         let cursor = after
             .map(serde_json::from_value)
             .transpose()
@@ -173,13 +218,13 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     }
 
     /// The documents after an id that are live or in the future; `None` if the namespace does not exist.
-    fn documents<'a>(
+    fn documents(
         &self,
-        table: &'a Table,
+        table: &Table,
         namespace: &str,
         after: Option<Value>,
         limit: usize,
-    ) -> Result<Option<Documents<'a>>, Error> {
+    ) -> Result<Option<Documents>, Error> {
         let max_timestamp =
             foreign::max_timestamp(self.control.text(), self.client.host().now_ms());
         // A tombstone in the future blocks the writes of its key, as a live document does.
@@ -227,13 +272,18 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             }
             Err(trouble) => return Err(trouble.of_idempotent()),
         };
-        let last = found.rows.last().and_then(|document| document.get("id"));
-        let next = last.filter(|_| found.rows.len() >= limit).cloned();
-        let schema: Document = serde_json::from_str(&table.schema)?;
-        let rows = found.rows.into_iter().map(|document| {
-            let id = document.get("id").cloned().unwrap_or_default();
-            let extra = foreign::marks(&document, &schema, max_timestamp);
-            let values = row(table, document);
+        let (found, schema) = (found.rows, serde_json::from_str(&table.schema)?);
+        let positions = Positions::new(table, &found);
+        let marker = Marker::new(&found, &schema, max_timestamp);
+        let last = found
+            .documents
+            .last()
+            .and_then(|document| document.get(positions.id));
+        let next = last.filter(|_| found.documents.len() >= limit).cloned();
+        let rows = found.documents.into_iter().map(|document| {
+            let id = document.get(positions.id).cloned().unwrap_or_default();
+            let extra = marker.marks(&document);
+            let values = row(table, &positions, document);
             identity::identified(table, &id, PageRow { extra, values }).ok_or_else(|| {
                 let message = format!(
                     "the namespace `{namespace}` has a document whose id is not that of its key; run \
@@ -247,12 +297,9 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
 }
 
 /// Whether the row belongs to a tenant with another digest. The host cannot tell, because it sees no namespaces.
-fn is_misplaced(table: &Table, row: &Row<'_>, digest: &str) -> bool {
+fn is_misplaced(table: &Table, row: &Row, digest: &str) -> bool {
     let differs = |value: &str| template::tenant(value) != digest;
-    match table
-        .tenant_column
-        .and_then(|column| row.get(table.columns[column].as_str()))
-    {
+    match table.tenant_column.and_then(|column| row[column].as_ref()) {
         // Only a write knows whether the column is a padded `char(n)`.
         Some(Cell::Value(Value::String(text))) => {
             differs(text) && differs(text.trim_end_matches(' '))
@@ -273,36 +320,31 @@ fn normalizations(table: &Table) -> Value {
     table.attributes.iter().filter_map(of_column).collect()
 }
 
-fn row(table: &Table, mut document: Document) -> Row<'_> {
-    let mut row = BTreeMap::new();
+fn row(table: &Table, positions: &Positions, mut document: Document) -> Row {
+    let mut row = Row::from_iter(table.columns.iter().map(|_| None));
     if let IdRule::Uint { column } | IdRule::NonNegative { column } | IdRule::Uuid { column } =
         table.id
-        && let (Some(name), Some(id)) = (table.columns.get(column), document.get("id"))
+        && let (Some(cell), Some(id)) = (row.get_mut(column), document.get(positions.id))
     {
         // The document's id may be the only place where the key is stored.
-        row.insert(name.as_str(), Cell::Value(exact(id.clone())));
+        *cell = Some(Cell::Value(exact(id.clone())));
     }
     let empty_texts = document
-        .get(EMPTY_TEXTS)
+        .get(positions.empty_texts)
         .and_then(Value::as_u64)
         .unwrap_or(0);
-    for attribute in &table.attributes {
-        let name = table.columns[attribute.column].as_str();
+    for (attribute, stored_at) in table.attributes.iter().zip(&positions.attributes) {
         let position = |columns: &[usize]| columns.iter().position(|it| *it == attribute.column);
         let is_empty =
             position(&table.embedded_columns).is_some_and(|bit| empty_texts >> bit & 1 == 1);
         let stored = document
-            .remove(&attribute.name)
+            .take(*stored_at)
             .or(is_empty.then(|| json!("")))
             .unwrap_or_default();
         if let Some(position) = position(&table.key).filter(|_| attribute.is_lossy()) {
-            let string = |name| document.get(name).and_then(Value::as_str);
-            let id = table
-                .exact_key
-                .as_ref()
-                .and(string(EXACT_KEY))
-                .or(string("id"));
-            row.entry(name).or_insert(
+            let string = |position| document.get(position).and_then(Value::as_str);
+            let id = string(positions.exact_key).or(string(positions.id));
+            row[attribute.column].get_or_insert(
                 match id.and_then(|id| key_part(id, position, table.key.len())) {
                     Some(text) => Cell::Value(json!(text)),
                     // The attribute is right unless this value was rounded.
@@ -310,7 +352,7 @@ fn row(table: &Table, mut document: Document) -> Row<'_> {
                 },
             );
         } else if attribute.is_verified {
-            row.insert(name, cell(attribute, stored));
+            row[attribute.column] = Some(cell(attribute, stored));
         }
     }
     row
@@ -412,7 +454,7 @@ fn integer(text: &str) -> Option<Value> {
 fn exact(value: Value) -> Value {
     let magnitude = value.as_u64().or(value.as_i64().map(i64::unsigned_abs));
     match magnitude {
-        Some(magnitude) if magnitude > EXACT => json!(value.to_string()),
+        Some(magnitude) if magnitude > EXACT => Value::String(value.to_string()),
         _ => value,
     }
 }

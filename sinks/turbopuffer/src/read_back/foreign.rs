@@ -1,8 +1,8 @@
 //! Finds what another writer has changed in a document, apart from its columns and its id.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use super::Document;
+use super::documents::{Document, DocumentTable};
 use crate::schema::EXACT_KEY;
 use crate::transform::{EMPTY_TEXTS, SOURCE_HASH};
 
@@ -25,25 +25,51 @@ pub(super) fn max_timestamp(checkpoint: Option<&str>, now_ms: u64) -> u64 {
     latest.saturating_add(MAX_LEAD_MS)
 }
 
-/// The entries of `mz:extra`: attributes that are not in the sink's schema, and a timestamp in the future.
-pub(super) fn marks(document: &Document, schema: &Document, max_timestamp: u64) -> Vec<String> {
-    // Names with `$` are turbopuffer's. The sink may have written the others with earlier settings.
-    let is_known = |name: &str| {
-        schema.contains_key(name)
-            || name.starts_with('$')
-            || [EXACT_KEY, EMPTY_TEXTS, SOURCE_HASH].contains(&name)
-    };
-    let mut marks: Vec<String> = document
-        .iter()
-        .filter(|(name, value)| !value.is_null() && !is_known(name.as_str()))
-        .map(|(name, _)| name.clone())
-        .take(MAX_EXTRA)
-        .collect();
-    let timestamp = document.get("mz_timestamp").and_then(Value::as_u64);
-    if timestamp.is_some_and(|timestamp| timestamp > max_timestamp) {
-        marks.push(FUTURE_TIMESTAMP.to_owned());
+/// Finds the entries of `mz:extra` for the documents of one page.
+pub(super) struct Marker {
+    /// The names and positions of the attributes that are not in the sink's schema, by name.
+    foreign: Vec<(String, usize)>,
+    timestamp: Option<usize>,
+    max_timestamp: u64,
+}
+
+impl Marker {
+    pub fn new(found: &DocumentTable, schema: &Map<String, Value>, max_timestamp: u64) -> Self {
+        // Names with `$` are turbopuffer's. The sink may have written the others with earlier settings.
+        let is_known = |name: &str| {
+            schema.contains_key(name)
+                || name.starts_with('$')
+                || [EXACT_KEY, EMPTY_TEXTS, SOURCE_HASH].contains(&name)
+        };
+        let names = found.names.iter().cloned().zip(0..);
+        let mut foreign = Vec::from_iter(names.filter(|(name, _)| !is_known(name)));
+        foreign.sort_unstable();
+        Self {
+            foreign,
+            timestamp: found.position("mz_timestamp"),
+            max_timestamp,
+        }
     }
-    marks
+
+    /// Names the foreign attributes of a document, and a timestamp in the future.
+    pub fn marks(&self, document: &Document) -> Vec<String> {
+        let mut marks: Vec<String> = self
+            .foreign
+            .iter()
+            .filter(|(_, at)| {
+                document
+                    .get(Some(*at))
+                    .is_some_and(|value| !value.is_null())
+            })
+            .map(|(name, _)| name.clone())
+            .take(MAX_EXTRA)
+            .collect();
+        let timestamp = document.get(self.timestamp).and_then(Value::as_u64);
+        if timestamp.is_some_and(|timestamp| timestamp > self.max_timestamp) {
+            marks.push(FUTURE_TIMESTAMP.to_owned());
+        }
+        marks
+    }
 }
 
 #[cfg(test)]

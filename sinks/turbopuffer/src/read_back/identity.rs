@@ -13,19 +13,14 @@ const WRONG_KEY: &str = "(key attributes that do not match the id)";
 
 /// The row of a document. If its key attributes do not match its id, the row has the key that the id
 /// spells and is marked, so that it differs and a repair reaches it. `None` if the id spells no key.
-pub(super) fn identified<'a>(
-    table: &'a Table,
-    id: &Value,
-    mut row: PageRow<'a>,
-) -> Option<PageRow<'a>> {
+pub(super) fn identified(table: &Table, id: &Value, mut row: PageRow) -> Option<PageRow> {
     let attribute = |column: &usize| table.attributes.iter().find(|it| it.column == *column);
     let key = Vec::from_iter(table.key.iter().filter_map(attribute));
     if key.is_empty() {
         // Only the id stores the key.
         return Some(row);
     }
-    let name = |position: usize| table.columns[table.key[position]].as_str();
-    let parts = (0..key.len()).map(|position| match row.values.get(name(position))? {
+    let parts = (0..key.len()).map(|position| match row.values[table.key[position]].as_ref()? {
         Cell::Value(Value::Null) => None,
         Cell::Value(value) => Some(text_of(value)),
         Cell::Json(json) => Some(json.get().to_owned()),
@@ -45,7 +40,7 @@ pub(super) fn identified<'a>(
     }
     row.extra.push(WRONG_KEY.to_owned());
     if !matches!(table.id, IdRule::Text(_)) {
-        row.values.insert(name(0), Cell::Value(exact(id.clone())));
+        row.values[table.key[0]] = Some(Cell::Value(exact(id.clone())));
         return Some(row);
     }
     let parts =
@@ -59,7 +54,7 @@ pub(super) fn identified<'a>(
             Encoding::Bool => json!(part.parse::<bool>().ok()?),
             _ => json!(part),
         };
-        row.values.insert(name(position), Cell::Value(value));
+        row.values[table.key[position]] = Some(Cell::Value(value));
     }
     Some(row)
 }
