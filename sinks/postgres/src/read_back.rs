@@ -19,6 +19,9 @@ const MOST_ROWS: u32 = 10_000;
 /// The maximum size of a page's JSON. With default limits, the host accepts 128 MiB.
 const MAX_PAGE_BYTES: usize = 96 << 20;
 
+/// The largest record that the server joins with others, which bounds the memory that it needs for that.
+const MAX_JOINED_RECORD_BYTES: usize = 2048;
+
 /// The most bytes that JSON needs for one byte of a string, as in `\u0001`.
 const MAX_ESCAPE: usize = 6;
 
@@ -43,6 +46,9 @@ struct Position {
     /// After all other rows: how many with NULL in their key were returned. Only others write such rows,
     /// and no comparison of keys finds them.
     null_keys: Option<u64>,
+    /// Whether an earlier page had a record that was too large to be joined.
+    #[serde(default)]
+    has_wide_rows: bool,
 }
 
 /// Returns the rows in the order of their keys. A row that is there several times is returned several
@@ -103,7 +109,6 @@ impl<H: Postgres + Log> TableSink<H> {
         let is_set = is_set.collect::<Vec<_>>().join(" AND ");
         let key = key.collect::<Vec<_>>().join(", ");
         let (columns, from) = (columns.join(", "), &table.own_rows);
-        // One value per row, because each value costs a call into the sandbox.
         let mut select = Statement::new(format!(
             "SELECT record_send(ROW({columns})) FROM {from} AS t"
         ));
@@ -124,8 +129,17 @@ impl<H: Postgres + Log> TableSink<H> {
             None => format!(" ORDER BY {key} LIMIT {limit}"),
         };
         let transaction = self.host.begin(&self.config.connection)?;
-        let mut outcomes = transaction.run_all(vec![Statement::new(FORMATS), select])?;
-        Ok(outcomes.pop().unwrap_or_default())
+        let run = |select| -> Result<Outcome, PostgresError> {
+            let mut outcomes = transaction.run_all(vec![Statement::new(FORMATS), select])?;
+            Ok(outcomes.pop().unwrap_or_default())
+        };
+        if after.is_none_or(|after| !after.has_wide_rows && null_keys.is_none()) {
+            let found = run(joined(&select))?;
+            if records(&found).next().is_some() {
+                return Ok(found);
+            }
+        }
+        run(select)
     }
 
     fn page(
@@ -157,10 +171,18 @@ impl<H: Postgres + Log> TableSink<H> {
         let mut normalizations = Some(self.normalizations(view)).filter(|all| !all.is_empty());
         let (mut json, mut room, mut next) = (b"[".to_vec(), u64::from(limit), None);
         let mut values = Vec::new();
-        for (index, row) in found.rows.iter().enumerate() {
-            unpack(row, &mut values)
-                .filter(|()| values.len() == table.columns.len() + table.key.len())
+        let mut records = records(found);
+        let (mut unread, mut read) = (records.next(), 0);
+        while let Some(bytes) = unread {
+            let rest = record::decode(bytes, &mut values)
+                .filter(|_| values.len() == table.columns.len() + table.key.len())
                 .ok_or_else(|| Error::permanent("unreadable-value", "a row is malformed"))?;
+            unread = if rest.is_empty() {
+                records.next()
+            } else {
+                Some(rest)
+            };
+            read += 1;
             let row = values.as_slice();
             let count = counter.map_or(Some(1), |at| row[at].text()?.parse().ok());
             let count: u64 = count.unwrap_or_default();
@@ -192,16 +214,17 @@ impl<H: Postgres + Log> TableSink<H> {
                 json.extend_from_slice(b"},");
             }
             room -= taken;
-            if room == 0 || index + 1 == found.rows.len() {
+            if room == 0 || unread.is_none() {
                 next = Some(Position {
                     key: key(row),
                     returned: (known + taken).checked_rem(count).unwrap_or_default(),
-                    null_keys: null_keys.map(|offset| offset + index as u64 + 1),
+                    null_keys: null_keys.map(|offset| offset + read),
+                    has_wide_rows: found.rows.len() > 1,
                 });
                 break;
             }
         }
-        if room > 0 && found.rows.len() < limit as usize {
+        if room > 0 && read < u64::from(limit) {
             next = null_keys.is_none().then(|| Position {
                 null_keys: Some(0),
                 ..Position::default()
@@ -248,12 +271,31 @@ impl<H: Postgres + Log> TableSink<H> {
     }
 }
 
+/// Concatenates the records of a query, because each value of a result costs calls into the sandbox. The
+/// result is NULL if there is no record, or a large one.
+fn joined(select: &Statement) -> Statement {
+    let is_small = format!("length(r) <= {MAX_JOINED_RECORD_BYTES}");
+    Statement {
+        sql: format!(
+            "SELECT CASE WHEN bool_and({is_small}) THEN string_agg(r, '') FILTER (WHERE {is_small}) END \
+             FROM ({}) AS page (r)",
+            select.sql
+        ),
+        params: select.params.clone(),
+    }
+}
+
+/// The values of a result, each with one record or more.
+fn records(found: &Outcome) -> impl Iterator<Item = &[u8]> + Clone {
+    found.rows.iter().flatten().filter_map(|value| match value {
+        Value::Bytes(records) => Some(records.as_slice()),
+        _ => None,
+    })
+}
+
 /// Whether the JSON of these rows is likely to exceed [`MAX_PAGE_BYTES`].
 fn exceeds_page(found: &Outcome) -> bool {
-    let records = found.rows.iter().flatten().filter_map(|value| match value {
-        Value::Bytes(record) => Some(record),
-        _ => None,
-    });
+    let records = records(found);
     let escaped = |byte: &u8| match *byte {
         b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
         0..=0x1f => MAX_ESCAPE as u64,
@@ -262,14 +304,6 @@ fn exceeds_page(found: &Outcome) -> bool {
     // Nearly all pages are too small to be worth a scan.
     records.clone().map(|it| it.len()).sum::<usize>() > MAX_PAGE_BYTES / MAX_ESCAPE
         && records.flat_map(|it| it.iter()).map(escaped).sum::<u64>() > MAX_PAGE_BYTES as u64
-}
-
-/// Replaces `values` by the fields of a row that is one binary record.
-fn unpack<'a>(row: &'a [Value], values: &mut Vec<Field<'a>>) -> Option<()> {
-    let [Value::Bytes(record)] = row else {
-        return None;
-    };
-    record::decode(record, values)
 }
 
 /// A value that the view's type cannot have is returned as it is, so that its row is different.

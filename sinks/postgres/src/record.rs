@@ -48,11 +48,13 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Replaces `fields` by those of a record. Returns `None` if it is malformed.
-pub(crate) fn decode<'a>(record: &'a [u8], fields: &mut Vec<Field<'a>>) -> Option<()> {
+/// Replaces `fields` by those of the first record, and returns the following records. Returns `None` if
+/// the record is malformed.
+pub(crate) fn decode<'a>(records: &'a [u8], fields: &mut Vec<Field<'a>>) -> Option<&'a [u8]> {
     fields.clear();
-    let (_count, mut rest) = record.split_first_chunk::<4>()?;
-    while let Some((oid, after)) = rest.split_first_chunk() {
+    let (count, mut rest) = records.split_first_chunk()?;
+    for _ in 0..u32::from_be_bytes(*count) {
+        let (oid, after) = rest.split_first_chunk()?;
         let (len, after) = after.split_first_chunk()?;
         rest = after;
         // NULL has the length -1.
@@ -64,5 +66,5 @@ pub(crate) fn decode<'a>(record: &'a [u8], fields: &mut Vec<Field<'a>>) -> Optio
         (value, rest) = rest.split_at_checked(len)?;
         fields.push(Field::decode(u32::from_be_bytes(*oid), value)?);
     }
-    Some(())
+    Some(rest)
 }

@@ -92,3 +92,19 @@ fn a_row_that_is_too_large_for_a_page_is_named_and_the_others_follow() {
     ]);
     assert!(json!(world.read_back(0, 2)) == expected);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_wide_row_among_narrow_ones_is_read_in_pages_of_any_size() {
+    let views = vec![view("t", "k integer, v text", &["k"])];
+    let mut world = World::open(views, defaults(), "");
+    let text = |k| "x".repeat(if k == 4 { 3000 } else { k });
+    let rows = Vec::from_iter((1..=6).rev().map(|k| format!("0 + {k}|{}", text(k))));
+    world
+        .snapshot(&Vec::from_iter(rows.iter().map(String::as_str)))
+        .unwrap();
+    let expected = Vec::from_iter((1..=6).map(|k| json!({ "k": k, "v": text(k) })));
+    for page in 1..=7 {
+        assert_eq!(world.read_back(0, page), expected, "{page}");
+    }
+}
