@@ -94,19 +94,23 @@ impl Shape {
     /// Returns the rows for the consolidated changes of one timestamp, in the order in which they
     /// are sent.
     pub(crate) fn rows<'a>(&self, changes: &'a mut [SharedChange]) -> Vec<OutputRow<'a>> {
-        sort_rows(changes, &self.oids);
         match &self.key {
-            None => changes
-                .iter()
-                .map(|(row, diff)| OutputRow {
-                    state: State::Diff(*diff),
-                    values: self.order.iter().map(|at| row[*at].as_deref()).collect(),
-                })
-                .collect(),
+            None => {
+                sort_rows(changes, &self.oids);
+                changes
+                    .iter()
+                    .map(|(row, diff)| OutputRow {
+                        state: State::Diff(*diff),
+                        values: self.order.iter().map(|at| row[*at].as_deref()).collect(),
+                    })
+                    .collect()
+            }
             Some(key) => {
+                // The length keeps texts such as `1` and `01` apart.
+                let sort_key = |value: Option<&str>| (ValueKey::new(value), value.map(str::len));
                 changes.sort_by_cached_key(|(row, _)| {
                     key.iter()
-                        .map(|at| ValueKey::new(row[*at].as_deref()))
+                        .map(|at| sort_key(row[*at].as_deref()))
                         .collect::<Vec<_>>()
                 });
                 changes
