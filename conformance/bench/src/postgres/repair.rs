@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use materialize_sim::{Options, Server};
 
-use super::probe::Probe;
+use super::probe::{PAUSE, Probe};
 use super::source::create_table;
 use crate::program::{Lineup, Program};
 use crate::{Built, median_of};
@@ -57,7 +57,12 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
 }
 
 async fn repair(arguments: &Arguments, program: &Program) -> Result<Repair> {
-    let materialize = Server::start(Options::default()).await?;
+    // A commit of the probe also waits for the frontier of the large table.
+    let options = Options {
+        tick: PAUSE,
+        ..Options::default()
+    };
+    let materialize = Server::start(options).await?;
     let control = materialize.control();
     create_table(&control, arguments.rows)?;
     let mut probe = Probe::load(&materialize, program).await?;
