@@ -138,18 +138,18 @@ fn page_json(table: &Table, rows: &[PageRow]) -> Result<String, Error> {
         if !row.extra.is_empty() {
             json.extend(format!(r#""mz:extra":{},"#, json!(row.extra)).bytes());
         }
-        if index == 0 {
-            // A rejected row leaves a tombstone, so a live document under its key is foreign.
-            json.extend_from_slice(br#""mz:rejected":"absent","#);
-            if table.has_typed_values {
-                json.extend(format!(r#""mz:normalize":{},"#, normalizations(table)).bytes());
-            }
-        }
         for (member, cell) in members.iter().zip(&row.values) {
             if let Some(cell) = cell {
                 append(member.as_bytes(), &mut json);
                 serde_json::to_writer(&mut json, cell)?;
                 json.push(b',');
+            }
+        }
+        if index == 0 {
+            // A rejected row leaves a tombstone, so a live document under its key is foreign.
+            json.extend_from_slice(br#""mz:rejected":"absent","#);
+            if table.has_typed_values {
+                json.extend(format!(r#""mz:normalize":{},"#, normalizations(table)).bytes());
             }
         }
         json.pop_if(|last| *last == b',');
