@@ -98,7 +98,11 @@ SELECT json_build_object(
     FROM pg_catalog.pg_attribute a
     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum),
   'serials', ARRAY(
-    SELECT json_build_object('column', a.attnum, 'denied_sequences', ARRAY(
+    SELECT json_build_object('column', a.attnum, 'is_read_by_trigger', EXISTS (
+      SELECT FROM pg_catalog.pg_trigger g JOIN pg_catalog.pg_proc f ON f.oid = g.tgfoid
+      WHERE g.tgrelid IN (TABLE tree) AND g.tgtype & 7 = 7
+        AND replace(f.prosrc, chr(34), '') ILIKE ANY (ARRAY['%new.*%', '%new.' || a.attname || '%'])),
+      'denied_sequences', ARRAY(
       SELECT s.oid::regclass::text FROM pg_catalog.pg_depend p JOIN pg_catalog.pg_class s ON s.oid = p.refobjid
       WHERE p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid AND p.refclassid = 'pg_class'::regclass
         AND CASE s.relkind WHEN 'S' THEN NOT has_sequence_privilege(s.oid, 'USAGE, UPDATE') END))
@@ -214,6 +218,8 @@ impl Relation {
 pub(crate) struct Serial {
     /// The column's [number](Column::number).
     pub column: i16,
+    /// Whether the function of a `BEFORE INSERT` row trigger names the column. It may rely on a new id.
+    pub is_read_by_trigger: bool,
     /// The SQL names of the sequences in the default that the role may not advance.
     pub denied_sequences: Vec<String>,
 }

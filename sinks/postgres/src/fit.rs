@@ -99,7 +99,9 @@ fn serials(table: &Table, found: &Relation) -> Result<Vec<String>, Error> {
             );
             return Err(Error::permanent("missing-privilege", message));
         }
-        names.push(quoted(&column.name));
+        if !serial.is_read_by_trigger {
+            names.push(quoted(&column.name));
+        }
     }
     Ok(names)
 }

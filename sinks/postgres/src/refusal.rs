@@ -138,8 +138,8 @@ pub(crate) fn error(refusal: Refusal) -> Error {
         SEQUENCE_EXHAUSTED => permanent(
             "sqlstate-2200h",
             format!(
-                "no row can be inserted: {}. Widen the sequence and its column to bigint, and start \
-                 the sink again",
+                "no row can be inserted: {}. Find it in pg_sequences by its last_value, widen it and \
+                 its column to bigint, and start the sink again",
                 refusal.message
             ),
         ),

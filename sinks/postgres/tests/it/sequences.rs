@@ -120,3 +120,18 @@ fn a_missing_grant_on_a_sequence_is_named_at_the_start() {
         assert_eq!(world.query(ALL).len(), 3);
     }
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_insert_trigger_that_reads_the_id_gets_a_new_one() {
+    let mut world = items("serial");
+    world.run(
+        "CREATE TABLE registry (id int PRIMARY KEY); INSERT INTO registry SELECT id FROM items;
+         CREATE FUNCTION register() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           INSERT INTO public.registry VALUES (NEW.id); RETURN NEW; END $$;
+         CREATE TRIGGER register BEFORE INSERT ON items FOR EACH ROW EXECUTE FUNCTION register()",
+    );
+    world.start().unwrap();
+    world.write(&["0 + 10|green tea"]).unwrap();
+    assert_eq!(world.query(ALL), ["1|10|green tea", "2|20|coffee"]);
+}
