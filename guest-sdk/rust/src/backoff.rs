@@ -16,11 +16,11 @@ pub(crate) struct Policy {
 
 impl Policy {
     /// For a write that would start over. The budget is half of the default `limits.idle_timeout`.
-    const LONG: Self = Self {
+    pub const LONG: Self = Self {
         first_delay_ms: 50,
         max_delay_ms: 10_000,
         max_retries: u32::MAX,
-        max_retry_after_ms: u32::MAX,
+        max_retry_after_ms: 5 * 60 * 1000,
         budget_ms: 5 * 60 * 1000,
     };
 
@@ -31,6 +31,13 @@ impl Policy {
         max_retries: 5,
         max_retry_after_ms: 60_000,
         budget_ms: u64::MAX,
+    };
+
+    /// For a resumable write whose service accepts requests, but limits their rate.
+    pub const THROTTLED: Self = Self {
+        max_retries: u32::MAX,
+        budget_ms: 2 * 60 * 1000,
+        ..Self::SHORT
     };
 
     pub fn can_wait(&self, failure: &Failure) -> bool {
@@ -68,6 +75,10 @@ impl Backoff {
             slept_ms: 0,
             since_ns: None,
         }
+    }
+
+    pub(crate) fn set_policy(&mut self, policy: &'static Policy) {
+        self.policy = policy;
     }
 
     /// Counts a retry, and returns the delay before it. `None` if the policy allows no more.

@@ -281,6 +281,10 @@ impl Exchange for http::Exchange {
     fn wait(self) -> Result<Response, HttpError> {
         Ok(http::Exchange::wait(&self)?.into())
     }
+
+    fn poll_response(&self, timeout_ms: u32) -> Option<bool> {
+        Some(self.ready(timeout_ms))
+    }
 }
 
 impl Log for Imports {

@@ -182,6 +182,13 @@ impl From<HttpError> for Error {
 pub trait Exchange {
     /// Waits for the response.
     fn wait(self) -> Result<Response, HttpError>;
+
+    /// Waits at most this long, and returns whether [`Self::wait`] would now return at once. `None` if
+    /// the host cannot tell. Internal.
+    #[doc(hidden)]
+    fn poll_response(&self, _timeout_ms: u32) -> Option<bool> {
+        None
+    }
 }
 
 /// The capability to send HTTP requests.

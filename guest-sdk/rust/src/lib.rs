@@ -106,6 +106,8 @@ pub mod redis;
 mod sink;
 mod stored_view;
 pub mod testing;
+#[doc(hidden)]
+pub mod throttle;
 mod transition;
 mod versioned;
 mod view;

@@ -81,7 +81,7 @@ const fn each(
 
 /// All metrics. The names have the prefix `mz_sink_`, and those of counters the suffix `_total`.
 #[rustfmt::skip]
-const FAMILIES: [Family; 37] = [
+const FAMILIES: [Family; 38] = [
     each(("state", "state"), false, "State of the sink: 1 for the current state, absent for the others", |s| s.state.iter().map(|state| (state.name().to_owned(), 1.0)).collect()),
     each(("stuck", "reason"), false, "1 if the sink is not delivering and is unlikely to recover soon on its own, labeled with the reason; otherwise 0", |s| vec![(s.stuck.map_or("none", StuckReason::code).to_owned(), f64::from(s.stuck.is_some()))]),
     gauge("change_refused", "1 if the sink runs a previous version because its current files failed; otherwise 0", |s| Some(f64::from(s.is_change_refused))),
@@ -118,6 +118,7 @@ const FAMILIES: [Family; 37] = [
     each(("http_requests", "outcome"), true, "HTTP requests of the sink, by outcome", |s| s.requests.clone()),
     counter("http_sent_bytes", "Bytes of request bodies", |s| Some(s.sent)),
     counter("http_received_bytes", "Bytes of response bodies", |s| Some(s.received)),
+    counter("throttled_seconds", "Time that the sink has paused within its calls after a response with status 429", |s| Some(s.throttled)),
     counter("unconfirmed_commits", "Commits that may have lost rows, because an HTTP request was still open, or had failed and was not retried", |s| Some(s.unconfirmed_commits)),
 ];
 
@@ -175,6 +176,7 @@ struct Sample {
     requests: Vec<(String, f64)>,
     sent: f64,
     received: f64,
+    throttled: f64,
     unconfirmed_commits: f64,
 }
 
@@ -258,6 +260,7 @@ impl Sample {
             requests: counts(requests.into_iter().filter(|(_, count)| *count > 0)),
             sent: traffic.sent() as f64,
             received: traffic.received() as f64,
+            throttled: usage.throttled_time().as_secs_f64(),
             unconfirmed_commits: traffic.unconfirmed_commits() as f64,
         }
     }
@@ -317,6 +320,7 @@ impl Sample {
             ),
             sent: self.sent + other.sent,
             received: self.received + other.received,
+            throttled: self.throttled + other.throttled,
             unconfirmed_commits: self.unconfirmed_commits + other.unconfirmed_commits,
             ..self
         }

@@ -104,7 +104,18 @@ pub struct Status {
 /// What a sink does, with what the process knows besides its worker.
 pub(crate) fn seen(record: &Record, worker: &Snapshot) -> Observation {
     match record.without_worker() {
-        None => worker.seen,
+        None => {
+            // A write that only a quota makes long is not stuck while its rows get through.
+            let idle = record
+                .component()
+                .1
+                .since_throttled_progress()
+                .unwrap_or(Duration::MAX);
+            Observation {
+                unwritten: worker.seen.unwritten.map(|unwritten| unwritten.min(idle)),
+                ..worker.seen
+            }
+        }
         Some((activity, since)) => Observation {
             activity,
             since,
@@ -153,6 +164,8 @@ pub(crate) struct StatusResponse {
     last_gap: Option<GapResponse>,
     /// Whether its worker is retrying an error, and the sink is not stuck yet.
     is_retrying: bool,
+    /// Whether the sink has waited for a service's rate limit within the last minute.
+    is_throttled: bool,
     /// Why the sink is not delivering, or else its last error, laid out for display.
     diagnostic: Option<Diagnostic>,
     /// Why the sink's files are not in effect. It runs a previous version until the process exits.
@@ -192,6 +205,7 @@ impl StatusResponse {
         Self {
             target: record.target(),
             is_retrying: status.is_retrying(),
+            is_throttled: record.component().1.is_throttled(),
             diagnostic: parts.diagnostic_for(&audience),
             parts,
             refused_change: record.refused_change(),

@@ -177,6 +177,16 @@ pub fn accept_rename(
     Ok(reclaim(next, operator))
 }
 
+/// Records that the endpoints of `policy` compute the same embeddings as the stored ones.
+pub fn accept_endpoints(
+    mut stored: Checkpoint,
+    policy: &SchemaPolicy,
+    operator: Operator,
+) -> Checkpoint {
+    stored.annotate(|annotations| annotations.endpoints = policy.settings.endpoints.configured());
+    reclaim(stored, operator)
+}
+
 /// The same checkpoint in the next epoch, from which a running worker continues.
 pub fn reclaim(mut stored: Checkpoint, operator: Operator) -> Checkpoint {
     stored.epoch += 1;

@@ -306,7 +306,8 @@ pub fn reset(
     }
     // A reset must not make a shared target the sink's own.
     let mut annotations = Annotations::default();
-    annotations.target = stored.and_then(|text| Checkpoint::annotations_in(text).target);
+    let earlier = stored.map(Checkpoint::annotations_in).unwrap_or_default();
+    (annotations.target, annotations.endpoints) = (earlier.target, earlier.endpoints);
     operator.sign(Checkpoint {
         format: 1,
         sink_id: sink_id.into(),

@@ -376,7 +376,7 @@ impl BatchRows for BatchReader {
     }
 
     fn acknowledge(&mut self, rows: Range<u64>) {
-        self.prepare.acknowledged.insert(rows);
+        self.prepare.acknowledged.delivered(rows);
     }
 
     fn seek(&mut self, row: u64) -> Result<(), PullError> {

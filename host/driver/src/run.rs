@@ -124,7 +124,7 @@ impl<B: RowBlock> Run<B> {
         let prepare = Prepare {
             requests,
             spill: Spill::new(options.spill),
-            acknowledged: Acknowledged::default(),
+            acknowledged: Acknowledged::new(config.guarantee),
             memory: config.memory_bytes,
             pairs_rows,
             shares_target: policy.shares_target(),

@@ -40,6 +40,7 @@ mod sink;
 mod state;
 mod structure;
 mod text;
+mod throttling;
 mod traffic;
 mod wasi;
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use crate::throttling::Throttling;
 use crate::traffic::Traffic;
 
 /// What one sink may use. Set by the operator under `limits`.
@@ -227,6 +228,7 @@ pub struct Usage {
     computed: AtomicU64,
     /// How often a limit on the size of data or on CPU time was exceeded.
     overruns: AtomicU64,
+    pub(crate) throttling: Throttling,
     /// The HTTP requests.
     pub traffic: Traffic,
 }

@@ -85,6 +85,20 @@ pub async fn accept_component(deployment: &Deployment) -> Result<Checkpoint, Fai
     .await
 }
 
+/// Records that the configured embeddings endpoints serve the models of the stored vectors. Internal.
+#[doc(hidden)]
+pub async fn accept_endpoint(deployment: &Deployment) -> Result<Checkpoint, Failure> {
+    let policy = schema_policy(&deployment.config, &deployment.inspection);
+    update(deployment, |stored, _| {
+        Ok(admission::accept_endpoints(
+            parse(deployment, stored)?,
+            &policy,
+            operator(),
+        ))
+    })
+    .await
+}
+
 /// Claims the sink, and with it its state, and releases it unchanged.
 pub(crate) async fn reclaim(deployment: &Deployment) -> Result<Checkpoint, Failure> {
     update(deployment, |stored, _| {

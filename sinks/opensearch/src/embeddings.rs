@@ -3,9 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use mz_sink_guest::convergent::{self, Cleanup, Place, Unread};
-use mz_sink_guest::embeddings::{Element, StoresEmbeddings, Transform, Vectors};
-use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Exchange, Http, Log, Sink};
+use mz_sink_guest::convergent::{self, Cleanup, Place, Unread, Unsent};
+use mz_sink_guest::embeddings::{
+    Element, StoresEmbeddings, Transform, VectorStore, Vectors, embed_batch,
+};
+use mz_sink_guest::{Batch, Clock, Context, Error, Exchange, Http, Log, Sink};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -15,10 +17,14 @@ use crate::config::{Config, RefusedRows, invalid};
 use crate::fields::Table;
 use crate::lines::mismatch;
 use crate::requests::segment;
+use crate::sending::Sending;
 use crate::sink::OpenSearch;
 
 /// How many indices of failed snapshots are kept for their embeddings.
 const MAX_KEPT: usize = 2;
+
+/// Requests to the service. One of the default `limits.http_in_flight` stays free for lookups and writes.
+const IN_FLIGHT: usize = 15;
 
 #[derive(Deserialize)]
 struct Found<'a> {
@@ -84,49 +90,90 @@ fn vector_field<H: Http>(client: &Client<H>, config: &Config, size: u32) -> Resu
     })
 }
 
-impl<H: Http + Clock + Log> OpenSearch<H> {
-    /// The chunk with its vectors.
-    pub(crate) fn embed(
-        &self,
-        chunk: &Chunk,
-        places: &[Option<Place>],
+/// Finds vectors in the indices, and writes rows with theirs.
+struct Indices<'a, 's, H: Http> {
+    sink: &'a OpenSearch<H>,
+    sending: &'a mut Sending<'s, H>,
+    places: &'a [Option<Place>],
+    /// A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
+    /// target may also have changed its vector, so nothing is reused.
+    is_repair: bool,
+}
+
+impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
+    type Error = Unsent;
+
+    fn look_up(&mut self, vectors: &mut Vectors<'_>) -> Result<(), Error> {
+        let (sink, view) = (self.sink, vectors.chunk().view());
+        let active = sink.control.incarnations().active.swap_remove(view);
+        let is_snapshot = self.places[view].as_ref().is_some_and(|place| place.is_new);
+        let failed = sink.failed[view].iter().filter(|_| is_snapshot);
+        for index in active.iter().chain(failed).filter(|_| !self.is_repair) {
+            sink.reuse(index, &sink.tables[view], vectors)?;
+        }
+        Ok(())
+    }
+
+    fn check_not_fenced(&mut self) -> Result<(), Error> {
+        convergent::retry(
+            self.sink.client.host(),
+            |error| match error {
+                Error::Retryable(failure) => Some(failure),
+                _ => None,
+            },
+            || self.sink.check_not_fenced(),
+        )
+    }
+
+    fn store(
+        &mut self,
+        vectors: &Vectors<'_>,
+        rows: Vec<u32>,
         batch: &mut impl Batch,
-    ) -> Result<Chunk, Error> {
-        let view = chunk.view();
-        let table = &self.tables[view];
-        let mut vectors = Vectors::new(&table.embedders, chunk);
-        let active = self.control.incarnations().active.swap_remove(view);
-        let is_snapshot = places[view].as_ref().is_some_and(|place| place.is_new);
-        let failed = self.failed[view].iter().filter(|_| is_snapshot);
-        // A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
-        // target may also have changed its vector, so nothing is reused.
-        let info = batch.info();
-        let is_repair = info.committed == Some(info.upper) && info.snapshot_of.is_empty();
-        for index in active.iter().chain(failed).filter(|_| !is_repair) {
-            self.reuse(index, table, chunk, &mut vectors)?;
-        }
-        if vectors.missing().next().is_some() {
-            // A fenced worker must not pay for the rest of its batch.
-            self.check_not_fenced()?;
-        }
-        vectors.compute(self.client.host(), batch)?;
-        if self.config.refused_rows == RefusedRows::Stop && vectors.refused().next().is_some() {
+    ) -> Result<(), Unsent> {
+        if self.sink.config.refused_rows == RefusedRows::Stop && vectors.refused().next().is_some()
+        {
             let message = "the embeddings service rejected the text of a row: \
                            `mz-wasm-sink dlq show` prints its message";
-            return Err(Error::permanent("row-refused", message));
+            return Err(Error::permanent("row-refused", message).into());
         }
-        vectors.into_chunk()
+        let chunk = vectors.to_chunk(|row| rows.binary_search(&(row as u32)).is_ok())?;
+        self.sending.push(chunk, rows, batch)
+    }
+
+    fn settle(&mut self, batch: &mut impl Batch) -> Result<(), Unsent> {
+        self.sending.settle_all(batch)
+    }
+}
+
+impl<H: Http + Clock + Log> OpenSearch<H> {
+    /// Sends the rows of a batch with their vectors.
+    pub(crate) fn send_embedded(
+        &self,
+        sending: &mut Sending<'_, H>,
+        places: &[Option<Place>],
+        batch: &mut impl Batch,
+    ) -> Result<(), Unsent> {
+        let info = batch.info();
+        let mut indices = Indices {
+            sink: self,
+            sending,
+            places,
+            is_repair: info.committed == Some(info.upper) && info.snapshot_of.is_empty(),
+        };
+        let embedders = Vec::from_iter(self.tables.iter().map(|table| &*table.embedders));
+        embed_batch(
+            self.client.host(),
+            &embedders,
+            IN_FLIGHT,
+            batch,
+            &mut indices,
+        )
     }
 
     /// Adds the missing vectors that the documents of an index have.
-    fn reuse(
-        &self,
-        index: &str,
-        table: &Table,
-        chunk: &Chunk,
-        vectors: &mut Vectors<'_>,
-    ) -> Result<(), Error> {
-        let fields = table.embedding_fields();
+    fn reuse(&self, index: &str, table: &Table, vectors: &mut Vectors<'_>) -> Result<(), Error> {
+        let (chunk, fields) = (vectors.chunk(), table.embedding_fields());
         let names: Vec<_> = fields.iter().flatten().map(|field| &field.name).collect();
         let rows: BTreeSet<_> = vectors.missing().map(|(_, row, _)| row).collect();
         let documents = rows.into_iter().filter_map(|row| {

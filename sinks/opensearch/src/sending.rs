@@ -8,7 +8,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use mz_sink_guest::convergent::{Backoff, Parts, Place, RejectedRow, Rejections, Unsent, Window};
+use mz_sink_guest::convergent::{Parts, Place, RejectedRow, Rejections, Unsent};
+use mz_sink_guest::throttle::{Round, Throttle, is_throttling};
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http, Log};
 
 use crate::answer::{Outcome, Stop, outcomes};
@@ -31,10 +32,7 @@ const MAX_ATTEMPTS: u32 = 8;
 /// The same when it is not known whether they were processed. Each answer can take as long as `timeout_ms`.
 const MAX_DOUBTFUL_ATTEMPTS: u32 = 3;
 
-/// The first pause before rows are sent again. It doubles each time.
-const FIRST_PAUSE_MS: u32 = 50;
-
-/// The longest pause that is made here. The host makes longer ones.
+/// The longest pause for a batch that is cheap to repeat. The host makes longer ones.
 const MAX_PAUSE_MS: u32 = 5_000;
 
 /// Leaves out what is not used of an answer, which is most of it.
@@ -48,12 +46,12 @@ struct Work {
     kind: Kind,
     /// How often they were sent already.
     attempts: u32,
-    backoff: Backoff,
 }
 
 struct InFlight<E> {
     exchange: E,
     work: Work,
+    round: Round,
     bytes: usize,
 }
 
@@ -71,7 +69,10 @@ pub(crate) struct Sending<'a, H: Http> {
     /// The largest request with one row.
     max_row_bytes: usize,
     pull_bytes: u32,
-    window: Window<InFlight<H::Exchange>>,
+    /// Called before the first row of each view is sent.
+    check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
+    throttle: Throttle,
+    in_flight: VecDeque<InFlight<H::Exchange>>,
     queue: VecDeque<Work>,
     /// Measured on the last request, so that the next one is allocated with the right size.
     bytes_per_row: usize,
@@ -85,6 +86,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         tables: &'a [Table],
         places: &'a [Option<Place>],
         config: &Config,
+        check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
     ) -> Self {
         Sending {
             client,
@@ -99,43 +101,69 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             max_row_bytes: config.max_request_bytes as usize,
             // JSON is at most about twice as large as columns.
             pull_bytes: (config.max_request_bytes / 2).min(MAX_PULL_BYTES),
-            window: Window::new(config.requests_in_flight as usize),
+            check,
+            in_flight: VecDeque::new(),
+            throttle: Throttle::new(config.requests_in_flight as usize),
             queue: VecDeque::new(),
             bytes_per_row: 0,
             views: BTreeMap::new(),
         }
     }
 
-    /// Sends all rows and returns when every item is stored or rejected. Returns the views that have
-    /// rows in the batch. `check` is called before the first row of each is sent.
-    pub(crate) fn run<B: Batch>(
-        mut self,
-        batch: &mut B,
-        mut check: impl FnMut(usize) -> Result<(), Error>,
-    ) -> Result<BTreeMap<usize, Written>, Unsent> {
+    /// Starts to send all rows of a batch.
+    pub(crate) fn push_all<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
         while let Some(chunk) = batch.next(self.pull_bytes)? {
-            let chunk = Rc::new(chunk);
-            let rows = self.with_key(&chunk, batch)?;
-            if let Entry::Vacant(entry) = self.views.entry(chunk.view()) {
-                check(chunk.view())?;
-                entry.insert(Written {
-                    documents: 0,
-                    min_timestamp: u64::MAX,
-                });
-            }
-            self.queue.push_back(Work {
-                chunk,
-                rows,
-                kind: Kind::Change,
-                attempts: 0,
-                backoff: Backoff::default(),
-            });
-            self.send_queue(batch)?;
+            let rows = (0..chunk.len() as u32).collect();
+            self.push(chunk, rows, batch)?;
         }
-        while let Some(oldest) = self.window.pop() {
+        Ok(())
+    }
+
+    /// Starts to send some rows of a chunk.
+    pub(crate) fn push<B: Batch>(
+        &mut self,
+        chunk: Chunk,
+        rows: Vec<u32>,
+        batch: &mut B,
+    ) -> Result<(), Unsent> {
+        let rows = self.with_key(&chunk, rows, batch)?;
+        if let Entry::Vacant(entry) = self.views.entry(chunk.view()) {
+            (self.check)(chunk.view())?;
+            entry.insert(Written {
+                documents: 0,
+                min_timestamp: u64::MAX,
+            });
+        }
+        while let Some(oldest) = self
+            .in_flight
+            .pop_front_if(|oldest| oldest.exchange.poll_response(0) == Some(true))
+        {
+            self.settle(oldest, batch)?;
+        }
+        self.queue.push_back(Work {
+            chunk: Rc::new(chunk),
+            rows,
+            kind: Kind::Change,
+            attempts: 0,
+        });
+        self.send_queue(batch)
+    }
+
+    /// Waits until every item so far is stored or rejected.
+    pub(crate) fn settle_all<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
+        while let Some(oldest) = self.in_flight.pop_front() {
             self.settle(oldest, batch)?;
             self.send_queue(batch)?;
         }
+        Ok(())
+    }
+
+    /// Waits for all items, and returns the views that have rows in the batch.
+    pub(crate) fn finish<B: Batch>(
+        mut self,
+        batch: &mut B,
+    ) -> Result<BTreeMap<usize, Written>, Unsent> {
+        self.settle_all(batch)?;
         for rejections in &mut self.rejections {
             rejections.flush(batch)?;
         }
@@ -143,7 +171,12 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
     }
 
     /// Rejects the rows with a null in their key, because they have no id. Returns the others.
-    fn with_key<B: Batch>(&self, chunk: &Chunk, batch: &mut B) -> Result<Vec<u32>, Error> {
+    fn with_key<B: Batch>(
+        &self,
+        chunk: &Chunk,
+        all: Vec<u32>,
+        batch: &mut B,
+    ) -> Result<Vec<u32>, Error> {
         let table = self.tables.get(chunk.view());
         let table = table.filter(|table| table.columns.len() == chunk.columns().len());
         let table = table.ok_or_else(|| {
@@ -152,10 +185,10 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
                 "the columns of a chunk do not match its view",
             )
         })?;
-        let mut rows = Vec::with_capacity(chunk.len());
+        let mut rows = Vec::with_capacity(all.len());
         let key = table.key.iter().map(|column| &chunk.columns()[*column]);
         let nullable: Vec<_> = key.filter(|column| column.has_nulls()).collect();
-        for row in 0..chunk.len() {
+        for row in all.into_iter().map(|row| row as usize) {
             if nullable.iter().any(|column| column.is_null(row)) {
                 let why = format!("a key column of `{}` is null", table.view);
                 batch.reject(chunk.position(row), "null-key", &why)?;
@@ -201,11 +234,15 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
                 }
             }
             self.bytes_per_row = bytes / part.len().max(1);
-            while let Some(oldest) = self.window.excess() {
+            while self.in_flight.len() >= self.throttle.limit()
+                && let Some(oldest) = self.in_flight.pop_front()
+            {
                 self.settle(oldest, batch)?;
             }
+            let round = self.throttle.admit(self.client.host());
             let exchange = self.client.start("POST", &path, body);
-            self.window.push(InFlight {
+            self.in_flight.push_back(InFlight {
+                round,
                 exchange: exchange.map_err(Trouble::of_idempotent)?,
                 work: Work {
                     chunk: work.chunk.clone(),
@@ -227,6 +264,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let InFlight {
             exchange,
             work,
+            round,
             bytes,
         } = request;
         let view = work.chunk.view();
@@ -246,31 +284,35 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
                 if failure.code == "rate-limited"
                     || (failure.code != "http-limit" && self.is_snapshot()) =>
             {
-                return self.again(work, failure, MAX_ATTEMPTS);
+                return self.again(work, round, failure, MAX_ATTEMPTS);
             }
             // Each row has its version, so it can be sent twice.
             Err(Trouble::MaybeProcessed(failure)) => {
-                return self.again(work, failure, MAX_DOUBTFUL_ATTEMPTS);
+                return self.again(work, round, failure, MAX_DOUBTFUL_ATTEMPTS);
             }
             Err(trouble) => return Err(trouble.of_idempotent().into()),
         };
         let outcomes = match outcomes(&response, work.rows.len(), &self.tables[view]) {
             Ok(None) => {
                 self.stored(&work.chunk, &work.rows);
-                self.window.succeeded();
+                acknowledge(&work, work.rows[0], batch);
+                self.throttle.succeeded();
                 return Ok(());
             }
             Ok(Some(outcomes)) => outcomes,
             Err(Stop::Missing) => return Err(Unsent::Missing(view)),
             Err(Stop::Trouble(Trouble::MaybeProcessed(failure))) => {
-                return self.again(work, failure, MAX_DOUBTFUL_ATTEMPTS);
+                return self.again(work, round, failure, MAX_DOUBTFUL_ATTEMPTS);
             }
             Err(Stop::Trouble(trouble)) => return Err(trouble.of_idempotent().into()),
         };
         let (mut left, mut last) = (Vec::new(), None);
         for (&row, outcome) in work.rows.iter().zip(outcomes) {
             match outcome {
-                Outcome::Done => self.stored(&work.chunk, &[row]),
+                Outcome::Done => {
+                    self.stored(&work.chunk, &[row]);
+                    acknowledge(&work, row, batch);
+                }
                 Outcome::Again(failure) => {
                     left.push(row);
                     last = Some(failure);
@@ -290,9 +332,9 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             }
         }
         match last {
-            Some(failure) => self.again(Work { rows: left, ..work }, failure, MAX_ATTEMPTS),
+            Some(failure) => self.again(Work { rows: left, ..work }, round, failure, MAX_ATTEMPTS),
             None => {
-                self.window.succeeded();
+                self.throttle.succeeded();
                 Ok(())
             }
         }
@@ -313,16 +355,24 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
     }
 
     /// Sends rows again after a pause, with fewer requests in flight.
-    fn again(&mut self, mut work: Work, failure: Failure, attempts: u32) -> Result<(), Unsent> {
+    fn again(
+        &mut self,
+        work: Work,
+        round: Round,
+        failure: Failure,
+        attempts: u32,
+    ) -> Result<(), Unsent> {
         let host = self.client.host();
-        let doubled = FIRST_PAUSE_MS << work.attempts.min(MAX_ATTEMPTS);
-        let pause_ms = failure.retry_after_ms.unwrap_or(doubled);
-        if work.attempts < attempts && pause_ms <= MAX_PAUSE_MS {
-            host.sleep_ms(pause_ms);
-        } else if !self.is_snapshot() || !work.backoff.wait(host, &failure) {
+        let is_brief =
+            work.attempts < attempts && failure.retry_after_ms.unwrap_or(0) <= MAX_PAUSE_MS;
+        // Repeating the batch would use the same quota again, or pay for its embeddings again.
+        let is_costly = self.is_snapshot()
+            || (is_throttling(&failure) && self.throttle.has_succeeded())
+            || !self.tables[work.chunk.view()].embedders.is_empty();
+        if !((is_brief || is_costly) && self.throttle.failed(host, round, &failure)) {
             return Err(Error::Retryable(failure).into());
         }
-        self.window.shrink();
+        self.throttle.admit(host);
         self.queue.push_back(Work {
             attempts: work.attempts + 1,
             ..work
@@ -365,9 +415,13 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
                 rows: vec![row],
                 kind: Kind::Hide,
                 attempts: 0,
-                backoff: Backoff::default(),
             });
         }
         Ok(())
     }
+}
+
+/// Reports a stored row, which restarts the host's idle timeout.
+fn acknowledge(work: &Work, row: u32, batch: &mut impl Batch) {
+    batch.acknowledge(work.chunk.position(row as usize), 1);
 }

@@ -3,7 +3,7 @@
 use mz_sink_guest::convergent::{
     self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
 };
-use mz_sink_guest::embeddings::{Extended, Transform};
+use mz_sink_guest::embeddings::Transform;
 use mz_sink_guest::{
     Batch, Clock, Context, Description, Error, Guarantee, Http, Info, Level, Log, Sink, StoredView,
 };
@@ -180,18 +180,21 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
     }
 
     fn send<B: Batch>(&mut self, batch: &mut B, places: &[Option<Place>]) -> Result<(), Unsent> {
-        let sending = Sending::new(&self.client, &self.tables, places, &self.config);
-        let embedders = self.tables.iter().map(|table| table.embedders.as_slice());
-        let embed = |chunk, batch: &mut B| self.embed(&chunk, places, batch);
         let mut identities = vec![None; places.len()];
-        let check = |view: usize| -> Result<(), Error> {
+        let mut check = |view: usize| -> Result<(), Error> {
             if let Some(place) = places[view].as_ref().filter(|place| !place.is_new) {
                 identities[view] = self.check_before_write(view, &place.name)?;
             }
             Ok(())
         };
-        let views =
-            Extended::new(batch, embedders, embed).with(|batch| sending.run(batch, check))?;
+        let mut sending =
+            Sending::new(&self.client, &self.tables, places, &self.config, &mut check);
+        if self.tables.iter().all(|table| table.embedders.is_empty()) {
+            sending.push_all(batch)?;
+        } else {
+            self.send_embedded(&mut sending, places, batch)?;
+        }
+        let views = sending.finish(batch)?;
         if self.purpose == Purpose::Repair {
             self.delete_strays(batch, places)?;
         }

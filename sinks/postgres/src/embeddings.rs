@@ -4,9 +4,11 @@
 //! the rows that they replace, or from the service. The write then reads them over a second
 //! connection, and deletes them in its transaction.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use mz_sink_guest::embeddings::{Embedder, Extended, StoresEmbeddings, Transform, Vectors};
+use mz_sink_guest::embeddings::{
+    Embedder, Extended, StoresEmbeddings, Transform, VectorStore, Vectors, embed_batch,
+};
 use mz_sink_guest::postgres::{Postgres, PostgresError, Statement, Value};
 use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Http, Log, Result, Sink};
 
@@ -17,6 +19,9 @@ use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::Table;
 
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
+
+/// Requests to the service: the default of `limits.http_in_flight`.
+const IN_FLIGHT: usize = 16;
 
 impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H> {
     fn open_with(
@@ -65,20 +70,17 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
             sink_id: self.checkpoint.sink_id.clone(),
             sql: qualified(&self.config.schema, &name),
         };
-        let mut refused = HashSet::new();
-        let stage = |chunk: Chunk, batch: &mut B| {
-            // A fenced worker must neither pay for embeddings nor write dead letters.
-            let stored = self.run(self.checkpoint.read())?;
-            if stored.text() != expected {
-                return Err(Error::Conflict(stored.text().map(str::to_owned)));
-            }
-            staging.fill(&self.tables[chunk.view()], &chunk, batch, &mut refused)?;
-            Ok(chunk)
+        let info = batch.info();
+        let mut pass = FirstPass {
+            sink: self,
+            staging: &staging,
+            expected,
+            is_repair: info.committed == Some(info.upper) && info.snapshot_of.is_empty(),
+            refused: HashSet::new(),
         };
-        Extended::new(batch, embedders(&self.tables), stage).with(|batch| {
-            while batch.next(u32::MAX)?.is_some() {}
-            Ok::<_, Error>(())
-        })?;
+        let by_view = Vec::from_iter(embedders(&self.tables));
+        embed_batch(&self.host, &by_view, IN_FLIGHT, batch, &mut pass)?;
+        let refused = pass.refused;
         batch.rewind();
 
         // A write may replace `self.tables`.
@@ -135,6 +137,56 @@ fn embedders(tables: &[Table]) -> impl Iterator<Item = &[Embedder]> {
     tables.iter().map(|table| table.embedders.as_slice())
 }
 
+/// Stages the vectors of a batch. Each statement commits by itself.
+struct FirstPass<'a, H> {
+    sink: &'a TableSink<H>,
+    staging: &'a EmbeddingStage<H>,
+    expected: Option<&'a str>,
+    /// A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
+    /// target may also have changed its vector, so the table's vectors are not reused.
+    is_repair: bool,
+    /// The hashes of the texts that the service rejects.
+    refused: HashSet<String>,
+}
+
+impl<H: Postgres + Log + Http + Clock> VectorStore for FirstPass<'_, H> {
+    type Error = Error;
+
+    /// A vector that is staged already is added as an empty string.
+    fn look_up(&mut self, vectors: &mut Vectors<'_>) -> Result {
+        if !self.is_repair {
+            let chunk = vectors.chunk();
+            self.staging
+                .copy_stored(&self.sink.tables[chunk.view()], chunk, vectors)?;
+        }
+        self.staging.read(vectors, "''")
+    }
+
+    fn check_not_fenced(&mut self) -> Result {
+        let stored = self.sink.run(self.sink.checkpoint.read())?;
+        if stored.text() != self.expected {
+            return Err(Error::Conflict(stored.text().map(str::to_owned)));
+        }
+        Ok(())
+    }
+
+    fn store(&mut self, vectors: &Vectors<'_>, rows: Vec<u32>, batch: &mut impl Batch) -> Result {
+        self.refused.extend(vectors.refused().cloned());
+        let all = rows.iter().flat_map(|row| vectors.of_row(*row as usize));
+        let computed = BTreeMap::from_iter(all.filter(|(_, vector)| !vector.is_empty()));
+        if !computed.is_empty() {
+            self.staging.insert(computed)?;
+            // For a transactional sink, this only restarts the host's idle timeout.
+            batch.acknowledge(vectors.chunk().position(rows[0] as usize), 1);
+        }
+        Ok(())
+    }
+
+    fn settle(&mut self, _: &mut impl Batch) -> Result {
+        Ok(())
+    }
+}
+
 /// One sink's part of the staging table.
 struct EmbeddingStage<H> {
     host: H,
@@ -144,42 +196,19 @@ struct EmbeddingStage<H> {
 }
 
 impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
-    /// Stages the vectors of a chunk, and adds to the hashes of `refused` texts.
-    fn fill(
-        &self,
-        table: &Table,
-        chunk: &Chunk,
-        batch: &mut impl Batch,
-        refused: &mut HashSet<String>,
-    ) -> Result {
-        let mut vectors = Vectors::new(&table.embedders, chunk);
-        // A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
-        // target may also have changed its vector, so nothing is reused.
-        let info = batch.info();
-        let is_repair = info.committed == Some(info.upper) && info.snapshot_of.is_empty();
-        if !is_repair {
-            self.copy_stored(table, chunk, &vectors)?;
-        }
-        self.read(&mut vectors, "''")?;
-        let missing = missing_hashes(&vectors);
-        let outcome = vectors.compute(&self.host, batch);
-        refused.extend(vectors.refused().cloned());
-        let computed = missing.iter();
-        let computed = computed.filter_map(|hash| Some((hash.as_str(), vectors.get(hash)?)));
-        let (hashes, computed): (Vec<_>, Vec<_>) = computed.unzip();
-        if !hashes.is_empty() {
-            let insert = Statement::new(format!(
-                "INSERT INTO {} SELECT $1::text, unnest(string_to_array($2, ' ')), \
-                 unnest(string_to_array($3, ' ')) ON CONFLICT DO NOTHING",
-                self.sql
-            ));
-            let insert = insert.param(self.sink_id.as_str()).param(hashes.join(" "));
-            let inserted = self
-                .host
-                .run(&self.connection, insert.param(computed.join(" ")));
-            inserted.map_err(of_repeatable)?;
-        }
-        outcome
+    /// Stages vectors by their hashes.
+    fn insert(&self, vectors: BTreeMap<&str, &str>) -> Result {
+        let (hashes, vectors): (Vec<_>, Vec<_>) = vectors.into_iter().unzip();
+        let insert = Statement::new(format!(
+            "INSERT INTO {} SELECT $1::text, unnest(string_to_array($2, ' ')), \
+             unnest(string_to_array($3, ' ')) ON CONFLICT DO NOTHING",
+            self.sql
+        ));
+        let insert = insert.param(self.sink_id.as_str()).param(hashes.join(" "));
+        let inserted = self
+            .host
+            .run(&self.connection, insert.param(vectors.join(" ")));
+        inserted.map(drop).map_err(of_repeatable)
     }
 
     /// Stages the vectors of the rows whose text has not changed.

@@ -18,7 +18,7 @@
 use std::cell::{Cell, RefCell};
 
 use mz_sink_guest::convergent::{Commit, Incarnations, Retired, Stored, TextKey, digest};
-use mz_sink_guest::{Error, Failure, Http};
+use mz_sink_guest::{Clock, Error, Failure, Http, Log};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -127,7 +127,10 @@ impl ControlDocument {
     }
 
     /// Reads the document. Every write that was acknowledged before is visible.
-    pub(crate) fn read<H: Http>(&self, client: &Client<H>) -> Result<Option<Stored>, Error> {
+    pub(crate) fn read<H: Http + Clock + Log>(
+        &self,
+        client: &Client<H>,
+    ) -> Result<Option<Stored>, Error> {
         let query = json!({
             "rank_by": ["id", "asc"],
             "filters": ["id", "Eq", self.id],
@@ -189,7 +192,7 @@ impl ControlDocument {
 
     /// Replaces `before` by `next`, or creates the document. The incarnations are written only if they
     /// have changed. Returns false when another document is stored.
-    pub(crate) fn replace<H: Http>(
+    pub(crate) fn replace<H: Http + Clock + Log>(
         &self,
         client: &Client<H>,
         before: Option<&Stored>,
@@ -243,7 +246,7 @@ impl ControlDocument {
     }
 
     /// Replaces [`Self::loading`], if the document has the text `expected`.
-    pub(crate) fn set_loading<H: Http>(
+    pub(crate) fn set_loading<H: Http + Clock + Log>(
         &self,
         client: &Client<H>,
         expected: &str,
@@ -267,7 +270,11 @@ impl ControlDocument {
     }
 
     /// Deletes the document, if it has the text `expected`.
-    pub(crate) fn remove<H: Http>(&self, client: &Client<H>, expected: &str) -> Result<(), Error> {
+    pub(crate) fn remove<H: Http + Clock + Log>(
+        &self,
+        client: &Client<H>,
+        expected: &str,
+    ) -> Result<(), Error> {
         let request = json!({
             "deletes": [self.id],
             "delete_condition": ["digest", "Eq", digest(expected)],

@@ -2,8 +2,12 @@
 
 mod response;
 
-use mz_sink_guest::convergent::{Window, retry};
-use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request};
+use std::cell::Cell;
+use std::collections::VecDeque;
+
+use mz_sink_guest::convergent::retry;
+use mz_sink_guest::throttle::{Round, Throttle, is_throttling};
+use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -67,7 +71,10 @@ pub(crate) struct Client<H> {
     base_url: String,
     authorization: String,
     pub(crate) timeout_ms: u32,
-    in_flight: usize,
+    pub(crate) throttle: Throttle,
+    /// Whether requests wait out a 429. A batch of several requests sets this, because repeating the batch
+    /// would use the same quota again.
+    pub(crate) waits_for_quota: Cell<bool>,
 }
 
 /// A write in flight.
@@ -90,14 +97,15 @@ impl<E: Exchange> Querying<E> {
     }
 }
 
-impl<H: Http> Client<H> {
+impl<H: Http + Clock + Log> Client<H> {
     pub(crate) fn new(host: H, config: &Config) -> Result<Self, Error> {
         Ok(Client {
             host,
             base_url: config.base_url()?,
             authorization: format!("Bearer {{{{secret:{}}}}}", config.api_key_secret),
             timeout_ms: config.timeout_ms,
-            in_flight: config.requests_in_flight as usize,
+            throttle: Throttle::new(config.requests_in_flight as usize),
+            waits_for_quota: Cell::new(false),
         })
     }
 
@@ -105,21 +113,73 @@ impl<H: Http> Client<H> {
         &self.host
     }
 
-    /// Makes a request for each item, with several in flight. Stops at the first error of `finish`.
+    /// Waits for any pause, and returns the round of a request that starts now.
+    pub(crate) fn admit(&self) -> Round {
+        self.throttle.admit(&self.host)
+    }
+
+    /// Pauses after a temporary failure. Returns false if the host should get the failure instead.
+    pub(crate) fn back_off(&self, round: Round, failure: &Failure) -> bool {
+        let retries = self.throttle.failed(&self.host, round, failure);
+        if retries {
+            self.admit();
+        }
+        retries
+    }
+
+    /// Makes a request for each item, with several in flight. Stops at the first error of `finish`, but
+    /// repeats an item that is throttled while others succeed. With `outlasts_outages`, it repeats an item
+    /// after any temporary failure.
     pub(crate) fn pipeline<T, P>(
         &self,
         items: &[T],
+        outlasts_outages: bool,
         start: impl Fn(&T) -> P,
         mut finish: impl FnMut(&T, P) -> Result<(), Trouble>,
     ) -> Result<(), Trouble> {
-        let mut window = Window::new(self.in_flight);
-        for item in items {
-            if let Some((item, started)) = window.excess() {
-                finish(item, started)?;
+        let (mut waiting, mut in_flight) = (VecDeque::from_iter(items), VecDeque::new());
+        let mut has_succeeded = false;
+        loop {
+            while in_flight.len() < self.throttle.limit()
+                && let Some(item) = waiting.pop_front()
+            {
+                in_flight.push_back((item, self.admit(), start(item)));
             }
-            window.push((item, start(item)));
+            let Some((item, round, started)) = in_flight.pop_front() else {
+                return Ok(());
+            };
+            let Err(trouble) = finish(item, started) else {
+                has_succeeded = true;
+                self.throttle.succeeded();
+                continue;
+            };
+            let retries = trouble.passing().is_some_and(|failure| {
+                (outlasts_outages || (has_succeeded && is_throttling(failure)))
+                    && self.back_off(round, failure)
+            });
+            if !retries {
+                return Err(trouble);
+            }
+            waiting.push_front(item);
         }
-        std::iter::from_fn(|| window.pop()).try_for_each(|(item, started)| finish(item, started))
+    }
+
+    /// Sends a small request and waits for its response.
+    fn send(&self, request: Request) -> Result<Response, HttpError> {
+        loop {
+            let round = self.admit();
+            let response = self.host.send(request.clone())?;
+            if response.status != 429 || !self.waits_for_quota.get() {
+                if response.status == 200 {
+                    self.throttle.succeeded();
+                }
+                return Ok(response);
+            }
+            let failure = Failure::new("rate-limited", "turbopuffer returned 429");
+            if !self.back_off(round, &failure.retry_after_ms(response.retry_after_ms())) {
+                return Ok(response);
+            }
+        }
     }
 
     /// Starts a write of rows to a namespace.
@@ -150,7 +210,8 @@ impl<H: Http> Client<H> {
 
     /// Writes something other than rows and waits for the answer.
     pub(crate) fn write(&self, namespace: &str, body: Vec<u8>) -> Result<Written, Trouble> {
-        self.start_write(namespace, body, Operation::Write)?.wait()
+        let response = self.send(self.post(&format!("/v2/namespaces/{namespace}"), body));
+        written(namespace, response, Operation::Write)
     }
 
     /// Writes a document with made-up values. Unlike for rows, errors include the server's message.
@@ -160,7 +221,7 @@ impl<H: Http> Client<H> {
 
     /// Declares the schema of a namespace that must exist.
     pub(crate) fn declare(&self, namespace: &str, table: &Table) -> Result<Written, Trouble> {
-        self.start_declare(namespace, table)?.wait()
+        self.write(namespace, declaration(table))
     }
 
     pub(crate) fn start_declare(
@@ -168,10 +229,7 @@ impl<H: Http> Client<H> {
         namespace: &str,
         table: &Table,
     ) -> Result<Writing<H::Exchange>, Trouble> {
-        let mut body = br#"{"create_namespace":false,"#.to_vec();
-        table.push_schema(&mut body);
-        body.push(b'}');
-        self.start_write(namespace, body, Operation::Write)
+        self.start_write(namespace, declaration(table), Operation::Write)
     }
 
     /// Starts to create a namespace, with the settings that only its first write can have.
@@ -201,7 +259,7 @@ impl<H: Http> Client<H> {
             method: "PATCH".into(),
             ..self.post(&format!("/v1/namespaces/{namespace}/metadata"), body)
         };
-        answered::<IgnoredAny>(namespace, self.host.send(request), Operation::Write).map(drop)
+        answered::<IgnoredAny>(namespace, self.send(request), Operation::Write).map(drop)
     }
 
     /// Queries a namespace. The query must have no keys or values of rows.
@@ -210,7 +268,7 @@ impl<H: Http> Client<H> {
         namespace: &str,
         body: Vec<u8>,
     ) -> Result<T, Trouble> {
-        let response = self.start_query(namespace, body).and_then(Exchange::wait);
+        let response = self.send(self.query_request(namespace, body));
         answered(namespace, response, Operation::Read)
     }
 
@@ -229,14 +287,13 @@ impl<H: Http> Client<H> {
         body: Vec<u8>,
     ) -> Querying<H::Exchange> {
         Querying {
-            exchange: self.start_query(namespace, body),
+            exchange: self.host.start(self.query_request(namespace, body)),
             namespace: namespace.to_owned(),
         }
     }
 
-    fn start_query(&self, namespace: &str, body: Vec<u8>) -> Result<H::Exchange, HttpError> {
-        let path = format!("/v2/namespaces/{namespace}/query");
-        self.host.start(self.post(&path, body))
+    fn query_request(&self, namespace: &str, body: Vec<u8>) -> Request {
+        self.post(&format!("/v2/namespaces/{namespace}/query"), body)
     }
 
     /// Whether a namespace exists.
@@ -255,7 +312,7 @@ impl<H: Http> Client<H> {
             method: "GET".into(),
             ..self.post(&format!("/v2/namespaces/{namespace}/metadata"), Vec::new())
         };
-        answered(namespace, self.host.send(request), Operation::Read)
+        answered(namespace, self.send(request), Operation::Read)
     }
 
     /// Deletes namespaces. Returns false if none of them existed.
@@ -267,7 +324,7 @@ impl<H: Http> Client<H> {
             })
         };
         let mut existed = false;
-        self.pipeline(namespaces, start, |namespace, exchange| {
+        self.pipeline(namespaces, false, start, |namespace, exchange| {
             match answered::<IgnoredAny>(
                 namespace,
                 exchange.and_then(Exchange::wait),
@@ -316,9 +373,7 @@ impl<H: Http> Client<H> {
             timeout_ms: Some(self.timeout_ms),
         }
     }
-}
 
-impl<H: Clock + Log> Client<H> {
     /// Repeats an idempotent request, with backoff, while it fails temporarily.
     pub(crate) fn retrying<T>(
         &self,
@@ -344,19 +399,38 @@ impl<E: Exchange> Writing<E> {
 
     /// Waits for the response.
     pub(crate) fn wait(self) -> Result<Written, Trouble> {
-        let written: Written = answered(&self.namespace, self.exchange.wait(), self.operation)?;
-        if written.status == "OK" {
-            Ok(written)
-        } else {
-            Err(Trouble::MaybeProcessed(Failure::new(
-                "unexpected-answer",
-                format!(
-                    "turbopuffer returned a status other than OK for a write to `{}`",
-                    self.namespace
-                ),
-            )))
-        }
+        written(&self.namespace, self.exchange.wait(), self.operation)
     }
+
+    /// Whether the response is known to have arrived.
+    pub(crate) fn has_response(&self) -> bool {
+        self.exchange.poll_response(0) == Some(true)
+    }
+}
+
+fn written(
+    namespace: &str,
+    response: Result<Response, HttpError>,
+    operation: Operation,
+) -> Result<Written, Trouble> {
+    let written: Written = answered(namespace, response, operation)?;
+    if written.status == "OK" {
+        return Ok(written);
+    }
+    let message =
+        format!("turbopuffer returned a status other than OK for a write to `{namespace}`");
+    Err(Trouble::MaybeProcessed(Failure::new(
+        "unexpected-answer",
+        message,
+    )))
+}
+
+/// The body of a write that only declares the schema of an existing namespace.
+pub(crate) fn declaration(table: &Table) -> Vec<u8> {
+    let mut body = br#"{"create_namespace":false,"#.to_vec();
+    table.push_schema(&mut body);
+    body.push(b'}');
+    body
 }
 
 #[derive(Deserialize)]

@@ -5,6 +5,7 @@
 //! matter.
 
 mod embedding;
+mod flight;
 mod lane;
 mod pipeline;
 mod probe;
@@ -51,7 +52,7 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
 ) -> Result<Sent, Unsent> {
     let mut writes = Writes::new(sink, places, batch.info().generation);
     let mut chunks = Vec::new();
-    while let Some(chunk) = batch.next(writes.limits.pull_bytes)? {
+    while let Some(chunk) = writes.pull(batch)? {
         let table = sink.tables.get(chunk.view()).ok_or_else(|| {
             Error::permanent("malformed-chunk", "a chunk belongs to an unknown view")
         })?;
@@ -87,6 +88,9 @@ fn send_chunks<'a, H: Http + Clock + Log, B: Batch>(
     };
     let (table, sources) = (&sink.tables[view], &sink.vector_sources[view]);
     let chunk = Rc::new(routing::join(chunks).ok_or_else(|| mismatch(table))?);
+    if table.tenant_column.is_some() || !table.transforms.is_empty() {
+        sink.client.waits_for_quota.set(true);
+    }
     let (mut rows, vectors) = screen::screened(table, &chunk, batch)?;
     let incarnation = writes.places[view].as_ref().ok_or(Unsent::Missing(view))?;
     let (vectors, is_new) = (Rc::new(vectors), incarnation.is_new);

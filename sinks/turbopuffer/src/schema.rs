@@ -317,7 +317,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             ))
         })?;
         entry["embed"] = json!({
-            "model": transform.settings.model,
+            "model": transform.settings.model_name(),
             "attribute": transform.settings.attribute,
             "dims": transform.settings.dimensions,
         });

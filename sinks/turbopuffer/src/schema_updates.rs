@@ -15,7 +15,7 @@ use mz_sink_guest::{Clock, Error, Http, Level, Log, StoredView};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::client::{Trouble, Writing};
+use crate::client::{Client, Trouble, Writing, declaration};
 use crate::schema::Table;
 use crate::sink::Turbopuffer;
 use crate::tenants::registry::PAGE;
@@ -27,6 +27,9 @@ const ROUNDS_PER_PAGE: usize = 32;
 /// Writes wait during maintenance, so it starts no further page after this time.
 const BUDGET_NS: u64 = 60_000_000_000;
 
+const REJECTED: &str = "a namespace rejected the configured schema: run \
+                        `mz-wasm-sink resnapshot` to load it with that schema";
+
 /// What an instance knows of the schemas of its namespaces.
 #[derive(Default)]
 pub(crate) struct SchemaState {
@@ -34,6 +37,8 @@ pub(crate) struct SchemaState {
     progress: RefCell<BTreeMap<String, Option<String>>>,
     /// Single namespaces that have the schema.
     current: RefCell<BTreeSet<String>>,
+    /// The namespaces that reject a new `filterable`, each with the schema that its writes have instead.
+    fallbacks: RefCell<BTreeMap<String, String>>,
 }
 
 /// How far a schema has been applied to the tenants of an incarnation. It is stored as JSON.
@@ -70,6 +75,56 @@ impl Progress {
 }
 
 impl SchemaState {
+    /// Lets a namespace that has rejected the schema keep its attributes unfilterable, so that its rows and
+    /// those of other tenants are still written. Returns false if that is not what it rejects.
+    pub(crate) fn fall_back<H: Http + Clock + Log>(
+        &self,
+        client: &Client<H>,
+        table: &Table,
+        namespace: &str,
+    ) -> Result<bool, Error> {
+        let metadata = match client.retrying(|| client.metadata(namespace)) {
+            Err(trouble) if trouble.transient().is_some() => return Err(trouble.of_idempotent()),
+            metadata => metadata.unwrap_or_default(),
+        };
+        let configured: Map<String, Value> = serde_json::from_str(&table.schema)?;
+        let mut schema = configured.clone();
+        for (name, entry) in &mut schema {
+            if entry["filterable"] == true && metadata["schema"][name]["filterable"] == false {
+                entry["filterable"] = false.into();
+            }
+        }
+        if schema == configured {
+            return Ok(false);
+        }
+        let schema = Value::from(schema).to_string();
+        let body = replace_schema(table, declaration(table), &schema);
+        match client.retrying(|| client.write(namespace, body.clone())) {
+            Ok(_) => {}
+            Err(trouble) if trouble.transient().is_some() => return Err(trouble.of_idempotent()),
+            Err(_) => return Ok(false),
+        }
+        if self
+            .fallbacks
+            .borrow_mut()
+            .insert(namespace.into(), schema)
+            .is_none()
+        {
+            client
+                .host()
+                .log(Level::Warn, REJECTED, &[("namespace", namespace)]);
+        }
+        Ok(true)
+    }
+
+    /// The body of a write, with the schema that its namespace accepts.
+    pub(crate) fn adapt(&self, table: &Table, namespace: &str, body: Vec<u8>) -> Vec<u8> {
+        match self.fallbacks.borrow().get(namespace) {
+            Some(schema) => replace_schema(table, body, schema),
+            None => body,
+        }
+    }
+
     /// Returns the record for a new incarnation, all of whose namespaces will have the schema.
     pub(crate) fn of_new(&self, table: &Table, incarnation: &str) -> Result<String, Error> {
         let record = serde_json::to_string(&Progress::complete(table))?;
@@ -115,6 +170,13 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 while self.update_page(table, &name)? && host.monotonic_ns() < deadline_ns {}
             } else if self.lacks_schema(table, &name) {
                 let declared = self.client.declare(&name, table);
+                if matches!(
+                    declared,
+                    Err(Trouble::BadRequest(_) | Trouble::SchemaConflict(_))
+                ) && self.schemas.fall_back(&self.client, table, &name)?
+                {
+                    continue;
+                }
                 declared.map_err(Trouble::of_idempotent)?;
                 let fields = [("namespace", name.as_str())];
                 host.log(Level::Info, "updated the schema of a namespace", &fields);
@@ -137,7 +199,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         Ok(if is_pending {
             Some(format!(
                 "the configured schema has not reached every namespace of `{view}`, so filters on new or \
-                 newly filterable attributes may fail; `mz-wasm-sink run` applies it"
+                 newly filterable attributes may fail; `mz-wasm-sink run` applies it, or logs \
+                 which namespace rejects it"
             ))
         } else {
             (rejected > 0).then(|| {
@@ -200,23 +263,30 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let tenants = Vec::from_iter(page.iter().map(|it| it.tenant()));
         let name = |tenant: &str| template::namespace(incarnation, tenant);
         let start = |tenant: &&str| client.start_declare(&name(tenant), table);
-        let declared = client.pipeline(&tenants, start, |tenant, writing| {
-            match writing.and_then(Writing::wait) {
-                Ok(_) | Err(Trouble::NoNamespace(_)) => {}
+        // By tenant, whether it has rejected the schema. A throttled one is answered after later ones.
+        let mut outcomes = BTreeMap::new();
+        let declared = client.pipeline(&tenants, false, start, |tenant, writing| {
+            let is_rejected = match writing.and_then(Writing::wait) {
+                Ok(_) | Err(Trouble::NoNamespace(_)) => false,
                 Err(Trouble::BadRequest(failure) | Trouble::SchemaConflict(failure)) => {
-                    progress.rejected += 1;
-                    let message = "a namespace rejected the configured schema: run \
-                                   `mz-wasm-sink resnapshot` to load it with that schema";
                     // The server's message may quote a stored value.
                     let fields = [("namespace", &*name(tenant)), ("code", &*failure.code)];
-                    host.log(Level::Warn, message, &fields);
+                    host.log(Level::Warn, REJECTED, &fields);
+                    true
                 }
                 Err(trouble) => return Err(trouble),
-            }
-            progress.visited += 1;
-            progress.after = Some((*tenant).to_owned());
+            };
+            outcomes.insert(*tenant, is_rejected);
             Ok(())
         });
+        for (tenant, is_rejected) in tenants
+            .iter()
+            .map_while(|tenant| outcomes.get_key_value(tenant))
+        {
+            progress.visited += 1;
+            progress.rejected += u64::from(*is_rejected);
+            progress.after = Some((*tenant).to_owned());
+        }
         if declared.is_ok() && page.len() < limit {
             progress.after = None;
         }
@@ -273,4 +343,16 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         }
         Ok(is_replaced)
     }
+}
+
+/// Replaces the table's schema, which follows the rows in the body of every write.
+fn replace_schema(table: &Table, mut body: Vec<u8>, schema: &str) -> Vec<u8> {
+    let configured = table.schema.as_bytes();
+    if let Some(at) = body
+        .windows(configured.len())
+        .rposition(|bytes| bytes == configured)
+    {
+        body.splice(at..at + configured.len(), schema.bytes());
+    }
+    body
 }

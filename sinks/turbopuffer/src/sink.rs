@@ -163,7 +163,10 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
             }
         }
         self.is_long_snapshot = false;
-        convergent::write(self, batch, expected, next)?;
+        self.client.throttle.reset();
+        let written = convergent::write(self, batch, expected, next);
+        self.client.waits_for_quota.set(false);
+        written?;
         if info.upper > info.lower {
             self.continue_schema_updates();
         }

@@ -11,9 +11,10 @@ use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
 
 use super::retry_queue::RetryQueue;
-use super::rounds::Rounds;
 use super::transport::total_bytes;
 use super::{Deliverable, EventReader, Outcome, Progress, RetryMode, RowId, Transport, Verdict};
+use crate::backoff::Policy;
+use crate::throttle::{Round, Throttle, is_throttling};
 use crate::{Batch, Clock, Error, Exchange, Failure, Http, HttpError, Level, Log, Result};
 
 /// Events to send again after a pause of all keys, and why.
@@ -24,7 +25,7 @@ struct Flight<H: Http, E> {
     events: Vec<E>,
     exchange: H::Exchange,
     /// The round of the backoff in which it started.
-    round: u64,
+    round: Round,
 }
 
 /// One attempt at a batch. Call [`Self::send`] for each request in order, and then [`Self::finish`].
@@ -41,7 +42,7 @@ pub struct Delivery<'a, H: Http, T: Transport> {
     /// The ordering keys of the events in flight.
     busy: HashSet<Rc<str>>,
     bytes_in_flight: usize,
-    rounds: Rounds,
+    throttle: Throttle,
     /// Used only with [`RetryMode::PerKey`].
     queue: RetryQueue<T::Event>,
     /// The time until which the sink has slept. The host's clock may be coarser.
@@ -61,6 +62,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         progress.begin(reader);
         Self {
             host,
+            throttle: Throttle::resumable(transport.max_in_flight()),
             transport,
             batch,
             can_grow: info.snapshot_of.is_empty()
@@ -70,7 +72,6 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             flights: VecDeque::new(),
             busy: HashSet::new(),
             bytes_in_flight: 0,
-            rounds: Rounds::default(),
             queue: RetryQueue::new(),
             slept_until_ms: 0,
         }
@@ -128,7 +129,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     }
 
     pub(crate) fn has_free_slot(&self) -> bool {
-        self.flights.len() < self.transport.max_in_flight()
+        self.flights.len() < self.throttle.limit()
     }
 
     fn launch(&mut self, events: Vec<T::Event>) -> Result {
@@ -225,10 +226,16 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             self.busy.remove(event.ordering_key());
         }
         match self.complete(oldest)? {
-            Some(events) if self.transport.retry_mode() == RetryMode::Concurrent => {
+            // Repeating throttled requests one at a time would leave the quota unused.
+            Some((events, failure))
+                if self.transport.retry_mode() == RetryMode::Concurrent
+                    || (is_throttling(&failure)
+                        && self.throttle.has_succeeded()
+                        && self.throttle.limit() > 1) =>
+            {
                 self.launch(events)
             }
-            Some(events) => self.settle(events),
+            Some((events, _)) => self.settle(events),
             None => Ok(()),
         }
     }
@@ -236,7 +243,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     /// Sends the events until all are settled.
     fn settle(&mut self, mut events: Vec<T::Event>) -> Result {
         while let Some(flight) = self.start(events)?
-            && let Some(unsettled) = self.complete(flight)?
+            && let Some((unsettled, _)) = self.complete(flight)?
         {
             events = unsettled;
         }
@@ -244,26 +251,25 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     }
 
     /// Waits for the response and for any pause that it calls for. Returns the events to send again.
-    fn complete(&mut self, flight: Flight<H, T::Event>) -> Result<Option<Vec<T::Event>>> {
+    fn complete(&mut self, flight: Flight<H, T::Event>) -> Result<Unsettled<T::Event>> {
         let round = flight.round;
         let Some((events, failure)) = self.receive(flight)? else {
             return Ok(None);
         };
-        if round == self.rounds.round() {
-            self.back_off(failure)?;
-        }
-        Ok(Some(events))
+        self.back_off(round, failure.clone())?;
+        Ok(Some((events, failure)))
     }
 
     /// `None` if the events were rejected instead.
     fn start(&mut self, events: Vec<T::Event>) -> Result<Option<Flight<H, T::Event>>> {
+        let round = self.throttle.admit(self.host);
         let request = self.transport.request(&events);
         match request.map(|request| self.host.start(request)) {
             Ok(Ok(exchange)) => {
                 return Ok(Some(Flight {
                     events,
                     exchange,
-                    round: self.rounds.round(),
+                    round,
                 }));
             }
             Ok(Err(error)) => self.reject_or_fail(&events, error)?,
@@ -316,16 +322,19 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         events: Vec<T::Event>,
         outcomes: Vec<Outcome>,
     ) -> Result<Unsettled<T::Event>> {
+        if outcomes
+            .iter()
+            .any(|outcome| matches!(outcome, Outcome::Accepted))
+        {
+            self.throttle.succeeded();
+        }
         let missing = || Outcome::Retry(Failure::new("maybe-sent", "the response omits an event"));
         let outcomes = outcomes.into_iter().chain(std::iter::repeat_with(missing));
         let (mut retry, mut stop) = (None, None);
         for (event, outcome) in events.into_iter().zip(outcomes) {
             let (id, position) = (event.id(), event.position());
             match outcome {
-                Outcome::Accepted => {
-                    self.acknowledge(id, position);
-                    self.rounds.reset();
-                }
+                Outcome::Accepted => self.acknowledge(id, position),
                 Outcome::Reject(why, detail) if detail.is_empty() => {
                     self.reject(id, position, &why)?
                 }
@@ -359,13 +368,13 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     fn retry(&mut self, events: Vec<T::Event>, failure: Failure) -> Result<Unsettled<T::Event>> {
         let requested = failure.retry_after_ms.unwrap_or(0);
         let max_retries = self.max_retries();
-        let Some(max_retries) = max_retries.filter(|_| Rounds::can_wait(&failure)) else {
+        let Some(max_retries) = max_retries.filter(|_| Policy::SHORT.can_wait(&failure)) else {
             return Ok(Some((events, failure)));
         };
         let counts = events.iter().map(|it| self.progress.count_failure(it.id()));
         let failures = counts.min().unwrap_or(1);
         if failures <= max_retries {
-            let pause = Rounds::pause_ms(failures - 1, &failure);
+            let pause = Policy::SHORT.delay_ms(failures - 1, &failure);
             self.log_retry(&failure, pause);
             self.requeue(events, pause);
         } else if events.len() > 1 {
@@ -391,16 +400,15 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         self.host.log(Level::Info, &message, &[]);
     }
 
-    fn back_off(&mut self, failure: Failure) -> Result {
-        let Some(pause) = self.rounds.next_pause_ms(&failure) else {
+    fn back_off(&mut self, round: Round, failure: Failure) -> Result {
+        if !self.throttle.failed(self.host, round, &failure) {
             // Whatever else was accepted need not be sent again.
             for flight in std::mem::take(&mut self.flights) {
                 self.receive(flight)?;
             }
             return Err(Error::Retryable(failure));
-        };
-        self.log_retry(&failure, pause);
-        self.host.sleep_ms(pause);
+        }
+        self.throttle.admit(self.host);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Shares one backoff between the concurrent requests of a write.
+//! The released predecessor of [`Throttle`](crate::throttle::Throttle).
 
 use crate::Failure;
 use crate::backoff::{Backoff, Policy};

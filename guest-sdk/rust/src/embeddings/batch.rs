@@ -6,7 +6,7 @@ use crate::{Batch, Chunk, Error, Info, PullError};
 /// The most numbers in the vectors of one chunk, which bounds its size in memory.
 const MAX_NUMBERS: usize = 768 << 10;
 
-/// The most rows of a chunk, which bounds what an interruption makes the service compute twice.
+/// The most rows of a chunk, which are looked up together.
 const MAX_ROWS: usize = 1024;
 
 const MIN_PULL_BYTES: u64 = 16 << 10;
@@ -35,7 +35,6 @@ impl<'a, B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Extended<'a,
             Some(MAX_NUMBERS.checked_div(numbers.sum())?.clamp(1, MAX_ROWS))
         };
         let piece_rows: Vec<_> = embedders.map(rows).collect();
-        // Only a pull counts as progress of the call, so one must not take long to embed.
         let info = batch.info();
         let row_bytes = info.bytes.checked_div(info.rows).unwrap_or(0);
         let least = piece_rows.iter().flatten().min();
@@ -99,6 +98,10 @@ impl<B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Batch for Extend
         Err(PullError::Limit(
             "embeddings need the rows as columns".into(),
         ))
+    }
+
+    fn acknowledge(&mut self, first_row: u64, rows: u64) {
+        self.batch.acknowledge(first_row, rows);
     }
 
     fn rewind(&mut self) {

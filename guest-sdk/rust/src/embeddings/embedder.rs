@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use super::batch_limit::BatchLimit;
 use super::{Transform, invalid};
 use crate::convergent::digest;
 use crate::json::{PlainText, push_plain};
@@ -16,6 +17,9 @@ pub struct Embedder {
     pub(super) size_parameter: Cell<Option<&'static str>>,
     /// Whether the service has returned vectors of the configured size.
     pub(super) is_size_confirmed: Cell<bool>,
+    /// Whether requests with a size parameter also ask for base64. Some gateways reject that.
+    pub(super) wants_base64: Cell<bool>,
+    pub(super) batch_limit: BatchLimit,
     sources: Vec<(usize, Option<PlainText>)>,
 }
 
@@ -26,6 +30,8 @@ impl Embedder {
             settings: transform.clone(),
             size_parameter: Cell::new(is_resizable.then_some("dimensions")),
             is_size_confirmed: Cell::new(false),
+            wants_base64: Cell::new(is_resizable),
+            batch_limit: BatchLimit::new(transform.batch_texts),
             sources,
         }
     }

@@ -5,9 +5,12 @@
 //! its text by which a stored vector is recognised and reused.
 
 mod batch;
+mod batch_limit;
 mod embedder;
 mod numbers;
 mod outcome;
+mod pipeline;
+mod queue;
 mod service;
 mod settings;
 mod sink;
@@ -16,6 +19,8 @@ mod vectors;
 pub use batch::Extended;
 pub use embedder::{Embedder, lost_source, with_columns};
 pub use outcome::{Embedded, Refusal};
+pub use pipeline::{VectorStore, embed_batch};
+pub use queue::{EmbeddingQueue, Event};
 pub use service::{PendingEmbeddings, Service, check_service};
 pub use settings::{Element, Transform, check_secret_name};
 pub use sink::{StoresEmbeddings, WithEmbeddings, WithTransforms};

@@ -47,7 +47,12 @@ pub struct Service<'a, H> {
 struct InFlight<'t, E> {
     texts: &'t [String],
     size_parameter: Option<&'static str>,
-    exchange: Result<E, HttpError>,
+    reply: Reply<E>,
+}
+
+enum Reply<E> {
+    Pending(Result<E, HttpError>),
+    Received(Result<Response, HttpError>),
 }
 
 /// A request that [`Service::begin`] has started.
@@ -133,10 +138,35 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         let request = InFlight {
             texts: &pending.texts,
             size_parameter: pending.size_parameter,
-            exchange: pending.exchange,
+            reply: Reply::Pending(pending.exchange),
         };
         let mut embedded = Vec::new();
         self.settle(request, &mut embedded).map(|()| embedded)
+    }
+
+    /// Continues a request whose response the caller has read, and appends the result for each text.
+    /// `is_healthy` says that the service has just returned a vector.
+    pub(super) fn resume(
+        &self,
+        texts: &[String],
+        size_parameter: Option<&'static str>,
+        response: Result<Response, HttpError>,
+        is_healthy: bool,
+        embedded: &mut Vec<Embedded>,
+    ) -> Result<(), Error> {
+        // `settle` takes a preceding vector as proof that the service works.
+        let mut results = Vec::from_iter(is_healthy.then_some(Embedded::Vector(Vec::new())));
+        let reply = Reply::Received(response);
+        let outcome = self.settle(
+            InFlight {
+                texts,
+                size_parameter,
+                reply,
+            },
+            &mut results,
+        );
+        embedded.extend(results.into_iter().skip(is_healthy.into()));
+        outcome
     }
 
     fn start<'t>(
@@ -147,7 +177,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         InFlight {
             texts,
             size_parameter,
-            exchange: self.host.start(self.request(texts, size_parameter)),
+            reply: Reply::Pending(self.host.start(self.request(texts, size_parameter))),
         }
     }
 
@@ -179,13 +209,16 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 }
                 embedded.push(Embedded::Refused(Refusal::of(&response)));
             }
-            // The parameter may be at fault, and must not turn every row into a dead letter.
+            // The parameters may be at fault, and must not turn every row into a dead letter.
             _ if texts.len() == 1 => {
                 let was_sent = self.embedder.size_parameter.take();
-                self.settle(self.start(texts, None), embedded)?;
-                if let Some(Embedded::Refused(_)) = embedded.last() {
+                let had_base64 = self.embedder.wants_base64.take();
+                let outcome = self.settle(self.start(texts, None), embedded);
+                if outcome.is_err() || matches!(embedded.last(), Some(Embedded::Refused(_))) {
                     self.embedder.size_parameter.set(was_sent);
+                    self.embedder.wants_base64.set(had_base64);
                 }
+                outcome?;
             }
             _ => {
                 let (first, second) = texts.split_at(texts.len() / 2);
@@ -302,7 +335,11 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         let mut backoff = Backoff::default();
         let is_forbidden = |response: &Response| response.status == 403;
         loop {
-            let (error, response) = match request.exchange.and_then(Exchange::wait) {
+            let received = match request.reply {
+                Reply::Pending(exchange) => exchange.and_then(Exchange::wait),
+                Reply::Received(received) => received,
+            };
+            let (error, response) = match received {
                 Ok(response) if matches!(response.status, 200 | 400 | 413 | 422) => {
                     return Ok(response);
                 }
@@ -333,7 +370,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         }
     }
 
-    fn vectors(&self, texts: usize, body: &[u8]) -> Result<Vec<Embedded>, Error> {
+    pub(super) fn vectors(&self, texts: usize, body: &[u8]) -> Result<Vec<Embedded>, Error> {
         let malformed = |what: &str| {
             Error::retryable(
                 "unexpected-embeddings",
@@ -372,7 +409,11 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         all.ok_or_else(|| malformed("fewer embeddings than texts"))
     }
 
-    fn request(&self, texts: &[String], size_parameter: Option<&'static str>) -> Request {
+    pub(super) fn request(
+        &self,
+        texts: &[String],
+        size_parameter: Option<&'static str>,
+    ) -> Request {
         let mut headers = vec![("content-type".to_owned(), "application/json".to_owned())];
         if let Some(name) = &self.embedder.settings.api_key_secret {
             headers.push((
@@ -381,12 +422,11 @@ impl<H: Http + Clock + Log> Service<'_, H> {
             ));
         }
         // Floats are the default `encoding_format`, and Voyage refuses a request that names them.
-        let mut body = json!({ "model": self.embedder.settings.model, "input": texts });
+        let mut body = json!({ "model": self.embedder.settings.model_name(), "input": texts });
         if let Some(name) = size_parameter {
             body[name] = json!(self.embedder.settings.dimensions);
-            // It is a third as long and far cheaper to parse. A service that rejects it gets neither
-            // parameter.
-            if self.embedder.settings.is_openai_model() {
+            // It is a third as long and far cheaper to parse.
+            if self.embedder.wants_base64.get() {
                 body["encoding_format"] = json!("base64");
             }
         }
@@ -400,7 +440,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
     }
 
     /// A request for embeddings changes nothing, so it can always be sent again when that may help.
-    fn unanswered(&self, error: &HttpError) -> Error {
+    pub(super) fn unanswered(&self, error: &HttpError) -> Error {
         let endpoint = &self.embedder.settings.endpoint;
         match error {
             // The host's text names the line to add to the configuration.
@@ -419,7 +459,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
     }
 
     /// The service's own text is left out if it may quote a row or a part of the key.
-    fn failed(&self, status: u16, response: &Response) -> Error {
+    pub(super) fn failed(&self, status: u16, response: &Response) -> Error {
         let endpoint = &self.embedder.settings.endpoint;
         let may_quote = self.embedder.is_check() && !matches!(status, 401 | 403);
         let quote = if may_quote && !response.body.is_empty() {

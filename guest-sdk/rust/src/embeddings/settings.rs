@@ -28,7 +28,8 @@ pub struct Transform {
     /// The service, such as `https://api.openai.com/v1/embeddings`. It must be granted. In the
     /// turbopuffer sink, `turbopuffer` selects its native embeddings.
     pub endpoint: String,
-    /// The model, such as `text-embedding-3-small`.
+    /// The model, such as `text-embedding-3-small`. A suffix such as `#revision=2` is not sent to the
+    /// service; changing it makes the next snapshot embed every row again.
     pub model: String,
     /// The number of dimensions: the model's own, or fewer if it supports that.
     #[schemars(range(min = 1, max = 10752))]
@@ -50,6 +51,13 @@ fn default_batch_texts() -> u32 {
 }
 
 impl Transform {
+    /// The name under which the service knows the model, without a revision.
+    #[doc(hidden)]
+    pub fn model_name(&self) -> &str {
+        let parts = self.model.split_once("#revision=");
+        parts.map_or(&self.model, |(name, _)| name)
+    }
+
     /// Whether the model is known to accept `dimensions` and `encoding_format`.
     pub(super) fn is_openai_model(&self) -> bool {
         self.model.starts_with("text-embedding-3-")

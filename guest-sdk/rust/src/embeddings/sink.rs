@@ -71,6 +71,7 @@ impl<C: JsonSchema> JsonSchema for WithTransforms<C> {
         transforms.insert("description".into(), about.into());
         let mut schema = C::json_schema(generator);
         let members = schema.ensure_object();
+        members.insert("mz:embeddings".into(), "transforms".into());
         if let Some(Value::Object(properties)) = members.get_mut("properties") {
             properties.insert("transforms".into(), transforms.into());
         }

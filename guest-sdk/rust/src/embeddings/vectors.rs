@@ -1,11 +1,12 @@
 //! The vectors that the rows of one chunk need.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 
 use super::{Embedded, Embedder, Refusal, Service};
 use crate::{Batch, Chunk, Clock, ColumnData, Error, Http, Log, Op, Values};
 
-const TIMEOUT_MS: u32 = 60_000;
+pub(super) const TIMEOUT_MS: u32 = 60_000;
 
 /// With the default `batch_texts`, the texts of the largest chunk take one round trip.
 const IN_FLIGHT: usize = 8;
@@ -13,7 +14,7 @@ const IN_FLIGHT: usize = 8;
 /// Collects vectors from the target and from the service. Each is in the text form of `real[]`.
 pub struct Vectors<'a> {
     embedders: &'a [Embedder],
-    chunk: &'a Chunk,
+    chunk: Cow<'a, Chunk>,
     /// For each embedder and row. `None` for a delete and for a row without text.
     hashes: Vec<Vec<Option<String>>>,
     found: BTreeMap<String, String>,
@@ -23,18 +24,40 @@ pub struct Vectors<'a> {
 impl<'a> Vectors<'a> {
     /// Starts without any vector.
     pub fn new(embedders: &'a [Embedder], chunk: &'a Chunk) -> Self {
+        Self::of(embedders, Cow::Borrowed(chunk))
+    }
+
+    pub(super) fn owning(embedders: &'a [Embedder], chunk: Chunk) -> Self {
+        Self::of(embedders, Cow::Owned(chunk))
+    }
+
+    fn of(embedders: &'a [Embedder], chunk: Cow<'a, Chunk>) -> Self {
         let hash = |embedder: &Embedder, row| {
-            let text = (chunk.op(row) == Op::Put).then(|| embedder.text(chunk, row))?;
+            let text = (chunk.op(row) == Op::Put).then(|| embedder.text(&chunk, row))?;
             (!text.is_empty()).then(|| embedder.hash(&text))
         };
         let of_rows = |embedder| (0..chunk.len()).map(|row| hash(embedder, row)).collect();
         Vectors {
             embedders,
-            chunk,
             hashes: embedders.iter().map(of_rows).collect(),
+            chunk,
             found: BTreeMap::new(),
             refused: HashSet::new(),
         }
+    }
+
+    /// The rows.
+    pub fn chunk(&self) -> &Chunk {
+        &self.chunk
+    }
+
+    /// The hash and the value of each vector that a row has.
+    pub fn of_row(&self, row: usize) -> impl Iterator<Item = (&str, &str)> {
+        let hashes = self
+            .hashes
+            .iter()
+            .filter_map(move |hashes| hashes[row].as_deref());
+        hashes.filter_map(|hash| Some((hash, self.get(hash)?)))
     }
 
     /// The embedder's index, the row and the hash of each vector that is still needed.
@@ -75,7 +98,7 @@ impl<'a> Vectors<'a> {
             for (_, row, hash) in self.missing().filter(|(of, ..)| *of == at) {
                 rows.entry(hash.to_owned()).or_default().push(row);
             }
-            let text = |rows: &Vec<usize>| embedder.text(self.chunk, rows[0]);
+            let text = |rows: &Vec<usize>| embedder.text(&self.chunk, rows[0]);
             let texts: Vec<_> = rows.values().map(text).collect();
             let service = Service {
                 host,
@@ -87,10 +110,9 @@ impl<'a> Vectors<'a> {
             let outcome = service.embed(&texts, &mut results);
             for ((hash, rows), result) in rows.into_iter().zip(results) {
                 match result {
-                    Embedded::Vector(numbers) => self.insert(hash, literal(&numbers)),
+                    Embedded::Vector(numbers) => self.insert(hash, literal(&numbers)?),
                     Embedded::Refused(refusal) => {
-                        self.reject(embedder, &refusal, &rows, batch)?;
-                        self.refused.insert(hash);
+                        self.reject(embedder, &refusal, hash, &rows, batch)?;
                     }
                 }
             }
@@ -99,13 +121,15 @@ impl<'a> Vectors<'a> {
         Ok(())
     }
 
-    fn reject(
-        &self,
+    pub(super) fn reject(
+        &mut self,
         embedder: &Embedder,
         refusal: &Refusal,
+        hash: String,
         rows: &[usize],
         batch: &mut impl Batch,
     ) -> Result<(), Error> {
+        self.refused.insert(hash);
         let mut positions = rows.iter().map(|row| self.chunk.position(*row));
         positions.try_for_each(|position| refusal.reject(embedder, position, batch))
     }
@@ -122,9 +146,15 @@ impl<'a> Vectors<'a> {
             let message = "embeddings were lost before their rows were written";
             return Err(Error::retryable("embeddings-lost", message));
         }
+        self.to_chunk(|_| true)
+    }
+
+    /// Like [`Self::into_chunk`], but only the selected rows get their vectors.
+    pub fn to_chunk(&self, is_selected: impl Fn(usize) -> bool) -> Result<Chunk, Error> {
         let mut parts = self.chunk.parts().clone();
         for hashes in &self.hashes {
-            let hashes = hashes.iter().map(Option::as_deref);
+            let hashes = hashes.iter().enumerate();
+            let hashes = hashes.map(|(row, hash)| hash.as_deref().filter(|_| is_selected(row)));
             let vectors = hashes.clone().map(|hash| self.get(hash?));
             parts.columns.push(texts(vectors));
             parts.columns.push(texts(hashes.clone()));
@@ -139,9 +169,10 @@ impl<'a> Vectors<'a> {
     }
 }
 
-fn literal(numbers: &[f32]) -> String {
-    let numbers: Vec<_> = numbers.iter().map(f32::to_string).collect();
-    format!("{{{}}}", numbers.join(","))
+/// Formats finite numbers as a `real[]`. The JSON encoder is several times as fast as `Display`.
+pub(super) fn literal(numbers: &[f32]) -> Result<String, Error> {
+    let json = serde_json::to_string(numbers)?;
+    Ok(["{", json.trim_matches(['[', ']']), "}"].concat())
 }
 
 fn texts<'t>(values: impl Iterator<Item = Option<&'t str>> + Clone) -> ColumnData {

@@ -9,4 +9,5 @@ mod guard;
 mod http;
 mod json_rows;
 mod mistyped;
+mod quotas;
 mod versioned;

@@ -43,6 +43,9 @@ pub(crate) struct Annotations {
     /// By setting, the digests of the numbers that may locate a leased sink's target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) numbers: Option<Digests>,
+    /// The [endpoints](super::endpoints) of the stored embeddings. Older releases record none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) endpoints: Digests,
     /// By setting, the digests of the templates that route rows. Older releases record none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) templates: Option<BTreeMap<String, String>>,
@@ -140,6 +143,7 @@ impl Annotations {
             replayed,
             paths: settings.paths_digest(),
             numbers: settings.numbers.clone(),
+            endpoints: settings.endpoints.next(&self.endpoints),
             settings: digests.filter(|(_, digests)| !digests.is_empty()).collect(),
             accepted,
             ..self.clone()
@@ -191,6 +195,7 @@ impl Annotations {
             self.component.clone_from(&other.component);
             self.paths.clone_from(&other.paths);
             self.settings.clone_from(&other.settings);
+            self.endpoints.clone_from(&other.endpoints);
         }
     }
 

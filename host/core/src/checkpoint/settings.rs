@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::Checkpoint;
 use super::component::Component;
+use super::endpoints::Endpoints;
 use crate::view_identity::ViewIdentity;
 
 /// Paths come from an untrusted component, and are evaluated for every commit.
@@ -33,6 +34,8 @@ pub struct StoredSettings {
     pub(crate) target: Option<String>,
     /// The component that interprets them.
     pub(crate) component: Option<Component>,
+    /// The services that compute its embeddings.
+    pub(crate) endpoints: Endpoints,
 }
 
 /// Leaves out the values.
@@ -62,6 +65,7 @@ impl StoredSettings {
             numbers: None,
             target: None,
             component: None,
+            endpoints: Endpoints::new(schema, settings),
         }
     }
 
@@ -116,6 +120,13 @@ impl StoredSettings {
             (Some(then), Some(now)) => changed("", &then, now),
             _ => Vec::new(),
         }
+    }
+
+    /// The attributes whose stored embeddings come from another endpoint than the configured one. Internal.
+    #[doc(hidden)]
+    pub fn changed_endpoints(&self, checkpoint: &str) -> Vec<String> {
+        self.endpoints
+            .changed(&Checkpoint::annotations_in(checkpoint).endpoints)
     }
 
     /// Records that `setting` is turned on, so that turning it on or off needs a snapshot. Internal.

@@ -9,8 +9,9 @@ use super::{Part, quotation, shell_word};
 pub(super) const PROGRAM: &str = "mz-wasm-sink ";
 
 /// Commands that delete data or override a safeguard. Only the host may advise them.
-const RESERVED: [&str; 7] = [
+const RESERVED: [&str; 8] = [
     "checkpoint accept-component",
+    "checkpoint accept-endpoint",
     "checkpoint import",
     "checkpoint reset",
     "dlq discard",

@@ -36,9 +36,10 @@ pub struct Audience {
 
 /// The commands that can be advised: the name, whether it reads the sink's configuration, and whether
 /// it can be sent to a server.
-pub(super) const COMMANDS: [(&str, bool, bool); 20] = [
+pub(super) const COMMANDS: [(&str, bool, bool); 21] = [
     ("check", true, false),
     ("checkpoint accept-component", true, false),
+    ("checkpoint accept-endpoint", true, false),
     ("checkpoint export", true, false),
     ("checkpoint import", false, false),
     ("checkpoint reset", true, false),

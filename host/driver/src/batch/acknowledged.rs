@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_core::release::{Segment, SegmentId};
 use mz_sink_core::session::Write;
-use mz_sink_core::types::Timestamp;
+use mz_sink_core::types::{Guarantee, Timestamp};
 
 #[derive(Default)]
 struct State {
@@ -17,15 +17,33 @@ struct State {
 
 /// Clones share the record.
 #[derive(Clone, Default)]
-pub(crate) struct Acknowledged(Arc<Mutex<State>>);
+pub(crate) struct Acknowledged {
+    state: Arc<Mutex<State>>,
+    /// Whether a failed write is rolled back, so that the rows that the sink has acknowledged are lost too.
+    is_transactional: bool,
+}
 
 fn identify(segments: &[Segment]) -> Vec<(SegmentId, Timestamp, usize)> {
     segments.iter().map(|it| (it.id, it.min, it.rows)).collect()
 }
 
 impl Acknowledged {
+    pub(crate) fn new(guarantee: Guarantee) -> Self {
+        Self {
+            state: Arc::default(),
+            is_transactional: guarantee == Guarantee::Transactional,
+        }
+    }
+
+    /// Records rows that the sink reports as delivered.
+    pub(super) fn delivered(&self, rows: Range<u64>) {
+        if !self.is_transactional {
+            self.insert(rows);
+        }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts a new record, unless this is another attempt at the same batch, which may have grown.

@@ -160,11 +160,15 @@ impl Requests {
         }
     }
 
-    /// The sink sleeps, perhaps before a retry.
-    pub(crate) fn back_off(&self) {
-        for failed in &mut self.audit().failures {
+    /// The sink sleeps, perhaps before a retry. Returns whether the last failed request was throttled.
+    pub(crate) fn back_off(&self) -> bool {
+        let failures = &mut self.audit().failures;
+        for failed in failures.iter_mut() {
             failed.has_backoff = true;
         }
+        failures
+            .last()
+            .is_some_and(|failed| matches!(failed.cause, Cause::Status(head) if head.status == 429))
     }
 
     /// Presumes that the sink has handled the responses so far.

@@ -421,7 +421,12 @@ impl changes::HostBatch for State {
             let [from, to] = [first_row, end].map(|row| lent.withheld.batch_position(row));
             lent.rows.acknowledge(from..to);
             if lent.acknowledged.insert(first_row..end) {
+                // Under a low quota, the rows of a single pull can take longer than a call may.
+                if !lent.rows.info().snapshot_of.is_empty() {
+                    self.clocks.renew();
+                }
                 self.clocks.progress();
+                self.host.account.usage.throttling.record_progress();
             }
         }
         Ok(())

@@ -34,8 +34,13 @@ impl clock::Host for State {
     }
 
     async fn sleep(&mut self, milliseconds: u32) -> wasmtime::Result<()> {
-        self.host.reporter.requests().back_off();
-        tokio::time::sleep(Duration::from_millis(milliseconds.into())).await;
+        let pause = Duration::from_millis(milliseconds.into());
+        if self.host.reporter.requests().back_off() {
+            let usage = &self.host.account.usage;
+            usage.has_waited(pause);
+            usage.throttling.record_pause(pause);
+        }
+        tokio::time::sleep(pause).await;
         Ok(())
     }
 }

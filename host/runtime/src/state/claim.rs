@@ -52,6 +52,14 @@ impl State {
         {
             facts.changed_numbers = self.spec.settings().schema.settings.changed_numbers(stored);
         }
+        if let Some(stored) = opening.stored {
+            facts.changed_endpoints = self
+                .spec
+                .settings()
+                .schema
+                .settings
+                .changed_endpoints(stored);
+        }
         let selected = Selection::new(&self.config, &home, facts);
         self.refuse(&selected, opening.intent)?;
 
@@ -134,6 +142,16 @@ impl State {
                 "{} changed since the last run. If that selects another table, the table lacks \
                  the existing rows until you run {}",
                 [text(names), command("resnapshot")],
+            ));
+        }
+        if !selected.facts.changed_endpoints.is_empty() {
+            let names = one_line(&selected.facts.changed_endpoints.join("`, `"));
+            warnings.push(Message::with(
+                "the embeddings endpoint of `{}` has changed, but the vectors of the former one are \
+                 still reused, also by snapshots. If both serve the same model, run {}. To embed every \
+                 row again, append `#revision=2` to `model` or raise that number, stop the sink, and \
+                 run {}",
+                [text(names), command("checkpoint accept-endpoint"), command("resnapshot")],
             ));
         }
         if decision.verdict == Verdict::New && decision.dead_letters.own.is_own() {

@@ -115,6 +115,8 @@ pub(super) struct Facts {
     pub(super) keeps_owner: bool,
     /// The numeric settings of a leased sink that differ from those in the checkpoint.
     pub(super) changed_numbers: Vec<String>,
+    /// The attributes whose stored embeddings come from another endpoint.
+    pub(super) changed_endpoints: Vec<String>,
     pub(super) checkpoint: Stored,
     /// What another component has left in a `checkpoint.store` that this one does not use.
     pub(super) unused_checkpoint: Option<Claimed>,
@@ -147,6 +149,7 @@ impl Facts {
             views: Vec::new(),
             keeps_owner: false,
             changed_numbers: Vec::new(),
+            changed_endpoints: Vec::new(),
             checkpoint: Stored::Unread,
             unused_checkpoint: None,
             records: home.records.clone(),

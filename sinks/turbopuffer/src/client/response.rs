@@ -113,6 +113,12 @@ impl Trouble {
         }
     }
 
+    /// The failure, if waiting may help. It does not against a size limit of the host.
+    pub(crate) fn passing(&self) -> Option<&Failure> {
+        self.transient()
+            .filter(|failure| failure.code != "http-limit")
+    }
+
     /// Whether the API key lacks the permission for the request.
     pub(crate) fn is_forbidden(&self) -> bool {
         matches!(self, Trouble::Refused(failure) if matches!(&*failure.code, "forbidden" | "unauthorized"))

@@ -1,97 +1,70 @@
 //! Collects the texts of many parts into requests to the embeddings service.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use mz_sink_guest::convergent::Unsent;
-use mz_sink_guest::embeddings::{Embedded, Embedder, PendingEmbeddings, Service};
+use mz_sink_guest::embeddings::{Embedded, Embedder, EmbeddingQueue, Event};
 use mz_sink_guest::{Batch, Chunk, Clock, Http, Log};
 
-use super::lane::Lane;
 use super::pipeline::{Part, Step};
 use super::writes::Writes;
+use crate::client::Client;
 use crate::transform::is_native;
 use crate::vector;
-
-/// The approximate size of a number in a response.
-const JSON_NUMBER_BYTES: usize = 16;
 
 /// Under a token rate, the texts of this much time are sent even if they do not fill a request.
 const PACED_FLUSH_NS: u64 = 1_000_000_000;
 
 /// The state of the stage.
-pub(super) struct Embeddings<'a, E> {
-    /// Requests that are not full yet, by view and transform.
-    open: BTreeMap<(usize, usize), Texts<'a>>,
-    sealed: VecDeque<Texts<'a>>,
-    lane: Lane<InFlight<'a, E>>,
+pub(super) struct Embeddings<'a, H: Http> {
+    pub(super) queue: EmbeddingQueue<'a, H, Destination<'a>>,
+    /// The chunk of the latest texts. A request has those of one chunk, so that it keeps no others in memory.
+    chunk: Weak<Chunk>,
+    /// The parts that have got vectors since the last flush.
+    unflushed: Vec<Weak<RefCell<Part<'a>>>>,
     paced_ns: u64,
 }
 
-/// The content of one request.
-struct Texts<'a> {
-    embedder: &'a Embedder,
-    /// Its index among the view's transforms.
-    transform: usize,
-    /// All rows are from one chunk, so that a request keeps no others in memory.
-    chunk: Rc<Chunk>,
-    rows: Vec<RowOfPart<'a>>,
-    texts: Vec<String>,
-}
-
-/// A part is complete when the last of these is gone.
-struct RowOfPart<'a> {
+/// Where the vector of a text belongs. A part is complete when the last of these is gone.
+pub(super) struct Destination<'a> {
     part: Rc<RefCell<Part<'a>>>,
     row: u32,
-}
-
-struct InFlight<'a, E> {
-    embedder: &'a Embedder,
+    /// The index among the view's transforms.
     transform: usize,
-    rows: Vec<RowOfPart<'a>>,
-    pending: PendingEmbeddings<E>,
-    started_ns: u64,
 }
 
-impl<'a, E> Embeddings<'a, E> {
-    pub(super) fn new(max_requests: usize) -> Self {
+impl<'a, H: Http + Clock + Log> Embeddings<'a, H> {
+    pub(super) fn new(client: &'a Client<H>, max_requests: usize) -> Self {
         Self {
-            open: BTreeMap::new(),
-            sealed: VecDeque::new(),
-            lane: Lane::new(max_requests),
+            queue: EmbeddingQueue::new(client.host(), client.timeout_ms, max_requests),
+            chunk: Weak::new(),
+            unflushed: Vec::new(),
             paced_ns: 0,
         }
     }
+}
 
-    /// Stops waiting for requests to fill. Returns whether there were any.
-    pub(super) fn seal(&mut self) -> bool {
-        self.sealed
-            .extend(std::mem::take(&mut self.open).into_values());
-        self.has_sealed()
-    }
-
-    pub(super) fn has_sealed(&self) -> bool {
-        !self.sealed.is_empty()
-    }
-
-    fn add(&mut self, part: &Part<'a>, transform: usize, row: RowOfPart<'a>, text: String) {
-        let (embedder, chunk) = (&part.table.transforms[transform], &part.input.chunk);
-        let key = (chunk.view(), transform);
-        if (self.open.get(&key)).is_some_and(|open| !Rc::ptr_eq(&open.chunk, chunk)) {
-            self.sealed.extend(self.open.remove(&key));
-        }
-        let open = self.open.entry(key).or_insert_with(|| Texts {
-            embedder,
-            transform,
-            chunk: chunk.clone(),
-            rows: Vec::new(),
-            texts: Vec::new(),
-        });
-        open.rows.push(row);
-        open.texts.push(text);
-        if open.texts.len() >= embedder.settings.batch_texts as usize {
-            self.sealed.extend(self.open.remove(&key));
+impl Part<'_> {
+    /// Removes the rows that await no more vectors.
+    fn take_finished(&mut self) -> Self {
+        let is_finished = |row: &mut u32| {
+            let mut vectors = self
+                .made
+                .get(row)
+                .into_iter()
+                .flatten()
+                .zip(&self.table.transforms);
+            vectors.all(|(vector, transform)| vector.is_some() || is_native(transform))
+        };
+        let rows = Vec::from_iter(self.rows.extract_if(.., is_finished));
+        let made = rows
+            .iter()
+            .filter_map(|row| self.made.remove_entry(row))
+            .collect();
+        Self {
+            made,
+            ..self.with_rows(rows)
         }
     }
 }
@@ -100,6 +73,10 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     /// Adds the texts of a part to requests, as far as the token rate allows.
     pub(super) fn queue_texts(&mut self, mut part: Part<'a>) {
         let (table, chunk) = (part.table, part.input.chunk.clone());
+        if self.embeddings.chunk.as_ptr() != Rc::as_ptr(&chunk) {
+            self.embeddings.chunk = Rc::downgrade(&chunk);
+            self.embeddings.queue.seal();
+        }
         let host = self.client.host();
         let (admitted, cost_ns) = self.token_rate.admit(host, table, &chunk, &part.rows);
         let rows: Vec<u32> = part.rows.drain(..admitted).collect();
@@ -112,11 +89,12 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                     let placeholder = table.placeholder(&transform.settings.attribute);
                     vectors[index] = Some(placeholder.to_owned());
                 } else if !is_native(transform) {
-                    let row = RowOfPart {
+                    let destination = Destination {
                         part: shared.clone(),
                         row,
+                        transform: index,
                     };
-                    self.embeddings.add(&part, index, row, text);
+                    self.embeddings.queue.push(transform, text, destination);
                 }
             }
             shared.borrow_mut().made.insert(row, vectors);
@@ -128,98 +106,83 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         self.embeddings.paced_ns += cost_ns;
         if self.embeddings.paced_ns >= PACED_FLUSH_NS {
             self.embeddings.paced_ns = 0;
-            self.embeddings.seal();
+            self.embeddings.queue.seal();
             self.queues.steps.push_front(Step::AwaitEmbeddings);
         }
     }
 
-    /// Starts the next sealed request, or waits for one to make room.
-    pub(super) fn request_embeddings<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
-        if let Some(oldest) = self.embeddings.lane.excess() {
-            return self.receive_embeddings(oldest, batch);
+    /// Waits for the service. Returns false if no full or sealed request is left.
+    pub(super) fn settle_embeddings<B: Batch>(&mut self, batch: &mut B) -> Result<bool, Unsent> {
+        let event = self.embeddings.queue.wait();
+        match event.inspect_err(|_| self.let_writes_complete())? {
+            Some(Event::Embedded(embedder, results)) => self.record(embedder, results, batch)?,
+            Some(Event::Flush) => self.flush(batch)?,
+            Some(Event::Stalled) => {
+                self.flush(batch)?;
+                while self.settle_oldest(batch)? {}
+            }
+            None => return Ok(false),
         }
-        let Some(mut next) = self.embeddings.sealed.pop_front() else {
-            return Ok(());
-        };
-        let service = self.service(next.embedder);
-        let is_probe = service.needs_probe(next.texts.len());
-        if is_probe {
-            self.embeddings.sealed.push_front(Texts {
-                rows: next.rows.split_off(1),
-                texts: next.texts.split_off(1),
-                chunk: next.chunk.clone(),
-                ..next
-            });
+        self.settle_due(batch).map(|()| true)
+    }
+
+    /// Starts to write all rows that have their vectors.
+    pub(super) fn flush<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
+        let parts = self
+            .embeddings
+            .unflushed
+            .drain(..)
+            .filter_map(|part| part.upgrade());
+        self.queues
+            .writable
+            .extend(parts.map(|part| part.borrow_mut().take_finished()));
+        while let Some(part) = self.queues.writable.pop_front() {
+            self.write_part(part, batch)?;
         }
-        let numbers = next.texts.len() * next.embedder.settings.dimensions as usize;
-        let request = InFlight {
-            embedder: next.embedder,
-            transform: next.transform,
-            rows: next.rows,
-            pending: service.begin(next.texts),
-            started_ns: service.host.monotonic_ns(),
-        };
-        if is_probe {
-            return self.receive_embeddings(request, batch);
-        }
-        let bytes = numbers.saturating_mul(JSON_NUMBER_BYTES);
-        self.embeddings.lane.push(request, bytes);
         Ok(())
     }
 
-    /// Waits for the oldest request to the service. Returns false if there is none.
-    pub(super) fn settle_embeddings<B: Batch>(&mut self, batch: &mut B) -> Result<bool, Unsent> {
-        let Some(oldest) = self.embeddings.lane.pop() else {
-            return Ok(false);
-        };
-        self.receive_embeddings(oldest, batch).map(|()| true)
-    }
-
-    fn receive_embeddings<B: Batch>(
+    fn record<B: Batch>(
         &mut self,
-        request: InFlight<'a, H::Exchange>,
+        embedder: &Embedder,
+        results: Vec<(Destination<'a>, Embedded)>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let service = self.service(request.embedder);
-        let results = service
-            .finish(request.pending)
-            .inspect_err(|_| self.let_writes_complete())?;
-        // A service that computes one request at a time would let the last ones of a full lane time out.
-        let elapsed_ns = (service.host.monotonic_ns()).saturating_sub(request.started_ns);
-        let is_in_time = elapsed_ns / 1_000_000 < u64::from(service.timeout_ms / 2);
-        self.embeddings.lane.adapt(is_in_time);
-        for (RowOfPart { part, row }, result) in request.rows.into_iter().zip(results) {
+        for (
+            Destination {
+                part,
+                row,
+                transform,
+            },
+            result,
+        ) in results
+        {
+            let unflushed = &mut self.embeddings.unflushed;
+            if unflushed.last().map(Weak::as_ptr) != Some(Rc::as_ptr(&part)) {
+                unflushed.push(Rc::downgrade(&part));
+            }
             let mut borrowed = part.borrow_mut();
             // Another transform may have rejected the row.
             match (borrowed.made.get_mut(&row), result) {
                 (Some(vectors), Embedded::Vector(numbers)) => {
-                    vectors[request.transform] = Some(vector::encoded(&numbers));
+                    vectors[transform] = Some(vector::encoded(&numbers));
                 }
                 (Some(_), Embedded::Refused(refusal)) => {
                     borrowed.made.remove(&row);
                     let position = borrowed.input.chunk.position(row as usize);
-                    refusal.reject(request.embedder, position, batch)?;
+                    refusal.reject(embedder, position, batch)?;
                 }
                 (None, _) => {}
             }
             drop(borrowed);
             self.release(part);
         }
-        self.settle_overdue(batch)
+        Ok(())
     }
 
     /// Queues the write of a part unless it awaits more vectors.
     fn release(&mut self, part: Rc<RefCell<Part<'a>>>) {
         let complete = Rc::into_inner(part).map(RefCell::into_inner);
         self.queues.writable.extend(complete);
-    }
-
-    fn service(&self, embedder: &'a Embedder) -> Service<'a, H> {
-        Service {
-            host: self.client.host(),
-            embedder,
-            timeout_ms: self.client.timeout_ms,
-            in_flight: 1,
-        }
     }
 }

@@ -1,56 +1,41 @@
-//! The requests in flight to one service.
+//! The requests of one kind that are in flight.
 
-use mz_sink_guest::convergent::Window;
+use std::collections::VecDeque;
 
-/// The memory for each request that may be in flight. Larger requests leave room for fewer.
-const BYTES_PER_REQUEST: usize = 4 << 20;
-const MIN_BYTES: usize = 64 << 20;
-
-/// A [`Window`] that is also limited in bytes.
+/// Requests in flight, oldest first, with a limit on the memory that they hold.
 pub(super) struct Lane<T> {
-    window: Window<(T, usize)>,
+    requests: VecDeque<(T, usize)>,
     bytes: usize,
     max_bytes: usize,
 }
 
 impl<T> Lane<T> {
-    pub(super) fn new(max_requests: usize) -> Self {
+    pub(super) fn new(max_bytes: usize) -> Self {
         Self {
-            window: Window::new(max_requests),
+            requests: VecDeque::new(),
             bytes: 0,
-            max_bytes: (max_requests * BYTES_PER_REQUEST).max(MIN_BYTES),
+            max_bytes,
         }
     }
 
-    /// Adds a request whose body or expected response has `bytes`.
+    /// Adds a request that holds `bytes`, or will when its response arrives.
     pub(super) fn push(&mut self, request: T, bytes: usize) {
         self.bytes += bytes;
-        self.window.push((request, bytes));
+        self.requests.push_back((request, bytes));
     }
 
     /// Removes the oldest request.
     pub(super) fn pop(&mut self) -> Option<T> {
-        let (request, bytes) = self.window.pop()?;
+        let (request, bytes) = self.requests.pop_front()?;
         self.bytes -= bytes;
         Some(request)
     }
 
-    /// Removes the oldest request if there is no room for another.
-    pub(super) fn excess(&mut self) -> Option<T> {
-        if self.bytes >= self.max_bytes {
-            return self.pop();
-        }
-        let (request, bytes) = self.window.excess()?;
-        self.bytes -= bytes;
-        Some(request)
+    pub(super) fn is_full(&self, max_requests: usize) -> bool {
+        self.bytes >= self.max_bytes || self.requests.len() >= max_requests
     }
 
-    /// Halves the number of requests in flight after a failure, and slowly raises it after successes.
-    pub(super) fn adapt(&mut self, has_succeeded: bool) {
-        if has_succeeded {
-            self.window.succeeded();
-        } else {
-            self.window.shrink();
-        }
+    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.requests.iter().map(|(request, _)| request)
     }
 }

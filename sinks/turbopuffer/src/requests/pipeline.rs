@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!  part ─► reuse ──────────────────► embed ──────────────────────► write
-//!          (a patch, or a lookup     (texts of all parts share     (once the part has
-//!           in each source)           requests to the service)      all its vectors)
+//!          (a patch, or a lookup     (texts of all parts share     (the whole part, or its
+//!           in each source)           requests to the service)      finished rows after 1 s)
 //! ```
 //!
 //! A batch has each key once, so only the stages of one part need an order. A response queues the next
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::Unsent;
-use mz_sink_guest::{Batch, Clock, Http, Log, Op};
+use mz_sink_guest::{Batch, Chunk, Clock, Http, Log, Op};
 
 use super::reuse::Lookup;
 use super::writes::{Input, Writes};
@@ -100,6 +100,18 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         self.run_queued(batch)
     }
 
+    /// The next rows of the batch. If its source is lost, the vectors in flight are stored first.
+    pub(super) fn pull<B: Batch>(&mut self, batch: &mut B) -> Result<Option<Chunk>, Unsent> {
+        let pulled = batch.next(self.limits.pull_bytes);
+        if let Err(error) = &pulled
+            && self.tables.iter().any(|table| !table.transforms.is_empty())
+        {
+            self.embeddings.queue.fail(error.clone().into());
+            while self.settle_embeddings(batch)? {}
+        }
+        Ok(pulled?)
+    }
+
     /// Waits until all rows that were sent so far are written or rejected.
     pub(super) fn finish<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
         loop {
@@ -109,8 +121,11 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 continue;
             }
             // The responses to patches can still fill a request for embeddings.
-            if self.patches == 0 && (self.embeddings.seal() || self.settle_embeddings(batch)?) {
-                continue;
+            if self.patches == 0 {
+                self.embeddings.queue.seal();
+                if self.settle_embeddings(batch)? {
+                    continue;
+                }
             }
             if !self.settle_oldest(batch)? {
                 return Ok(());
@@ -123,8 +138,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         loop {
             if let Some(part) = self.queues.writable.pop_front() {
                 self.write_part(part, batch)?;
-            } else if self.embeddings.has_sealed() {
-                self.request_embeddings(batch)?;
+            } else if !self.embeddings.queue.dispatch() || self.embeddings.queue.has_event() {
+                self.settle_embeddings(batch)?;
             } else {
                 match self.queues.steps.pop_front() {
                     Some(Step::Patch(part)) => self.start_patch(part, batch)?,
@@ -133,8 +148,10 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                     Some(step @ Step::AwaitEmbeddings) => {
                         if self.settle_embeddings(batch)? {
                             self.queues.steps.push_front(step);
+                        } else {
+                            self.flush(batch)?;
                         }
-                        self.settle_overdue(batch)?;
+                        self.settle_due(batch)?;
                     }
                     None => return Ok(()),
                 }
@@ -142,7 +159,11 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         }
     }
 
-    fn write_part<B: Batch>(&mut self, part: Part<'a>, batch: &mut B) -> Result<(), Unsent> {
+    pub(super) fn write_part<B: Batch>(
+        &mut self,
+        part: Part<'a>,
+        batch: &mut B,
+    ) -> Result<(), Unsent> {
         let (table, input, made) = (part.table, &part.input, Rc::new(part.made));
         // A request has a vector column for all of its rows or for none.
         let (mut groups, mut rejected) = (BTreeMap::<u32, Vec<u32>>::new(), Vec::new());

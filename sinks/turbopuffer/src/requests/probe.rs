@@ -31,9 +31,15 @@ enum Document {
 
 impl<H: Http + Clock + Log> Writes<'_, H> {
     /// Fails if the namespace rejects writes whatever their rows are. The server's message can be shown,
-    /// because these requests have no row values.
-    pub(super) fn probe(&self, table: &Table, view: usize, place: &Place) -> Result<(), Unsent> {
-        if let Err(Trouble::SchemaConflict(failure)) = self.client.declare(&place.name, table) {
+    /// because these requests have no row values. Returns whether the namespace needs another schema than
+    /// the configured one, which explains a rejection.
+    pub(super) fn probe(&self, table: &Table, view: usize, place: &Place) -> Result<bool, Unsent> {
+        let declared = self.client.declare(&place.name, table);
+        let has_other_schema = matches!(
+            declared,
+            Err(Trouble::SchemaConflict(_) | Trouble::BadRequest(_))
+        ) && self.schemas.fall_back(self.client, table, &place.name)?;
+        if !has_other_schema && let Err(Trouble::SchemaConflict(failure)) = declared {
             let message = format!(
                 "turbopuffer rejects the configured schema of view `{}`: {}. If you changed `types` or \
                  `id_type`, change it back; otherwise {}",
@@ -46,6 +52,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         let mut may_arrive_late = false;
         let mut send = |document| -> Result<Written, Unsent> {
             let body = upsert(table, document, self.stamp.written_at_ms)?;
+            let body = self.schemas.adapt(table, &place.name, body);
             let written = self.with_retries(table, false, || {
                 let written = self.client.write_probe(&place.name, body.clone());
                 may_arrive_late |= document == Document::Live
@@ -68,7 +75,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
                 let _ = remove();
             }
         }
-        live.map(drop)
+        live.map(|_| has_other_schema)
     }
 
     /// The error for a write of rows that cannot be recovered. If its status does not explain it, a probe

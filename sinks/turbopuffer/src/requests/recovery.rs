@@ -3,7 +3,7 @@
 //! | response | what happens |
 //! | --- | --- |
 //! | temporary failure | a retry, if repeating the batch would be expensive |
-//! | 429 twice, for rows that turbopuffer embeds | the request is halved: it may exceed the token rate |
+//! | repeated 429, for rows that turbopuffer embeds | the request is halved: it may exceed the token rate |
 //! | 400, 413, 422 | the request is bisected, and rows that fail alone become [suspects](super::suspects) |
 //! | another unexpected status | the sink stops, with the server's response to a probe |
 //!
@@ -68,6 +68,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             let body = self.body(write, part)?;
             match self.attempt(table, place, &body, first.take(), can_shrink) {
                 Ok(()) => {
+                    self.client.throttle.succeeded();
                     self.accepted(write, part, batch);
                     largest_accepted = largest_accepted.max(part.len());
                 }
@@ -88,10 +89,10 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                     }
                 }
                 Err(Trouble::RowsRejected(..)) => {
-                    self.probe(table, view, place)?;
+                    let has_other_schema = self.probe(table, view, place)?;
                     is_probed = true;
                     // A single row is sent again, in case the error has passed.
-                    if parts.halve(part).is_err() {
+                    if has_other_schema || parts.halve(part).is_err() {
                         repeated = Some(part);
                     }
                 }
@@ -139,7 +140,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         can_shrink: bool,
         mut send: impl FnMut() -> Result<T, Trouble>,
     ) -> Result<T, Trouble> {
-        if !self.is_long_snapshot() && !self.has_several_tenants && table.transforms.is_empty() {
+        if !self.is_costly_to_repeat(table) {
             // The host retries the batch, by the operator's policy.
             return send();
         }

@@ -3,12 +3,14 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use mz_sink_guest::convergent::{Parts, Unsent};
+use mz_sink_guest::throttle::Round;
 use mz_sink_guest::{Batch, Clock, Error, Http, Log};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::flight::Job;
 use super::pipeline::{Part, Step};
-use super::writes::{InFlight, Writes};
+use super::writes::Writes;
 use crate::client::{Querying, Trouble, Written};
 use crate::encode;
 use crate::transform::SOURCE_HASH;
@@ -19,6 +21,9 @@ const QUERY_BYTES: usize = 2 << 20;
 
 /// As JSON numbers, vectors are about this many times as large.
 const JSON_FACTOR: usize = 3;
+
+/// turbopuffer runs 16 queries of a namespace at once, and readers need most of them.
+const MAX_QUERIES_PER_NAMESPACE: usize = 4;
 
 #[derive(Deserialize)]
 struct Page {
@@ -35,6 +40,13 @@ pub(super) struct Lookup<'a> {
     unsearched: Vec<u32>,
     /// The rows of the query in flight, with their source hashes.
     searching: Vec<(u32, Option<String>)>,
+}
+
+/// A lookup with a query in flight.
+pub(super) struct PendingLookup<'a, E> {
+    lookup: Lookup<'a>,
+    round: Round,
+    query: Querying<E>,
 }
 
 impl<'a> Lookup<'a> {
@@ -105,33 +117,56 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         let count = (QUERY_BYTES / table.least_bytes()).clamp(1, lookup.unsearched.len());
         let hashed = |row: u32| (row, encode::source_hash(table, chunk, row as usize));
         lookup.searching = lookup.unsearched.drain(..count).map(hashed).collect();
-        while let Some(oldest) = self.lookups.excess() {
+        while !self.has_room_for_query(&lookup.sources[0])
+            && let Some(oldest) = self.lookups.pop()
+        {
             self.receive_lookup(oldest)?;
         }
+        let round = self.client.admit();
         let query = (self.client).start_query_by_key(&lookup.sources[0], lookup.query()?);
-        let bytes = count * table.least_bytes() * JSON_FACTOR;
-        self.lookups.push((lookup, query), bytes);
+        // The part keeps the vectors of all its queries until it is written.
+        let bytes = (lookup.part.rows.len() + count * JSON_FACTOR) * table.least_bytes();
+        self.lookups.push(
+            PendingLookup {
+                lookup,
+                round,
+                query,
+            },
+            bytes,
+        );
         Ok(())
+    }
+
+    fn has_room_for_query(&self, namespace: &str) -> bool {
+        let same = self
+            .lookups
+            .iter()
+            .filter(|pending| pending.lookup.sources[0] == namespace);
+        same.count() < MAX_QUERIES_PER_NAMESPACE
+            && !self.lookups.is_full(self.client.throttle.limit())
     }
 
     pub(super) fn receive_lookup(
         &mut self,
-        (mut lookup, query): (Lookup<'a>, Querying<H::Exchange>),
+        pending: PendingLookup<'a, H::Exchange>,
     ) -> Result<(), Unsent> {
-        let response = query.wait::<Page>();
-        // A source that lacks the tenant is no sign of overload.
-        let is_overloaded = response.as_ref().is_err_and(|it| it.transient().is_some());
-        self.lookups.adapt(!is_overloaded);
-        let page = match response {
-            Err(trouble) if trouble.transient().is_some() => {
-                let (query, mut first) = (lookup.query()?, Some(trouble));
-                self.client.retrying(|| match first.take() {
-                    Some(trouble) => Err(trouble),
-                    None => self.client.query_by_key(&lookup.sources[0], query.clone()),
-                })
+        let PendingLookup {
+            mut lookup,
+            round,
+            query,
+        } = pending;
+        let page = query.wait::<Page>();
+        match page.as_ref().err().and_then(Trouble::passing) {
+            Some(failure) if self.client.back_off(round, failure) => {
+                lookup
+                    .unsearched
+                    .splice(..0, lookup.searching.drain(..).map(|(row, _)| row));
+                self.queues.steps.push_back(Step::Lookup(lookup));
+                return Ok(());
             }
-            response => response,
-        };
+            Some(_) => {}
+            None => self.client.throttle.succeeded(),
+        }
         match page {
             Ok(page) => lookup.record(&page),
             // It was deleted, or written with other settings.
@@ -152,12 +187,10 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         part: Part<'a>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let body = encode::patch(part.table, &part.input.chunk, &part.rows, self.stamp)?;
+        let body = self.patch_body(&part, &part.rows)?;
         let bytes = body.len();
         if bytes <= self.limits.bytes {
-            self.make_room(batch)?;
-            let writing = (self.client).start_write_of_rows(&part.input.place.name, body);
-            self.push(InFlight::Patch(part, writing), bytes);
+            self.submit(Job::Patch(part), body, batch)?;
         } else if let [row] = part.rows[..] {
             self.too_large(part.table, &part.input, row, bytes, batch)?;
         } else {
@@ -167,6 +200,11 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn patch_body(&self, part: &Part<'_>, rows: &[u32]) -> Result<Vec<u8>, Error> {
+        let body = encode::patch(part.table, &part.input.chunk, rows, self.stamp)?;
+        Ok(self.schemas.adapt(part.table, &part.input.place.name, body))
     }
 
     /// Passes on the rows that the patch skipped. A rejected patch is bisected.
@@ -179,10 +217,11 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         let (table, chunk, place) = (part.table, &part.input.chunk, &part.input.place);
         let (mut parts, mut first) = (Parts::new(&part.rows, usize::MAX), Some(response));
         let (mut skipped, mut is_probed) = (Vec::new(), false);
-        while let Some(rows) = parts.next() {
+        let mut repeated = None;
+        while let Some(rows) = repeated.take().or_else(|| parts.next()) {
             let body = match first {
                 Some(Ok(_)) => Vec::new(),
-                _ => encode::patch(table, chunk, rows, self.stamp)?,
+                _ => self.patch_body(part, rows)?,
             };
             let written = self.client.retrying(|| {
                 first.take().unwrap_or_else(|| {
@@ -193,10 +232,13 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 Ok(written) => written,
                 // A row that cannot be patched is upserted, which rejects it if necessary.
                 Err(Trouble::RowsRejected(..)) => {
-                    if !std::mem::replace(&mut is_probed, true) {
-                        self.probe(table, chunk.view(), place)?;
+                    if !std::mem::replace(&mut is_probed, true)
+                        && self.probe(table, chunk.view(), place)?
+                    {
+                        repeated = Some(rows);
+                    } else {
+                        skipped.extend(parts.halve(rows).err());
                     }
-                    skipped.extend(parts.halve(rows).err());
                     continue;
                 }
                 Err(trouble) => return Err(self.explain(trouble, table, chunk.view(), place)),

@@ -1,21 +1,23 @@
 //! Writes of rows. They are split by size, and several are in flight.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::{Parts, Place, Rejections, Unsent};
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log};
 
 use super::embedding::Embeddings;
+use super::flight::{InFlight, Job};
 use super::lane::Lane;
-use super::pipeline::{Part, Queues};
-use super::reuse::Lookup;
+use super::pipeline::Queues;
+use super::reuse::PendingLookup;
 use super::suspects::Suspects;
 use crate::checkpoint::ControlDocument;
-use crate::client::{Client, Querying, Trouble, Writing, Written};
+use crate::client::Client;
 use crate::encode::{self, Made, Stamp};
 use crate::row_limit::RowLimit;
 use crate::schema::Table;
+use crate::schema_updates::SchemaState;
 use crate::sink::Turbopuffer;
 use crate::token_rate::TokenRate;
 use crate::vector::ColumnVectors;
@@ -24,8 +26,11 @@ use crate::vector::ColumnVectors;
 /// guest's memory.
 const MAX_PULL_BYTES: u32 = 4 << 20;
 
-/// How long the responses of turbopuffer may go unread while the sink waits for embeddings.
-const OVERDUE_NS: u64 = 10_000_000_000;
+/// The memory for each write that may be in flight. Larger ones leave room for fewer.
+const BYTES_PER_WRITE: usize = 4 << 20;
+
+/// The least memory for a lane. It is also the most with transforms, whose vectors stay in the guest.
+const LANE_BYTES: usize = 64 << 20;
 
 /// What a snapshot has written, by namespace.
 pub(crate) type Loads = BTreeMap<String, Load>;
@@ -55,14 +60,17 @@ pub(super) struct Writes<'a, H: Http> {
     pub(super) has_several_tenants: bool,
     pub(super) token_rate: &'a TokenRate,
     pub(super) queues: Queues<'a>,
-    pub(super) embeddings: Embeddings<'a, H::Exchange>,
+    pub(super) embeddings: Embeddings<'a, H>,
     /// Queries have their own lane, because they would wait behind the much slower writes.
-    pub(super) lookups: Lane<(Lookup<'a>, Querying<H::Exchange>)>,
-    lane: Lane<InFlight<'a, H::Exchange>>,
-    /// How many writes in `lane` are patches.
+    pub(super) lookups: Lane<PendingLookup<'a, H::Exchange>>,
+    pub(super) lane: Lane<InFlight<'a, H::Exchange>>,
+    /// The writes that wait for room in `lane` to be repeated.
+    pub(super) failed: VecDeque<Job<'a>>,
+    pub(super) schemas: &'a SchemaState,
+    /// How many unfinished writes are patches.
     pub(super) patches: usize,
     /// When an upsert last succeeded.
-    confirmed_ns: u64,
+    pub(super) confirmed_ns: u64,
     /// Measured on the last body, so that the next one is allocated with the right size.
     bytes_per_row: usize,
     started: usize,
@@ -113,12 +121,6 @@ pub(super) enum Content {
     Tombstones,
 }
 
-/// A write to turbopuffer.
-pub(super) enum InFlight<'a, E> {
-    Upsert(Write<'a>, Vec<u32>, Result<Writing<E>, Trouble>),
-    Patch(Part<'a>, Result<Writing<E>, Trouble>),
-}
-
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     pub(super) fn new(
         sink: &'a Turbopuffer<H>,
@@ -126,6 +128,12 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         generation: u64,
     ) -> Self {
         let (config, tables) = (&sink.config, &sink.tables);
+        let in_flight = config.requests_in_flight as usize;
+        let write_bytes = if config.transforms.is_empty() {
+            (in_flight * BYTES_PER_WRITE).max(LANE_BYTES)
+        } else {
+            LANE_BYTES
+        };
         Writes {
             client: &sink.client,
             document: &sink.document,
@@ -145,9 +153,11 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 pull_bytes: (config.max_request_bytes / 2).min(MAX_PULL_BYTES),
             },
             queues: Queues::default(),
-            embeddings: Embeddings::new(config.requests_in_flight as usize),
-            lane: Lane::new(config.requests_in_flight as usize),
-            lookups: Lane::new(config.requests_in_flight as usize),
+            embeddings: Embeddings::new(&sink.client, in_flight),
+            lane: Lane::new(write_bytes),
+            failed: VecDeque::new(),
+            schemas: &sink.schemas,
+            lookups: Lane::new(LANE_BYTES),
             patches: 0,
             confirmed_ns: sink.client.host().monotonic_ns(),
             bytes_per_row: 0,
@@ -218,13 +228,14 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
 
     pub(super) fn body(&self, write: &Write<'_>, rows: &[u32]) -> Result<Vec<u8>, Error> {
         let (table, Input { chunk, vectors, .. }) = (write.table, &*write.input);
-        match &write.content {
+        let body = match &write.content {
             Content::Rows(made) => {
                 let capacity = self.bytes_per_row * rows.len() * 9 / 8 + 1024;
                 encode::body(table, chunk, rows, self.stamp, vectors, made, capacity)
             }
             Content::Tombstones => encode::tombstones(table, chunk, rows, self.stamp),
-        }
+        };
+        Ok(self.schemas.adapt(table, &write.input.place.name, body?))
     }
 
     /// Rejects a row that alone makes a request of so many bytes, and hides the older document of its key.
@@ -274,55 +285,15 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         batch: &mut B,
     ) -> Result<(), Unsent> {
         self.started += 1;
-        self.make_room(batch)?;
-        let bytes = body.len();
-        let writing = (self.client).start_write_of_rows(&write.input.place.name, body);
-        self.push(
-            InFlight::Upsert(write.clone(), rows.to_vec(), writing),
-            bytes,
-        );
-        Ok(())
-    }
-
-    /// Waits until another write may start.
-    pub(super) fn make_room<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
-        while let Some(oldest) = self.lane.excess() {
-            self.settle(oldest, batch)?;
+        if self.started > 1 {
+            self.client.waits_for_quota.set(true);
         }
-        Ok(())
-    }
-
-    pub(super) fn push(&mut self, request: InFlight<'a, H::Exchange>, bytes: usize) {
-        self.patches += usize::from(matches!(request, InFlight::Patch(..)));
-        self.lane.push(request, bytes);
-    }
-
-    /// Waits for the oldest write. Returns false if there is none.
-    pub(super) fn settle_oldest<B: Batch>(&mut self, batch: &mut B) -> Result<bool, Unsent> {
-        let Some(oldest) = self.lane.pop() else {
-            return Ok(false);
+        let job = Job::Upsert {
+            write: write.clone(),
+            rows: rows.to_vec(),
+            is_repeated: false,
         };
-        self.settle(oldest, batch).map(|()| true)
-    }
-
-    /// Reads all responses if no write has been confirmed for a while. Behind a slow embeddings service,
-    /// the lane would take too long to fill, and the host would see no progress.
-    pub(super) fn settle_overdue<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
-        let now_ns = self.client.host().monotonic_ns();
-        if now_ns.saturating_sub(self.confirmed_ns) >= OVERDUE_NS {
-            while self.settle_oldest(batch)? {}
-        }
-        Ok(())
-    }
-
-    /// Lets the upserts of a failed batch complete, so that its retry finds their vectors.
-    pub(super) fn let_writes_complete(&mut self) {
-        while let Some(request) = self.lane.pop() {
-            if let InFlight::Upsert(_, _, Ok(writing)) = request {
-                // The caller reports the first error.
-                let _ = writing.wait();
-            }
-        }
+        self.submit(job, body, batch)
     }
 
     fn is_snapshot(&self) -> bool {
@@ -335,49 +306,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         self.started > 1 && self.is_snapshot()
     }
 
-    fn settle<B: Batch>(
-        &mut self,
-        request: InFlight<'a, H::Exchange>,
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        match request {
-            InFlight::Upsert(write, rows, writing) => {
-                let response = writing.and_then(Writing::wait);
-                self.lane.adapt(response.is_ok());
-                match response {
-                    Ok(written) => self.check_written(&write, &rows, &written, batch),
-                    Err(trouble) => self.recover(&write, &rows, trouble, batch),
-                }
-            }
-            InFlight::Patch(part, writing) => {
-                self.patches -= 1;
-                let response = writing.and_then(Writing::wait);
-                self.lane.adapt(response.is_ok());
-                self.receive_patch(&part, response, batch)
-            }
-        }
-    }
-
-    fn check_written(
-        &mut self,
-        write: &Write<'a>,
-        rows: &[u32],
-        written: &Written,
-        batch: &mut impl Batch,
-    ) -> Result<(), Unsent> {
-        self.accepted(write, rows, batch);
-        self.confirmed_ns = self.client.host().monotonic_ns();
-        // In a new namespace, only a repeated request finds documents that its condition skips.
-        if write.input.place.is_new && written.rows_upserted() != rows.len() as u64 {
-            return Err(Unsent::Error(Error::retryable(
-                "incomplete-load",
-                format!(
-                    "turbopuffer wrote only {} of {} rows of a snapshot",
-                    written.rows_upserted(),
-                    rows.len()
-                ),
-            )));
-        }
-        Ok(())
+    /// Whether a request is retried here after any temporary failure, instead of the whole batch by the host.
+    pub(super) fn is_costly_to_repeat(&self, table: &Table) -> bool {
+        self.is_long_snapshot() || self.has_several_tenants || !table.transforms.is_empty()
     }
 }

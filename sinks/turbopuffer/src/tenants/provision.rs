@@ -110,15 +110,12 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         self.retried(|| self.confirm_epoch())?;
         let name = |tenant: &str| template::namespace(incarnation, tenant);
         let start = |tenant: &&str| client.start_create(&name(tenant), table, &self.config);
-        let created = client.pipeline(tenants, start, |tenant, writing| {
-            let mut first = Some(writing);
-            client.retrying(|| {
-                let writing = first.take().unwrap_or_else(|| {
-                    pending.insert((*tenant).to_owned());
-                    start(tenant)
-                });
-                writing?.wait_created(&self.config)
-            })
+        let created = client.pipeline(tenants, true, start, |tenant, writing| {
+            let created = writing.and_then(|writing| writing.wait_created(&self.config));
+            if created.is_err() {
+                pending.insert((*tenant).to_owned());
+            }
+            created
         });
         created.map_err(Trouble::of_idempotent)?;
         if self.retried(|| {

@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::{Error, Http};
+use mz_sink_guest::{Clock, Error, Http, Log};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -95,7 +95,7 @@ impl<H> Turbopuffer<H> {
     }
 }
 
-impl<H: Http> Registry<'_, H> {
+impl<H: Http + Clock + Log> Registry<'_, H> {
     /// The template of an incarnation; `None` if it is a single namespace.
     pub(crate) fn template_of(&self, incarnation: &str) -> Result<Option<String>, Error> {
         if !self.is_used {

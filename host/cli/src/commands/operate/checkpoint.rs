@@ -65,6 +65,14 @@ enum Command {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Confirm that a changed embeddings endpoint serves the same model, so the stored vectors stay valid.
+    AcceptEndpoint {
+        #[command(flatten)]
+        sink: ChosenSink,
+        /// Skip the confirmation prompt.
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Discard the sink's progress, for example if it cannot resume from its checkpoint. The sink
     /// restarts with a snapshot of every view, which replaces the rows in the target.
     ///
@@ -117,6 +125,12 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         Command::AcceptComponent { sink, yes } => {
             let intent = Intent::action("checkpoint accept-component", *yes);
             with_sink(sink, intent, async |it| accept_component(&it, *yes).await)
+        }
+        Command::AcceptEndpoint { sink, yes } => {
+            let intent = Intent::action("checkpoint accept-endpoint", *yes);
+            with_sink(sink, intent, async |deployment| {
+                accept_endpoint(&deployment, *yes).await
+            })
         }
         Command::Reset { sink, yes } => {
             let intent = Intent::action("checkpoint reset", *yes);
@@ -231,6 +245,17 @@ async fn accept_component(deployment: &Deployment, is_sure: bool) -> Result<Stri
     Ok(format!(
         "{name:?} resumes from the checkpoint when the sink is started or restarted\n"
     ))
+}
+
+async fn accept_endpoint(deployment: &Deployment, is_sure: bool) -> Result<String, Failure> {
+    if !confirm(
+        "does each endpoint serve the model that computed the stored vectors?",
+        is_sure,
+    )? {
+        return Ok(UNCHANGED.into());
+    }
+    checkpoint_ops::accept_endpoint(deployment).await?;
+    Ok("the configured endpoints are accepted, and the stored vectors are kept\n".into())
 }
 
 async fn reset(deployment: &Deployment, is_sure: bool) -> Result<String, Failure> {

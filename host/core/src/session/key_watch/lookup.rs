@@ -29,6 +29,9 @@ use crate::types::{Timestamp, View};
 /// The most keys that are compared with literals.
 const MAX_LITERALS: usize = 100;
 
+/// The longest statement with literals. Materialize refuses one of more than 1,000,000 bytes.
+const MAX_STATEMENT_BYTES: usize = 500_000;
+
 /// The memory for found rows if `buffer.memory` is smaller.
 const MIN_BYTES: usize = 8 << 20;
 
@@ -193,12 +196,16 @@ impl Lookup {
         let (relation, view) = (&self.relation, &self.view);
         let has_exact_key = view.key.iter().all(|at| is_exact(&view.columns[*at].ty));
         let sql = match self.filter {
-            Filter::Keys if has_exact_key && keys.len() <= MAX_LITERALS => {
-                let keys: Vec<_> = keys.into_iter().cloned().collect();
-                statements::rows_by_key(relation, &view.key_names(), &keys, time)
-            }
             Filter::Keys => {
-                statements::rows_by_bucket(relation, view, &key_bitmap(view, &keys), time)
+                let by_literals = (has_exact_key && keys.len() <= MAX_LITERALS).then(|| {
+                    let keys: Vec<_> = keys.iter().copied().cloned().collect();
+                    statements::rows_by_key(relation, &view.key_names(), &keys, time)
+                });
+                by_literals
+                    .filter(|sql| sql.len() <= MAX_STATEMENT_BYTES)
+                    .unwrap_or_else(|| {
+                        statements::rows_by_bucket(relation, view, &key_bitmap(view, &keys), time)
+                    })
             }
             Filter::Range { index, count } => {
                 let (mut bitmap, width) = ([0; RANGE_BITMAP_BYTES], RANGE_BITMAP_BYTES / count);

@@ -216,6 +216,16 @@ fn a_reload_takes_one_scan_and_keeps_order_and_ordinals() {
 }
 
 #[test]
+fn long_keys_do_not_exceed_the_size_of_a_statement() {
+    let mut script = Script::new(WatchMode::Replace, ColumnType::Text);
+    let keys = Vec::from_iter((0..100).map(|key| format!("{key:010000}")));
+    script.reload(&keys, "delete");
+    let sql = script.respond(&keys, "new").unwrap();
+    assert!(sql.len() < 1_000_000, "{}", sql.len());
+    assert_eq!(script.delivered.len(), keys.len());
+}
+
+#[test]
 fn rows_that_exceed_the_memory_or_the_result_limit_take_several_passes() {
     let (mut script, keys) = (
         Script::new(WatchMode::Replace, ColumnType::Int32),

@@ -51,6 +51,7 @@ fn production() -> Facts {
         views: vec!["t".into()],
         keeps_owner: false,
         changed_numbers: Vec::new(),
+        changed_endpoints: Vec::new(),
         checkpoint: Stored::Missing,
         unused_checkpoint: None,
         records: vec![Record {

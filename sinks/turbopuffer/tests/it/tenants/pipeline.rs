@@ -14,6 +14,8 @@ struct Distant<'a> {
     world: &'a World,
     free_at_ms: RefCell<[u64; 16]>,
     embedding_requests: Cell<usize>,
+    /// When each query was sent.
+    queried_ms: RefCell<Vec<u64>>,
 }
 
 struct Delayed<'a>(&'a World, u64, Answer);
@@ -28,6 +30,9 @@ impl<'a> Http for &Distant<'a> {
         let latency_ms = if is_embedding {
             200
         } else if request.url.ends_with("/query") || request.method == "GET" {
+            self.queried_ms
+                .borrow_mut()
+                .push(self.world.elapsed_ms.get());
             10
         } else {
             165
@@ -99,6 +104,7 @@ struct Cost {
     embedding_requests: usize,
     /// The longest time without an acknowledged row.
     idle_ms: u64,
+    concurrent_queries: usize,
 }
 
 /// Writes a batch after the last commit.
@@ -107,6 +113,7 @@ fn cost(world: &World, batch: ChunkBatch) -> Cost {
         world,
         free_at_ms: RefCell::default(),
         embedding_requests: Cell::new(0),
+        queried_ms: RefCell::default(),
     };
     let context = Context {
         sink_id: "sink-1".into(),
@@ -122,6 +129,13 @@ fn cost(world: &World, batch: ChunkBatch) -> Cost {
     Cost {
         ms: world.elapsed_ms.get() - started_ms,
         embedding_requests: distant.embedding_requests.get(),
+        concurrent_queries: distant
+            .queried_ms
+            .take()
+            .chunk_by(u64::eq)
+            .map(<[u64]>::len)
+            .max()
+            .unwrap(),
         idle_ms: batch.2.windows(2).map(|it| it[1] - it[0]).max().unwrap(),
     }
 }
@@ -190,6 +204,62 @@ fn rows_are_acknowledged_before_all_namespaces_are_created() {
     world.write(load(&[])).unwrap();
     let cost = cost(&world, as_snapshot(interleaved(60, 2000, 0..1)));
     assert!(cost.idle_ms < 1200 * 165 / 16, "{cost:?}");
+}
+
+/// A loaded sink with one namespace.
+fn unrouted(world: World) -> World {
+    let mut world = routed(world);
+    world.settings["namespace"] = json!("docs");
+    world.write(load(&[])).unwrap();
+    world
+}
+
+#[test]
+fn a_resnapshot_leaves_query_slots_to_readers_and_embeds_again_only_for_a_revision() {
+    let mut world = unrouted(World::embedding(SERVICE));
+    for (model, embedded) in [("m", 200), ("m", 0), ("m#revision=2", 200)] {
+        world.settings["transforms"][0]["model"] = json!(model);
+        let cost = cost(&world, as_snapshot(interleaved(60, 200, 0..1)));
+        assert_eq!(
+            (world.embedded.take(), cost.concurrent_queries),
+            (embedded, 4)
+        );
+    }
+}
+
+#[test]
+fn a_kill_during_a_pause_of_the_service_loses_no_vector() {
+    let mut world = unrouted(World::embedding(SERVICE));
+    world.settings["max_request_rows"] = json!(1000);
+    world.settings["transforms"][0]["batch_texts"] = json!(5);
+    let killed_ms = world.elapsed_ms.get() + 30_000;
+    world.intercept(move |world, request| {
+        if world.elapsed_ms.get() >= killed_ms {
+            return Some(Err(HttpError::Denied("killed".into())));
+        }
+        (request.url == SERVICE && world.embedded.get() >= 20)
+            .then(|| raw(429, "", &[("retry-after", "55")]))
+    });
+    let snapshot = || as_snapshot(interleaved(60, 200, 0..1));
+    world.write(snapshot()).unwrap_err();
+    world.intercept(|_, _| None);
+    world.write(snapshot()).unwrap();
+    assert_eq!((world.active().len(), world.embedded.get()), (200, 200));
+}
+
+#[test]
+fn throttled_writes_share_one_pause_and_do_not_fail_their_batch() {
+    let world = unrouted(World::new(json!({})));
+    let mut writes = 0;
+    world.intercept(move |_, request| {
+        writes += usize::from(has_rows(request));
+        (1..=16)
+            .contains(&writes)
+            .then(|| raw(429, "", &[("retry-after", "5")]))
+    });
+    let cost = cost(&world, interleaved(70, 200, 0..1));
+    assert!((5000..6000).contains(&cost.ms), "{cost:?}");
+    assert_eq!(world.active().len(), 200);
 }
 
 /// Checks that each document has the vector of its own title.

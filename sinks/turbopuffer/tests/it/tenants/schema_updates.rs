@@ -124,6 +124,24 @@ fn a_tenant_that_rejects_the_schema_is_reported_and_holds_no_other_back() {
 }
 
 #[test]
+fn a_namespace_that_rejects_the_schema_still_gets_its_changes() {
+    let long = format!("b 1 {}", "x".repeat(5000));
+    for mut world in [world(), routed(World::embedding(SERVICE))] {
+        world.write(load(&["a 1 x", &long])).unwrap();
+        world.settings["filterable"] = json!(["title"]);
+        let mut batch = at(70, &["a 2 y", "b 2 y", "b 3 z"]);
+        world.run(&mut batch).unwrap();
+        assert_eq!(batch.rejected, []);
+        assert_eq!(
+            ["a", "b"].map(|tenant| titles(&world, tenant).len()),
+            [2, 3]
+        );
+        assert_eq!(filterable(&world), 1);
+        assert!(warnings(&world).contains("1 namespaces of `v` rejected"));
+    }
+}
+
+#[test]
 fn a_single_namespace_is_updated_without_a_write_of_rows() {
     let mut world = World::new(json!({}));
     world.write(snapshot(1)).unwrap();

@@ -134,6 +134,12 @@ impl<'a> Facts<'a> {
                 }
             }
         }
+        if writer.is_some_and(|report| report.fields["is_throttled"] == true)
+            && matches!(headline.state, State::Running | State::Behind)
+            && headline.cause == Message::default()
+        {
+            headline.reason += "; it is throttled by a service's rate limit";
+        }
         if self.dead_letters > 0 && headline.cause == Message::default() {
             headline.reason += &format!(
                 "; it has {}",

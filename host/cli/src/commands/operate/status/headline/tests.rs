@@ -24,6 +24,7 @@ fn a_workers_report_decides_the_state() {
         (json!({ "last_error": error("past") }), "running", "within 0.5s", true),
         (json!({ "lag_ms": 90_000, "memory_bytes": 1 }), "behind for 1m30s", "waiting for the target", false),
         (json!({ "lag_ms": 90_000, "stale": { "text": "s is paused" } }), "behind", "s is paused", false),
+        (json!({ "state": "snapshot", "lag_ms": null, "is_throttled": true }), "behind", "throttled", false),
         (json!({ "state": "snapshot", "lag_ms": null, "snapshot_ratio": 0.5 }), "behind", "50%", false),
         (json!({ "failures": 1, "last_error": error("c") }), "behind", "after an error: it broke", true),
         (json!({ "last_error": error("object-dropped") }), "stuck", "it broke", false),

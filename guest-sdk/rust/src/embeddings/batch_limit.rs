@@ -1,0 +1,81 @@
+//! Learns how many texts a service accepts in one request.
+
+use std::cell::Cell;
+
+/// Why a request was too large.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Oversize {
+    /// The service rejected the request, and accepted its parts.
+    Refused,
+    /// The request stayed throttled, so it may exceed the whole quota.
+    Throttled,
+}
+
+/// The current maximum of texts in a request. The cause of a lower limit may pass, for example a run of
+/// long texts, so larger requests are tried again at growing intervals.
+#[derive(Debug)]
+pub(super) struct BatchLimit {
+    configured: usize,
+    current: Cell<usize>,
+    largest_accepted: Cell<usize>,
+    /// The full requests that must still succeed before the limit doubles.
+    until_growth: Cell<u32>,
+    growths: Cell<u32>,
+    was_lowered: Cell<bool>,
+}
+
+impl BatchLimit {
+    pub(super) fn new(batch_texts: u32) -> Self {
+        let configured = batch_texts.max(1) as usize;
+        Self {
+            configured,
+            current: Cell::new(configured),
+            largest_accepted: Cell::new(0),
+            until_growth: Cell::new(0),
+            growths: Cell::new(0),
+            was_lowered: Cell::new(false),
+        }
+    }
+
+    pub(super) fn get(&self) -> usize {
+        self.current.get()
+    }
+
+    pub(super) fn has_accepted(&self, texts: usize) -> bool {
+        self.largest_accepted.get() >= texts
+    }
+
+    pub(super) fn accepted(&self, texts: usize) {
+        self.largest_accepted.update(|largest| largest.max(texts));
+        if texts < self.get() || self.get() == self.configured {
+            return;
+        }
+        self.until_growth.update(|left| left.saturating_sub(1));
+        if self.until_growth.get() == 0 {
+            self.current.set((self.get() * 2).min(self.configured));
+            self.growths.update(|growths| growths.saturating_add(1));
+        }
+    }
+
+    /// Records that a request with so many texts was too large. Returns true if that has lowered the limit
+    /// for the first time.
+    pub(super) fn lower(&self, texts: usize, cause: Oversize) -> bool {
+        // A few long texts say nothing about the other requests.
+        let is_outlier = texts < self.get() && self.has_accepted(texts);
+        if is_outlier || split_point(texts) >= self.get() {
+            return false;
+        }
+        let interval: u32 = match cause {
+            Oversize::Refused => 512,
+            Oversize::Throttled => 64,
+        };
+        self.current.set(split_point(texts));
+        self.until_growth.set(interval << self.growths.get().min(6));
+        !self.was_lowered.replace(true)
+    }
+}
+
+/// The size of the first part of a request that is split. Most services' limits are powers of two.
+pub(super) fn split_point(texts: usize) -> usize {
+    (texts.next_power_of_two() / 2).max(1)
+}

@@ -1,0 +1,220 @@
+//! Feeds an [`EmbeddingQueue`] for a sink that stores vectors as columns.
+//!
+//! ```text
+//!  batch ─► pieces ─► look up ─► queue ─► store
+//!                        └──── reused ──────┘
+//! ```
+//!
+//! The requests to the service stay in flight while later pieces are looked up and earlier rows are stored.
+
+use std::collections::HashMap;
+
+use super::vectors::{TIMEOUT_MS, literal};
+use super::{Embedded, Embedder, EmbeddingQueue, Event, Extended, Vectors};
+use crate::{Batch, Clock, Error, Http, Log};
+
+/// The most pieces that wait for vectors. Each has at most 4 MiB of rows and about 9 MiB of vectors.
+const MAX_PIECES: usize = 12;
+const PULL_BYTES: u32 = 4 << 20;
+
+/// With this many new vectors, a piece's finished rows are stored without waiting for a flush.
+const STORE_VECTORS: usize = 100;
+
+/// Where a sink finds and keeps vectors.
+pub trait VectorStore {
+    /// Why rows could not be stored.
+    type Error: From<Error>;
+
+    /// Adds the missing vectors that the target has.
+    fn look_up(&mut self, vectors: &mut Vectors<'_>) -> Result<(), Error>;
+
+    /// Fails if another worker has taken over, because a fenced one must not pay for embeddings.
+    fn check_not_fenced(&mut self) -> Result<(), Error>;
+
+    /// Starts to store rows that need no more vectors. They are in order, and each is passed once.
+    fn store(
+        &mut self,
+        vectors: &Vectors<'_>,
+        rows: Vec<u32>,
+        batch: &mut impl Batch,
+    ) -> Result<(), Self::Error>;
+
+    /// Waits until all those rows are stored.
+    fn settle(&mut self, batch: &mut impl Batch) -> Result<(), Self::Error>;
+}
+
+/// A part of a chunk that has rows without vectors.
+struct Piece<'a> {
+    vectors: Vectors<'a>,
+    /// By hash, the rows that wait for a vector.
+    awaited: HashMap<String, Vec<usize>>,
+    unstored: Vec<u32>,
+    new_vectors: usize,
+}
+
+struct Pipeline<'a, H: Http, S> {
+    embedders: &'a [&'a [Embedder]],
+    store: &'a mut S,
+    /// The tag of a text is its hash.
+    queue: EmbeddingQueue<'a, H, String>,
+    pieces: Vec<Piece<'a>>,
+}
+
+/// Passes all rows of a batch to `store` with their vectors, and makes dead letters of those whose text the
+/// service rejects. `embedders` has those of each view.
+pub fn embed_batch<B: Batch, S: VectorStore>(
+    host: &(impl Http + Clock + Log),
+    embedders: &[&[Embedder]],
+    max_in_flight: usize,
+    batch: &mut B,
+    store: &mut S,
+) -> Result<(), S::Error> {
+    let mut batch = Extended::new(batch, embedders.iter().copied(), |piece, _: &mut B| {
+        Ok(piece)
+    });
+    let pipeline = Pipeline {
+        embedders,
+        store,
+        queue: EmbeddingQueue::new(host, TIMEOUT_MS, max_in_flight),
+        pieces: Vec::new(),
+    };
+    pipeline.run(&mut batch)
+}
+
+impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
+    fn run(mut self, batch: &mut impl Batch) -> Result<(), S::Error> {
+        let mut has_rows = true;
+        loop {
+            let wants_texts = self.queue.dispatch();
+            if wants_texts && has_rows && self.pieces.len() < MAX_PIECES && !self.queue.has_event()
+            {
+                match self.pull(batch) {
+                    Ok(is_pulled) => has_rows = is_pulled,
+                    Err(error @ Error::Conflict(_)) => return Err(error.into()),
+                    Err(error) => self.queue.fail(error),
+                }
+                self.store_finished(STORE_VECTORS, batch)?;
+                continue;
+            }
+            if !has_rows || (wants_texts && self.pieces.len() >= MAX_PIECES) {
+                self.queue.seal();
+            }
+            match self.queue.wait()? {
+                Some(Event::Embedded(embedder, results)) => {
+                    self.record(embedder, results, batch)?;
+                    self.store_finished(STORE_VECTORS, batch)?;
+                }
+                Some(Event::Flush) => self.store_finished(0, batch)?,
+                Some(Event::Stalled) => {
+                    self.store_finished(0, batch)?;
+                    self.store.settle(batch)?;
+                    self.store.check_not_fenced()?;
+                }
+                None if has_rows => {}
+                None => return self.store.settle(batch),
+            }
+        }
+    }
+
+    /// Looks the next piece up, and queues its new texts. Returns false at the end of the batch.
+    fn pull(&mut self, batch: &mut impl Batch) -> Result<bool, Error> {
+        let Some(chunk) = batch.next(PULL_BYTES)? else {
+            return Ok(false);
+        };
+        let embedders = self
+            .embedders
+            .get(chunk.view())
+            .copied()
+            .unwrap_or_default();
+        let mut vectors = Vectors::owning(embedders, chunk);
+        if !embedders.is_empty() {
+            self.store.look_up(&mut vectors)?;
+        }
+        let missing = vectors
+            .missing()
+            .map(|(at, row, hash)| (at, row, hash.to_owned()));
+        let missing = Vec::from_iter(missing);
+        if !missing.is_empty() {
+            self.store.check_not_fenced()?;
+        }
+        let mut awaited = HashMap::<_, Vec<_>>::new();
+        for (at, row, hash) in missing {
+            if let Some(vector) = self
+                .pieces
+                .iter()
+                .find_map(|piece| piece.vectors.get(&hash))
+            {
+                vectors.insert(hash, vector.to_owned());
+                continue;
+            }
+            let is_queued = awaited.contains_key(&hash)
+                || self
+                    .pieces
+                    .iter()
+                    .any(|piece| piece.awaited.contains_key(&hash));
+            if !is_queued {
+                let text = embedders[at].text(vectors.chunk(), row);
+                self.queue.push(&embedders[at], text, hash.clone());
+            }
+            awaited.entry(hash).or_default().push(row);
+        }
+        self.pieces.push(Piece {
+            unstored: (0..vectors.chunk().len() as u32).collect(),
+            vectors,
+            awaited,
+            new_vectors: 0,
+        });
+        Ok(true)
+    }
+
+    fn record(
+        &mut self,
+        embedder: &Embedder,
+        results: Vec<(String, Embedded)>,
+        batch: &mut impl Batch,
+    ) -> Result<(), Error> {
+        for (hash, result) in results {
+            for piece in &mut self.pieces {
+                let Some((hash, rows)) = piece.awaited.remove_entry(&hash) else {
+                    continue;
+                };
+                piece.new_vectors += 1;
+                match &result {
+                    Embedded::Vector(numbers) => piece.vectors.insert(hash, literal(numbers)?),
+                    Embedded::Refused(refusal) => piece
+                        .vectors
+                        .reject(embedder, refusal, hash, &rows, batch)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the finished rows of the pieces that are complete, or have `min_vectors` new vectors.
+    fn store_finished(
+        &mut self,
+        min_vectors: usize,
+        batch: &mut impl Batch,
+    ) -> Result<(), S::Error> {
+        for piece in &mut self.pieces {
+            if piece.new_vectors < min_vectors && !piece.awaited.is_empty() {
+                continue;
+            }
+            let mut is_waiting = vec![false; piece.vectors.chunk().len()];
+            for row in piece.awaited.values().flatten() {
+                is_waiting[*row] = true;
+            }
+            let rows = Vec::from_iter(
+                piece
+                    .unstored
+                    .extract_if(.., |row| !is_waiting[*row as usize]),
+            );
+            piece.new_vectors = 0;
+            if !rows.is_empty() {
+                self.store.store(&piece.vectors, rows, batch)?;
+            }
+        }
+        self.pieces.retain(|piece| !piece.unstored.is_empty());
+        Ok(())
+    }
+}

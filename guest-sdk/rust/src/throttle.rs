@@ -1,0 +1,194 @@
+//! One backoff for all concurrent requests to a service. Internal; not a stable API.
+//!
+//! The first failure of a *round* pauses every request and lowers the concurrency. The other requests
+//! of that round were sent before the pause, so their failures share it. Successes raise the concurrency
+//! again, and restart the time after which the backoff gives up.
+
+use std::cell::RefCell;
+
+use crate::backoff::{Backoff, Policy};
+use crate::{Clock, Failure, Level, Log};
+
+/// The least time between two log lines about throttling.
+const LOG_INTERVAL_MS: u64 = 60_000;
+
+/// Identifies the requests that started between two pauses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Round(u64);
+
+/// Call [`Self::admit`] before each request, and [`Self::succeeded`] or [`Self::failed`] after it.
+#[derive(Debug)]
+pub struct Throttle {
+    max_in_flight: usize,
+    /// Whether the host can repeat the write cheaply, and so should handle all but brief outages.
+    is_resumable: bool,
+    state: RefCell<State>,
+}
+
+/// Times are on the monotonic clock.
+#[derive(Debug, Default)]
+struct State {
+    limit: usize,
+    /// Since the limit last changed.
+    successes: usize,
+    has_succeeded: bool,
+    round: Round,
+    /// The backoff and its start, from a failure until the next success.
+    outage: Option<(Backoff, u64)>,
+    paused_at_ms: u64,
+    resume_at_ms: u64,
+    slept_until_ms: u64,
+    logged_at_ms: Option<u64>,
+}
+
+/// Whether a built-in sink's failure is due to a rate limit.
+pub fn is_throttling(failure: &Failure) -> bool {
+    matches!(&*failure.code, "rate-limited" | "throttled" | "http-429")
+}
+
+impl Throttle {
+    /// A throttle that gives up after five minutes without a success.
+    pub fn new(max_in_flight: usize) -> Self {
+        let max_in_flight = max_in_flight.max(1);
+        Self {
+            max_in_flight,
+            is_resumable: false,
+            state: RefCell::new(State {
+                limit: max_in_flight,
+                ..State::default()
+            }),
+        }
+    }
+
+    /// A throttle that gives up after a few retries, unless a service that accepts requests is throttling.
+    pub(crate) fn resumable(max_in_flight: usize) -> Self {
+        Self {
+            is_resumable: true,
+            ..Self::new(max_in_flight)
+        }
+    }
+
+    /// Forgets earlier failures. The host has made its own pause before it repeats a write.
+    pub fn reset(&self) {
+        self.state.swap(&Self::new(self.max_in_flight).state);
+    }
+
+    /// How many requests may be in flight.
+    pub fn limit(&self) -> usize {
+        self.state.borrow().limit
+    }
+
+    /// Whether any request has succeeded.
+    pub fn has_succeeded(&self) -> bool {
+        self.state.borrow().has_succeeded
+    }
+
+    /// Whether a request of this round followed the latest pause, and nothing has succeeded since.
+    pub fn is_still_failing(&self, round: Round) -> bool {
+        let state = self.state.borrow();
+        state.round == round && state.outage.is_some()
+    }
+
+    /// The time, which is at least the end of the last sleep even if the host's clock is coarse.
+    pub(crate) fn now_ms(&self, clock: &impl Clock) -> u64 {
+        (clock.monotonic_ns() / 1_000_000).max(self.state.borrow().slept_until_ms)
+    }
+
+    /// What is left of the pause.
+    pub(crate) fn remaining_ms(&self, clock: &impl Clock) -> u64 {
+        let resume_at_ms = self.state.borrow().resume_at_ms;
+        resume_at_ms.saturating_sub(self.now_ms(clock))
+    }
+
+    /// Sleeps for the rest of the pause, and returns the round of a request that starts now.
+    pub fn admit(&self, clock: &impl Clock) -> Round {
+        let mut state = self.state.borrow_mut();
+        if state.resume_at_ms > state.slept_until_ms {
+            let now_ms = (clock.monotonic_ns() / 1_000_000).max(state.slept_until_ms);
+            clock.sleep_ms(state.resume_at_ms.saturating_sub(now_ms) as u32);
+            state.slept_until_ms = state.resume_at_ms;
+        }
+        state.round
+    }
+
+    /// Records a request that the service has processed.
+    pub fn succeeded(&self) {
+        let mut state = self.state.borrow_mut();
+        (state.outage, state.has_succeeded) = (None, true);
+        state.successes += 1;
+        if state.successes >= state.limit && state.limit < self.max_in_flight {
+            (state.limit, state.successes) = (state.limit + 1, 0);
+        }
+    }
+
+    /// Lowers the concurrency by a third. Halving it would leave a quota unused while it recovers.
+    pub(crate) fn shrink(&self) {
+        let mut state = self.state.borrow_mut();
+        (state.limit, state.successes) = ((state.limit * 2 / 3).max(1), 0);
+    }
+
+    /// Records a temporary failure, and schedules the pause. Returns false if the caller should return the
+    /// failure to the host instead of retrying.
+    pub fn failed(&self, host: &(impl Clock + Log), round: Round, failure: &Failure) -> bool {
+        let (now_ms, is_throttled) = (self.now_ms(host), is_throttling(failure));
+        let mut state = self.state.borrow_mut();
+        let policy = match (self.is_resumable, is_throttled && state.has_succeeded) {
+            (false, _) => &Policy::LONG,
+            (true, true) => &Policy::THROTTLED,
+            (true, false) => &Policy::SHORT,
+        };
+        if !policy.can_wait(failure) {
+            state.outage = None;
+            return false;
+        }
+        if round != state.round {
+            // A response that is read after the pause has been waiting since about its start.
+            let has_slept = state.slept_until_ms > state.paused_at_ms;
+            let received_ms = if has_slept {
+                state.paused_at_ms
+            } else {
+                now_ms
+            };
+            let asked_ms = u64::from(failure.retry_after_ms.unwrap_or(0));
+            state.resume_at_ms = state.resume_at_ms.max(received_ms + asked_ms);
+            return true;
+        }
+        let (backoff, since_ms) = state.outage.get_or_insert((Backoff::new(policy), now_ms));
+        backoff.set_policy(policy);
+        let Some(delay_ms) = backoff.next_delay_ms(now_ms.saturating_sub(*since_ms), failure)
+        else {
+            state.outage = None;
+            return false;
+        };
+        state.round.0 += 1;
+        state.paused_at_ms = now_ms;
+        state.resume_at_ms = state.resume_at_ms.max(now_ms + u64::from(delay_ms));
+        drop(state);
+        if is_throttled || !self.is_resumable {
+            self.shrink();
+        }
+        self.log(host, failure, delay_ms);
+        true
+    }
+
+    fn log(&self, host: &impl Log, failure: &Failure, delay_ms: u32) {
+        let (mut state, delay) = (self.state.borrow_mut(), delay_ms.to_string());
+        let now_ms = state.paused_at_ms;
+        if is_throttling(failure) {
+            if state
+                .logged_at_ms
+                .is_none_or(|logged_ms| now_ms >= logged_ms + LOG_INTERVAL_MS)
+            {
+                state.logged_at_ms = Some(now_ms);
+                let fields = [("cause", &*failure.message), ("delay_ms", &delay)];
+                host.log(Level::Info, "throttled by a rate limit", &fields);
+            }
+        } else if self.is_resumable {
+            let message = format!("{}; retrying in {delay} ms", failure.message);
+            host.log(Level::Info, &message, &[]);
+        } else {
+            let fields = [("error", &*failure.to_string()), ("delay_ms", &delay)];
+            host.log(Level::Warn, "retrying a request", &fields);
+        }
+    }
+}

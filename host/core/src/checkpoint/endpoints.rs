@@ -1,0 +1,105 @@
+//! Records which service has computed the stored embeddings.
+//!
+//! A new endpoint may be the same service at another address, or another model under the same name. Only
+//! the operator knows which, so a change is reported until it is accepted or the model is changed.
+
+use serde_json::{Value, json};
+
+use super::settings::{Digests, address, digest};
+
+/// The list comes from an untrusted configuration, and is stored with every commit.
+const MAX_TRANSFORMS: usize = 64;
+
+/// The transforms in the setting that `mz:embeddings` names. A checkpoint stores the digest of each one's
+/// endpoint, by a digest of the settings under which its vectors are reused.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Endpoints(Vec<Transform>);
+
+#[derive(Clone, PartialEq, Eq)]
+struct Transform {
+    attribute: String,
+    key: String,
+    endpoint: String,
+}
+
+impl Endpoints {
+    pub(super) fn new(schema: &Value, settings: &Value) -> Self {
+        let setting = schema["mz:embeddings"].as_str();
+        let entries = setting.and_then(|name| settings[name].as_array());
+        let transform = |entry: &Value| {
+            Some(Transform {
+                attribute: entry["attribute"].as_str()?.into(),
+                key: digest(&json!([
+                    entry["attribute"],
+                    entry["model"],
+                    entry["dimensions"]
+                ])),
+                endpoint: digest(&address(entry["endpoint"].as_str()?).into()),
+            })
+        };
+        let entries = entries.into_iter().flatten().take(MAX_TRANSFORMS);
+        Self(entries.filter_map(transform).collect())
+    }
+
+    /// The digests of the configured endpoints. Transforms of several views can share a key.
+    pub(crate) fn configured(&self) -> Digests {
+        let mut digests = Digests::new();
+        for transform in &self.0 {
+            let all = digests.entry(transform.key.clone()).or_default();
+            if !all.contains(&transform.endpoint) {
+                all.push_str(&transform.endpoint);
+            }
+        }
+        digests
+    }
+
+    /// What a worker's checkpoint records after `recorded`.
+    pub(super) fn next(&self, recorded: &Digests) -> Digests {
+        let mut digests = self.configured();
+        for (key, endpoint) in &mut digests {
+            if let Some(earlier) = recorded.get(key) {
+                endpoint.clone_from(earlier);
+            }
+        }
+        digests
+    }
+
+    /// The attributes whose endpoint differs from the recorded one.
+    pub(super) fn changed(&self, recorded: &Digests) -> Vec<String> {
+        let configured = self.configured();
+        let differs = |transform: &&Transform| {
+            let earlier = recorded.get(&transform.key);
+            earlier.is_some() && earlier != configured.get(&transform.key)
+        };
+        let changed = self.0.iter().filter(differs);
+        changed
+            .map(|transform| transform.attribute.clone())
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn endpoints(endpoint: &str, model: &str) -> Endpoints {
+        let transform = json!({ "attribute": "v", "endpoint": endpoint, "model": model });
+        Endpoints::new(
+            &json!({ "mz:embeddings": "t" }),
+            &json!({ "t": [transform] }),
+        )
+    }
+
+    #[test]
+    fn a_new_endpoint_is_reported_until_it_is_accepted_or_the_model_changes() {
+        let (first, moved) = (endpoints("http://a/x", "m"), endpoints("http://a/y", "m"));
+        assert!(first.changed(&Digests::new()).is_empty());
+        let recorded = moved.next(&first.next(&Digests::new()));
+        assert_eq!(moved.changed(&recorded), ["v"]);
+        assert!(first.changed(&recorded).is_empty());
+        assert!(moved.changed(&moved.configured()).is_empty());
+        let revised = endpoints("http://a/y", "m#revision=2");
+        assert!(revised.changed(&recorded).is_empty());
+        assert_eq!(revised.next(&recorded), revised.configured());
+    }
+}
