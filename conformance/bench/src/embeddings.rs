@@ -8,7 +8,7 @@
 //! | `single`: a snapshot into one namespace | 0.9 of the throughput of `python/embedding_loader.py`, on a third of its CPU |
 //! | `postgres`, `opensearch`: a snapshot with those sinks | several requests for embeddings in flight |
 
-mod service;
+pub mod service;
 
 use std::path::Path;
 use std::process::{Command, Stdio};

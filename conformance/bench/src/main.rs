@@ -38,6 +38,7 @@ mod opensearch;
 mod postgres;
 mod process;
 mod queues;
+mod quotas;
 mod redis;
 mod resync;
 mod secrets;
@@ -87,6 +88,8 @@ enum Command {
     Webhook(webhook::Arguments),
     /// Measure the SQS and Pub/Sub sinks beside loops with the vendors' clients.
     Queues(queues::Arguments),
+    /// Measure how much of a service's quota the sinks use.
+    Quotas(quotas::Arguments),
     /// Measure the same sink in each language.
     Languages(languages::Arguments),
     /// Measure many idle sinks in one process.
@@ -156,6 +159,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Opensearch(arguments) => opensearch::measure(&arguments).await,
         Command::Webhook(arguments) => webhook::measure(&arguments).await,
         Command::Queues(arguments) => queues::measure(&arguments).await,
+        Command::Quotas(arguments) => quotas::measure(&arguments).await,
         Command::Requests(requests) => webhook::send(requests).await,
         Command::Languages(arguments) => languages::measure(&arguments).await,
         Command::Secrets(arguments) => secrets::measure(&arguments).await,

@@ -34,6 +34,9 @@ const QUEUES: &str = "queues";
 /// With this one, the PostgreSQL and Redis sinks run with network delay.
 const DISTANCE: &str = "distance";
 
+/// With this one, sinks run against services with quotas.
+const QUOTAS: &str = "quotas";
+
 /// With this one, subscriptions are compared with COPY and psycopg.
 const SUBSCRIBE: &str = "subscribe";
 
@@ -76,7 +79,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     toolchain::ready()?;
     if matches!(
         arguments.first().map(String::as_str),
-        Some(POSTGRES | REDIS | VERIFY | SCALE | RELOAD | DISTANCE)
+        Some(POSTGRES | REDIS | VERIFY | SCALE | RELOAD | DISTANCE | QUOTAS)
     ) {
         crate::setup::servers()?;
     }
@@ -102,7 +105,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
             command.env("PATH", packages::compilers()?);
             command
         }
-        Some((first, _)) if first == DISTANCE => {
+        Some((first, _)) if first == DISTANCE || first == QUOTAS => {
             let folder = build()?;
             let mut command = Command::new(folder.join("bench"));
             command.args(arguments).arg("--binaries").arg(folder);

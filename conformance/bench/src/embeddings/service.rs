@@ -36,7 +36,7 @@ impl Service {
     pub async fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}", listener.local_addr()?);
-        let vectors: Arc<[String]> = (0..VECTORS).map(vector).collect();
+        let vectors: Arc<[String]> = (0..VECTORS).map(|seed| vector(seed, DIMENSIONS)).collect();
         let (mut task, requests) = (JoinSet::new(), Arc::<AtomicU64>::default());
         let counter = requests.clone();
         task.spawn(async move {
@@ -67,12 +67,12 @@ impl Service {
 }
 
 /// A JSON string of numbers between -0.125 and 0.125.
-fn vector(seed: u64) -> String {
+pub fn vector(seed: u64, dimensions: u64) -> String {
     let number = |at: u64| {
         let mixed = ((seed << 32) + at + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         ((mixed >> 40) as f32 / (1 << 26) as f32 - 0.125).to_le_bytes()
     };
-    let bytes = Vec::from_iter((0..DIMENSIONS).flat_map(number));
+    let bytes = Vec::from_iter((0..dimensions).flat_map(number));
     json!(STANDARD.encode(bytes)).to_string()
 }
 

@@ -19,7 +19,7 @@ const STALLS_AT: &str = "1400";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn a_worker_killed_while_it_waits_for_the_service_holds_no_lock_and_loses_few_embeddings() {
+async fn a_worker_killed_while_it_waits_for_the_service_holds_no_lock_and_loses_no_embedding() {
     let (embedded, stalled) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
     let (count, stall, stalls) = (
         embedded.clone(),
@@ -59,24 +59,25 @@ async fn a_worker_killed_while_it_waits_for_the_service_holds_no_lock_and_loses_
     assert!(waited.is_ok(), "{}", host.output());
     let reader = postgres.connect().await.unwrap();
     let lock = format!("BEGIN; LOCK {name}, mz_wasm_sink NOWAIT; COMMIT");
-    reader.batch_execute(&lock).await.unwrap();
     let count = async |from: &str| -> usize {
         let row = reader
             .query_one(&format!("SELECT count(*) FROM {from}"), &[])
             .await;
         row.unwrap().get::<_, i64>(0) as usize
     };
-    let staged = count("mz_wasm_sink_embeddings").await;
+    // The other requests do not wait for the stalled one.
+    let started = Instant::now();
+    while count("mz_wasm_sink_embeddings").await < 1500 - 128 {
+        assert!(started.elapsed() < PATIENCE, "{}", host.output());
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    reader.batch_execute(&lock).await.unwrap();
     host.kill_9().unwrap();
 
     let mut host = postgres.host_with(&config).unwrap();
     postgres.caught_up(&[&table], &mut host).await.unwrap();
-    // Only the chunk that was in progress is embedded again.
     let total = embedded.load(Relaxed);
-    assert!(
-        total <= 1500 + (1500 - staged).min(1024),
-        "{total} {staged}"
-    );
+    assert_eq!(total, 1500);
     let updates = ["n = 1", "v = '7777' WHERE k = 3"].map(|set| format!("UPDATE {name} SET {set}"));
     postgres
         .world
@@ -140,6 +141,67 @@ async fn check_embeds_a_test_text_with_the_key_in_its_configured_header() {
         check(world, sink, &config, Some("api-key")).await;
         let config = config + "header = 'api-key'\ntemplate = '{}'";
         check(world, sink, &config, None).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_changed_endpoint_warns_until_it_is_accepted_or_everything_is_embedded_again() {
+    let embedded = Arc::new(AtomicUsize::new(0));
+    let count = embedded.clone();
+    let embed = async move |Json(request): Json<Value>| {
+        assert_eq!(request["model"], "any");
+        count.fetch_add((request["input"][0] == "row").into(), Relaxed);
+        Json(json!({ "data": [{ "embedding": [1, 0] }] }))
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().fallback(post(embed))).into_future());
+
+    let search = Search::emulated().await.unwrap();
+    let world = &search.world;
+    let table = world.table(&[("k", "int"), ("v", "text")]).await.unwrap();
+    world
+        .sql(&[&format!("INSERT INTO {} VALUES (1, 'row')", table.name)])
+        .await
+        .unwrap();
+    let base = e2e::edited(
+        &search.config(&table).unwrap(),
+        "http = [",
+        &format!("http = ['{url}', "),
+    );
+    for (command, path, model, warns, texts) in [
+        ("run --once", "a", "'any'", false, 1),
+        ("resnapshot --yes", "b", "'any'", false, 0),
+        ("run --once", "b", "'any'", true, 0),
+        ("check", "b", "'any'", true, 0),
+        ("checkpoint accept-endpoint --yes", "b", "'any'", false, 0),
+        ("check", "b", "'any'", false, 0),
+        ("resnapshot --yes", "c", "'any#revision=2'", false, 0),
+        ("run --once", "c", "'any#revision=2'", false, 1),
+    ] {
+        let transform = e2e::edited(&transform(&format!("{url}/{path}"), 2), "'any'", model);
+        let config = world.config_file(&format!("{base}\n{transform}")).unwrap();
+        let component = guest("opensearch").unwrap();
+        let mut arguments = Vec::from_iter(command.split(' ').map(std::ffi::OsStr::new));
+        arguments.extend([
+            component.as_os_str(),
+            "--config".as_ref(),
+            config.as_os_str(),
+        ]);
+        let host = Host::start_with(&arguments, config.parent().unwrap()).unwrap();
+        let ended = host.end(PATIENCE).await.unwrap();
+        let found = (
+            ended.code,
+            ended.says("#revision=2"),
+            embedded.swap(0, Relaxed),
+        );
+        assert_eq!(
+            found,
+            (Some(0), warns, texts),
+            "{command}: {}",
+            ended.output
+        );
     }
 }
 
