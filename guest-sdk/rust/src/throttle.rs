@@ -4,13 +4,18 @@
 //! of that round were sent before the pause, so their failures share it. Successes raise the concurrency
 //! again, and restart the time after which the backoff gives up.
 
+mod pacer;
+
 use std::cell::RefCell;
 
 use crate::backoff::{Backoff, Policy};
 use crate::{Clock, Failure, Level, Log};
+use pacer::Pacer;
 
 /// The least time between two log lines about throttling.
 const LOG_INTERVAL_MS: u64 = 60_000;
+
+const ESTABLISHED_SUCCESSES: usize = 32;
 
 /// Identifies the requests that started between two pauses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,7 +36,8 @@ struct State {
     limit: usize,
     /// Since the limit last changed.
     successes: usize,
-    has_succeeded: bool,
+    all_successes: usize,
+    pacer: Pacer,
     round: Round,
     /// The backoff and its start, from a failure until the next success.
     outage: Option<(Backoff, u64)>,
@@ -80,7 +86,12 @@ impl Throttle {
 
     /// Whether any request has succeeded.
     pub fn has_succeeded(&self) -> bool {
-        self.state.borrow().has_succeeded
+        self.state.borrow().all_successes > 0
+    }
+
+    /// Whether the service has accepted enough requests to show that it can take several at once.
+    pub(crate) fn is_established(&self) -> bool {
+        self.state.borrow().all_successes >= ESTABLISHED_SUCCESSES
     }
 
     /// Whether a request of this round followed the latest pause, and nothing has succeeded since.
@@ -111,10 +122,21 @@ impl Throttle {
         state.round
     }
 
+    /// Delays the next request after one that has just started, if that avoids pauses. This suits only a
+    /// caller that reads responses while it waits.
+    pub(crate) fn pace(&self, clock: &impl Clock) {
+        let now_ms = self.now_ms(clock);
+        let mut state = self.state.borrow_mut();
+        if let Some(interval_ms) = state.pacer.interval_ms(now_ms) {
+            state.resume_at_ms = state.resume_at_ms.max(now_ms + interval_ms);
+        }
+    }
+
     /// Records a request that the service has processed.
     pub fn succeeded(&self) {
         let mut state = self.state.borrow_mut();
-        (state.outage, state.has_succeeded) = (None, true);
+        state.outage = None;
+        state.all_successes += 1;
         state.successes += 1;
         if state.successes >= state.limit && state.limit < self.max_in_flight {
             (state.limit, state.successes) = (state.limit + 1, 0);
@@ -122,7 +144,7 @@ impl Throttle {
     }
 
     /// Lowers the concurrency by a third. Halving it would leave a quota unused while it recovers.
-    pub(crate) fn shrink(&self) {
+    pub fn shrink(&self) {
         let mut state = self.state.borrow_mut();
         (state.limit, state.successes) = ((state.limit * 2 / 3).max(1), 0);
     }
@@ -132,7 +154,7 @@ impl Throttle {
     pub fn failed(&self, host: &(impl Clock + Log), round: Round, failure: &Failure) -> bool {
         let (now_ms, is_throttled) = (self.now_ms(host), is_throttling(failure));
         let mut state = self.state.borrow_mut();
-        let policy = match (self.is_resumable, is_throttled && state.has_succeeded) {
+        let policy = match (self.is_resumable, is_throttled && state.all_successes > 0) {
             (false, _) => &Policy::LONG,
             (true, true) => &Policy::THROTTLED,
             (true, false) => &Policy::SHORT,
@@ -163,8 +185,15 @@ impl Throttle {
         state.round.0 += 1;
         state.paused_at_ms = now_ms;
         state.resume_at_ms = state.resume_at_ms.max(now_ms + u64::from(delay_ms));
+        if is_throttled {
+            let successes = state.all_successes;
+            state
+                .pacer
+                .paused(now_ms, failure.retry_after_ms, successes);
+        }
         drop(state);
-        if is_throttled || !self.is_resumable {
+        // In the other cases, the delivery engine repeats failed requests by its own rules.
+        if !self.is_resumable || (is_throttled && self.is_established()) {
             self.shrink();
         }
         self.log(host, failure, delay_ms);

@@ -46,6 +46,8 @@ struct Work {
     kind: Kind,
     /// How often they were sent already.
     attempts: u32,
+    /// The same in each attempt, so that the host recognises a repeated request.
+    written_at_ms: u64,
 }
 
 struct InFlight<E> {
@@ -145,6 +147,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             rows,
             kind: Kind::Change,
             attempts: 0,
+            written_at_ms: self.client.host().now_ms(),
         });
         self.send_queue(batch)
     }
@@ -216,8 +219,14 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let mut parts = Parts::new(&work.rows, usize::MAX);
         while let Some(part) = parts.next() {
             let capacity = self.bytes_per_row * part.len() * 9 / 8 + 1024;
-            let now_ms = self.client.host().now_ms();
-            let body = lines::body(table, &work.chunk, part, work.kind, now_ms, capacity)?;
+            let body = lines::body(
+                table,
+                &work.chunk,
+                part,
+                work.kind,
+                work.written_at_ms,
+                capacity,
+            )?;
             let bytes = body.len();
             if bytes > self.max_bytes {
                 let Err(row) = parts.halve(part) else {
@@ -415,6 +424,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
                 rows: vec![row],
                 kind: Kind::Hide,
                 attempts: 0,
+                written_at_ms: self.client.host().now_ms(),
             });
         }
         Ok(())

@@ -230,7 +230,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             Some((events, failure))
                 if self.transport.retry_mode() == RetryMode::Concurrent
                     || (is_throttling(&failure)
-                        && self.throttle.has_succeeded()
+                        && self.throttle.is_established()
                         && self.throttle.limit() > 1) =>
             {
                 self.launch(events)

@@ -47,8 +47,8 @@ pub trait Transport {
 /// How failed requests are repeated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RetryMode {
-    /// All keys pause, and no other request starts until the failed one has succeeded. After throttling,
-    /// they continue together.
+    /// All keys pause, and no other request starts until the failed one has succeeded. If a long write is
+    /// throttled, they continue together.
     Serial,
     /// All keys pause, and then continue together.
     Concurrent,

@@ -101,6 +101,8 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
             }
             match self.queue.wait()? {
                 Some(Event::Embedded(embedder, results)) => {
+                    // The service works while the results are stored.
+                    self.queue.dispatch();
                     self.record(embedder, results, batch)?;
                     self.store_finished(STORE_VECTORS, batch)?;
                 }
@@ -133,7 +135,9 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
         let missing = vectors
             .missing()
             .map(|(at, row, hash)| (at, row, hash.to_owned()));
-        let missing = Vec::from_iter(missing);
+        let mut missing = Vec::from_iter(missing);
+        // A row can be stored only with the vectors of all its transforms.
+        missing.sort_by_key(|(_, row, _)| *row);
         if !missing.is_empty() {
             self.store.check_not_fenced()?;
         }

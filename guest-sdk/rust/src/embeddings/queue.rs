@@ -60,7 +60,6 @@ pub struct EmbeddingQueue<'a, H: Http, T> {
     unflushed_ms: Option<u64>,
     /// When the last result arrived, unless [`Event::Stalled`] has followed.
     unsettled_ms: Option<u64>,
-    was_last_accepted: bool,
     /// Since when requests of the current size have been throttled without any success.
     starved_ms: Option<u64>,
 }
@@ -80,6 +79,8 @@ struct Texts<'a, T> {
 }
 
 struct Rejected {
+    /// Whether its parameters were known to work, so that only its texts or its size can be at fault.
+    is_confirmed: bool,
     texts: usize,
     accepted_texts: Cell<usize>,
 }
@@ -124,7 +125,6 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
             error: None,
             unflushed_ms: None,
             unsettled_ms: None,
-            was_last_accepted: false,
             starved_ms: None,
         }
     }
@@ -188,6 +188,7 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
                 started_ms: self.now_ms(),
                 request,
             };
+            attempt.request.throttle.pace(self.host);
             let request = service.request(&attempt.request.texts, attempt.size_parameter);
             self.in_flight
                 .push_back((attempt, self.host.start(request)));
@@ -257,8 +258,6 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
                 return Ok(None);
             };
             if event.is_some() {
-                // The service works while the caller handles the event.
-                self.dispatch();
                 return Ok(event);
             }
         }

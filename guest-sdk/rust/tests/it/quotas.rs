@@ -226,7 +226,7 @@ fn a_token_bucket_is_used_up_whether_it_counts_texts_or_requests() {
         (100.0 / 60.0, 100.0, true, 2000),
         (500.0, 1000.0, true, 10_000),
         (500.0, 500.0, true, 15_000),
-        (200.0, 200.0, true, 10_000),
+        (200.0, 200.0, true, 20_000),
         (0.05, 3.0, false, 4000),
         (5.0, 5.0, false, 15_000),
     ] {

@@ -135,7 +135,7 @@ fn failed_snapshots_keep_their_embeddings_in_few_indices() {
     search.net.service.fails_at.take();
     let mut worker = Worker::start(&search, config());
     worker.load(10, &rows);
-    assert_eq!(embedded(&search).len(), 2200 - 2048);
+    assert_eq!(first.len() + embedded(&search).len(), 2200);
     let with_vector = json!({ "query": { "exists": { "field": "meaning" } } });
     assert_eq!(
         search.ask("POST", "/docs/_count", with_vector).1["count"],

@@ -125,8 +125,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 self.failed.push_back(job);
                 return Ok(());
             }
-            Some(_) => {}
-            None => self.client.throttle.succeeded(),
+            None if response.is_ok() => self.client.throttle.succeeded(),
+            _ => {}
         }
         match job {
             Job::Upsert {
@@ -136,7 +136,10 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             } => {
                 let written = match response {
                     Ok(written) => written.rows_upserted(),
-                    Err(trouble) => return self.recover(&write, &rows, trouble, batch),
+                    Err(trouble) => {
+                        self.client.throttle.shrink();
+                        return self.recover(&write, &rows, trouble, batch);
+                    }
                 };
                 self.accepted(&write, &rows, batch);
                 self.confirmed_ns = self.client.host().monotonic_ns();

@@ -34,13 +34,11 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
                 return Some(self.examine(attempt, response));
             }
             (_, Some(400 | 413 | 422)) => {
-                let parent = attempt.is_confirmed.then(|| {
-                    let accepted_texts = Cell::new(0);
-                    Rc::new(Rejected {
-                        texts,
-                        accepted_texts,
-                    })
-                });
+                let parent = Some(Rc::new(Rejected {
+                    is_confirmed: attempt.is_confirmed,
+                    texts,
+                    accepted_texts: Cell::new(0),
+                }));
                 self.split(Texts {
                     parent,
                     ..attempt.request
@@ -70,7 +68,7 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         request.embedder.batch_limit.accepted(vectors.len());
         if let Some(parent) = &request.parent {
             parent.accepted_texts.update(|texts| texts + vectors.len());
-            if parent.accepted_texts.get() == parent.texts {
+            if parent.is_confirmed && parent.accepted_texts.get() == parent.texts {
                 self.lower_limit(request.embedder, parent.texts, Oversize::Refused);
             }
         }
@@ -88,7 +86,10 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
             &request.texts,
             attempt.size_parameter,
             response,
-            self.was_last_accepted,
+            request
+                .parent
+                .as_ref()
+                .is_some_and(|parent| parent.accepted_texts.get() > 0),
             &mut results,
         );
         match outcome {
@@ -102,7 +103,6 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         let now_ms = self.now_ms();
         self.unflushed_ms.get_or_insert(now_ms);
         (self.unsettled_ms, self.starved_ms) = (Some(now_ms), None);
-        self.was_last_accepted = matches!(results.last(), Some(Embedded::Vector(_)));
         Event::Embedded(
             request.embedder,
             request.tags.into_iter().zip(results).collect(),
@@ -116,11 +116,16 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
             cause.code = "throttled".into();
         }
         request.has_failed |= !is_throttled;
-        if exceeds_quota {
+        let (embedder, texts) = (request.embedder, request.texts.len());
+        let gives_up = !request.throttle.failed(self.host, attempt.round, &cause);
+        // Otherwise the host would repeat a request for which the service asks to wait too long, for ever.
+        if exceeds_quota
+            || (gives_up && is_throttled && texts > 1 && !embedder.batch_limit.has_accepted(texts))
+        {
             self.starved_ms = None;
-            self.lower_limit(request.embedder, request.texts.len(), Oversize::Throttled);
+            self.lower_limit(embedder, texts, Oversize::Throttled);
         }
-        if !request.throttle.failed(self.host, attempt.round, &cause) {
+        if gives_up {
             self.fail(Error::Retryable(failure));
         } else if exceeds_quota {
             self.split(request);

@@ -240,7 +240,7 @@ fn a_kill_during_a_pause_of_the_service_loses_no_vector() {
         (request.url == SERVICE && world.embedded.get() >= 20)
             .then(|| raw(429, "", &[("retry-after", "55")]))
     });
-    let snapshot = || as_snapshot(interleaved(60, 200, 0..1));
+    let snapshot = || as_snapshot(interleaved(60, 1, 0..200));
     world.write(snapshot()).unwrap_err();
     world.intercept(|_, _| None);
     world.write(snapshot()).unwrap();
