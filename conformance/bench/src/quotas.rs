@@ -159,11 +159,11 @@ impl Arguments {
     }
 
     async fn writes(&self) -> Result<()> {
-        let (quota, requests) = (Quota::Requests(WRITES_PER_SECOND), 1500);
+        let (quota, requests) = (Quota::Requests(WRITES_PER_SECOND), 4000);
         let webhook = Gateway::start(Backend::Webhook, quota, WEBHOOK_LATENCY).await?;
         let url = &webhook.url;
-        self.run("webhook", requests, &[url], &format!("sink.url = '{url}'"))
-            .await?;
+        let settings = format!("checkpoint.store = 'file:checkpoint'\nsink.url = '{url}'");
+        self.run("webhook", requests, &[url], &settings).await?;
 
         // Each tenant takes one write to create its namespace, and one for its row.
         let (tenants, (_server, url)) = (

@@ -203,13 +203,13 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         };
         let found: Found<'_> = serde_json::from_slice(&response.body)?;
         for Document { source } in &found.docs {
-            for [vector, hash] in fields {
+            for ([vector, hash], embedder) in fields.iter().zip(&table.embedders) {
                 let hash = source
                     .get(&hash.name)
-                    .map(|it| serde_json::from_str(it.get()));
+                    .map(|it| serde_json::from_str::<String>(it.get()));
                 let vector = source.get(&vector.name).map(|it| it.get());
                 if let (Some(Ok(hash)), Some(vector)) = (hash, vector.and_then(array_literal)) {
-                    vectors.insert(hash, vector);
+                    vectors.insert(hash + embedder.scope(), vector);
                 }
             }
         }

@@ -172,14 +172,14 @@ impl<H: Postgres + Log + Http + Clock> VectorStore for FirstPass<'_, H> {
 
     fn store(&mut self, vectors: &Vectors<'_>, rows: Vec<u32>, batch: &mut impl Batch) -> Result {
         self.refused.extend(vectors.refused().cloned());
-        let all = rows.iter().flat_map(|row| vectors.of_row(*row as usize));
-        let computed = BTreeMap::from_iter(all.filter(|(_, vector)| !vector.is_empty()));
-        if !computed.is_empty() {
-            self.staging.insert(computed)?;
-            // For a transactional sink, this only restarts the host's idle timeout.
-            batch.acknowledge(vectors.chunk().position(rows[0] as usize), 1);
-        }
+        self.staging.insert(vectors, &rows)?;
+        // For a transactional sink, this only restarts the host's idle timeout.
+        batch.acknowledge(vectors.chunk().position(rows[0] as usize), 1);
         Ok(())
+    }
+
+    fn keep_partial(&mut self, vectors: &Vectors<'_>, rows: &[u32]) -> Result {
+        self.staging.insert(vectors, rows)
     }
 
     fn settle(&mut self, _: &mut impl Batch) -> Result {
@@ -196,8 +196,13 @@ struct EmbeddingStage<H> {
 }
 
 impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
-    /// Stages vectors by their hashes.
-    fn insert(&self, vectors: BTreeMap<&str, &str>) -> Result {
+    /// Stages the computed vectors of some rows.
+    fn insert(&self, vectors: &Vectors<'_>, rows: &[u32]) -> Result {
+        let all = rows.iter().flat_map(|row| vectors.of_row(*row as usize));
+        let vectors = BTreeMap::from_iter(all.filter(|(_, vector)| !vector.is_empty()));
+        if vectors.is_empty() {
+            return Ok(());
+        }
         let (hashes, vectors): (Vec<_>, Vec<_>) = vectors.into_iter().unzip();
         let insert = Statement::new(format!(
             "INSERT INTO {} SELECT $1::text, unnest(string_to_array($2, ' ')), \
@@ -218,13 +223,14 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
             return Ok(());
         }
         let rows = Changes::new(table, chunk, 0..chunk.len()).puts;
-        for (vector, hash) in table.embedding_columns() {
+        for ((vector, hash), embedder) in table.embedding_columns().zip(&table.embedders) {
+            let key = format!("(t.{} || '{}')", hash.sql, embedder.scope());
             let Statement { sql, params } = table.with_keys(chunk, &rows, ",");
-            let (vector, hash, last) = (&vector.sql, &hash.sql, params.len());
+            let (vector, last) = (&vector.sql, params.len());
             let sql = format!(
-                "INSERT INTO {} SELECT ${}::text, t.{hash}, \
+                "INSERT INTO {} SELECT ${}::text, {key}, \
                  translate(t.{vector}::text, '[]', '{{}}') FROM {} AS t {sql} \
-                 AND t.{hash} = ANY (string_to_array(${}, ' ')) AND t.{vector} IS NOT NULL \
+                 AND {key} = ANY (string_to_array(${}, ' ')) AND t.{vector} IS NOT NULL \
                  ON CONFLICT DO NOTHING",
                 self.sql,
                 last + 1,

@@ -8,6 +8,8 @@ use crate::convergent::digest;
 use crate::json::{PlainText, push_plain};
 use crate::{Chunk, Column, ColumnType, Error, StoredView, View};
 
+pub(super) const HASH_DIGITS: usize = 32;
+
 /// A transform of one view.
 #[derive(Debug)]
 pub struct Embedder {
@@ -20,6 +22,7 @@ pub struct Embedder {
     /// Whether requests with a size parameter also ask for base64. Some gateways reject that.
     pub(super) wants_base64: Cell<bool>,
     pub(super) batch_limit: BatchLimit,
+    scope: String,
     sources: Vec<(usize, Option<PlainText>)>,
 }
 
@@ -32,6 +35,7 @@ impl Embedder {
             is_size_confirmed: Cell::new(false),
             wants_base64: Cell::new(is_resizable),
             batch_limit: BatchLimit::new(transform.batch_texts),
+            scope: String::new(),
             sources,
         }
     }
@@ -62,7 +66,14 @@ impl Embedder {
                     transform.attribute, view.name
                 )));
             }
-            embedders.push(Self::new(transform, sources));
+            let mut embedder = Self::new(transform, sources);
+            if transforms
+                .iter()
+                .any(|other| other.model == transform.model && other.endpoint != transform.endpoint)
+            {
+                embedder.scope = digest(&transform.endpoint)[..8].to_owned();
+            }
+            embedders.push(embedder);
         }
         Ok(embedders)
     }
@@ -70,6 +81,12 @@ impl Embedder {
     /// Whether this column is the only source.
     pub fn has_only_source(&self, column: usize) -> bool {
         matches!(self.sources[..], [(only, _)] if only == column)
+    }
+
+    /// Hex digits that follow a stored hash in the keys of [`Vectors`](super::Vectors). They keep the vectors
+    /// of two endpoints apart whose models have the same name, and are empty otherwise.
+    pub fn scope(&self) -> &str {
+        &self.scope
     }
 
     /// The name of the column that holds the hash of the embedded text.
@@ -108,7 +125,7 @@ impl Embedder {
             "{dimensions} {bits} {} {model}{text}",
             model.len()
         ));
-        hash.truncate(32);
+        hash.truncate(HASH_DIGITS);
         hash
     }
 }

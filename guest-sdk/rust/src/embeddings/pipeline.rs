@@ -39,7 +39,12 @@ pub trait VectorStore {
         batch: &mut impl Batch,
     ) -> Result<(), Self::Error>;
 
-    /// Waits until all those rows are stored.
+    /// Keeps the vectors of rows that await those of another transform, if the target has a place for them.
+    fn keep_partial(&mut self, _vectors: &Vectors<'_>, _rows: &[u32]) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Waits until all rows that were passed to [`Self::store`] are stored.
     fn settle(&mut self, batch: &mut impl Batch) -> Result<(), Self::Error>;
 }
 
@@ -213,7 +218,9 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
                     .unstored
                     .extract_if(.., |row| !is_waiting[*row as usize]),
             );
-            piece.new_vectors = 0;
+            if std::mem::take(&mut piece.new_vectors) > 0 {
+                self.store.keep_partial(&piece.vectors, &piece.unstored)?;
+            }
             if !rows.is_empty() {
                 self.store.store(&piece.vectors, rows, batch)?;
             }

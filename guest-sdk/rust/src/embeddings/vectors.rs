@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 
+use super::embedder::HASH_DIGITS;
 use super::{Embedded, Embedder, Refusal, Service};
 use crate::{Batch, Chunk, Clock, ColumnData, Error, Http, Log, Op, Values};
 
@@ -34,7 +35,7 @@ impl<'a> Vectors<'a> {
     fn of(embedders: &'a [Embedder], chunk: Cow<'a, Chunk>) -> Self {
         let hash = |embedder: &Embedder, row| {
             let text = (chunk.op(row) == Op::Put).then(|| embedder.text(&chunk, row))?;
-            (!text.is_empty()).then(|| embedder.hash(&text))
+            (!text.is_empty()).then(|| embedder.hash(&text) + embedder.scope())
         };
         let of_rows = |embedder| (0..chunk.len()).map(|row| hash(embedder, row)).collect();
         Vectors {
@@ -157,7 +158,9 @@ impl<'a> Vectors<'a> {
             let hashes = hashes.map(|(row, hash)| hash.as_deref().filter(|_| is_selected(row)));
             let vectors = hashes.clone().map(|hash| self.get(hash?));
             parts.columns.push(texts(vectors));
-            parts.columns.push(texts(hashes.clone()));
+            parts
+                .columns
+                .push(texts(hashes.clone().map(|hash| hash?.get(..HASH_DIGITS))));
             for (row, hash) in hashes.enumerate() {
                 if hash.is_some_and(|hash| self.refused.contains(hash)) {
                     parts.counts.resize(parts.ops.len(), 1);

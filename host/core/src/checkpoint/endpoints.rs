@@ -10,6 +10,9 @@ use super::settings::{Digests, address, digest};
 /// The list comes from an untrusted configuration, and is stored with every commit.
 const MAX_TRANSFORMS: usize = 64;
 
+/// Recorded once workers have used two endpoints, so that changing the setting back ends no warning.
+const MIXED: &str = "mixed";
+
 /// The transforms in the setting that `mz:embeddings` names. A checkpoint stores the digest of each one's
 /// endpoint, by a digest of the settings under which its vectors are reused.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -57,8 +60,8 @@ impl Endpoints {
     pub(super) fn next(&self, recorded: &Digests) -> Digests {
         let mut digests = self.configured();
         for (key, endpoint) in &mut digests {
-            if let Some(earlier) = recorded.get(key) {
-                endpoint.clone_from(earlier);
+            if recorded.get(key).is_some_and(|earlier| earlier != endpoint) {
+                *endpoint = MIXED.into();
             }
         }
         digests
@@ -96,7 +99,7 @@ mod tests {
         assert!(first.changed(&Digests::new()).is_empty());
         let recorded = moved.next(&first.next(&Digests::new()));
         assert_eq!(moved.changed(&recorded), ["v"]);
-        assert!(first.changed(&recorded).is_empty());
+        assert_eq!(first.changed(&recorded), ["v"]);
         assert!(moved.changed(&moved.configured()).is_empty());
         let revised = endpoints("http://a/y", "m#revision=2");
         assert!(revised.changed(&recorded).is_empty());

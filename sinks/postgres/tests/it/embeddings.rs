@@ -155,8 +155,7 @@ fn a_snapshot_that_fails_keeps_its_embeddings_for_the_next_worker() {
 
     *world.server.service.fails_at.lock().unwrap() = None;
     world.deploy(&rows).unwrap();
-    // Only the seven responses that were in flight behind the failed request are lost.
-    assert!(first + world.embedded().len() <= 2500 + 700);
+    assert_eq!(first + world.embedded().len(), 2500);
     let right = "SELECT count(*) FROM t WHERE meaning = '{1,0}' AND body = 'a' || id";
     assert_eq!(world.query(right), ["2500"]);
     world.deploy(&rows).unwrap();
@@ -321,4 +320,26 @@ fn a_repair_restores_the_vector_with_its_text() {
         .commit_with(&world.rows(&["0 + 1|aab|0"]), Vec::new(), 0)
         .unwrap();
     assert_eq!(world.query(VECTORS), original);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn two_endpoints_with_one_model_name_share_no_vector_and_each_keeps_its_own() {
+    let mut config = config();
+    let mut second = config["transforms"][0].clone();
+    (second["attribute"], second["sources"]) = ("other".into(), json!(["likes"]));
+    second["endpoint"] = "https://other.test".into();
+    config["transforms"].as_array_mut().unwrap().push(second);
+    config["tables"]["t"]["types"]["other"] = "real[]".into();
+    let mut world = deployed(t(COLUMNS), config, &["0 + 1|7|7"]);
+    assert_eq!(world.embedded(), ["7", "7"]);
+    world.run("UPDATE t SET other = '{9,9}'");
+    let rows = ["0 + 1|7|7", "0 + 2|a|8"];
+    *world.server.service.fails_at.lock().unwrap() = Some("8".into());
+    world.deploy(&rows).unwrap_err();
+    *world.server.service.fails_at.lock().unwrap() = None;
+    world.deploy(&rows).unwrap();
+    assert_eq!(world.embedded(), ["8", "a"]);
+    let first = world.query("SELECT meaning, other, length(mz_hash_other) FROM t WHERE id = 1");
+    assert_eq!(first, ["{0,0}|{9,9}|32"]);
 }

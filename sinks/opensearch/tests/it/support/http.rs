@@ -102,7 +102,7 @@ impl Http for Net {
     type Exchange = Answered;
 
     fn start(&self, request: Request) -> Result<Answered, HttpError> {
-        if request.url == SERVICE {
+        if request.url.starts_with(SERVICE) {
             return Ok(Answered(Ok(self.service.respond(&request.body))));
         }
         let mut answer = send(&request);
