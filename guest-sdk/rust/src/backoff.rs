@@ -16,7 +16,7 @@ pub(crate) struct Policy {
 
 impl Policy {
     /// For a write that would start over. The budget is half of the default `limits.idle_timeout`.
-    pub const LONG: Self = Self {
+    pub(crate) const LONG: Self = Self {
         first_delay_ms: 50,
         max_delay_ms: 10_000,
         max_retries: u32::MAX,
@@ -34,7 +34,7 @@ impl Policy {
     };
 
     /// For a resumable write whose service accepts requests, but limits their rate.
-    pub const THROTTLED: Self = Self {
+    pub(crate) const THROTTLED: Self = Self {
         max_retries: u32::MAX,
         budget_ms: 2 * 60 * 1000,
         ..Self::SHORT

@@ -183,7 +183,11 @@ pub fn accept_endpoints(
     policy: &SchemaPolicy,
     operator: Operator,
 ) -> Checkpoint {
-    stored.annotate(|annotations| annotations.endpoints = policy.settings.endpoints.configured());
+    stored.annotate(|annotations| {
+        annotations
+            .endpoints
+            .extend(policy.settings.endpoints.configured())
+    });
     reclaim(stored, operator)
 }
 

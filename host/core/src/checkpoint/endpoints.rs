@@ -10,6 +10,9 @@ use super::settings::{Digests, address, digest};
 /// The list comes from an untrusted configuration, and is stored with every commit.
 const MAX_TRANSFORMS: usize = 64;
 
+/// The most records of transforms that are no longer configured.
+const MAX_FORMER: usize = 16;
+
 /// Recorded once workers have used two endpoints, so that changing the setting back ends no warning.
 const MIXED: &str = "mixed";
 
@@ -64,6 +67,16 @@ impl Endpoints {
                 *endpoint = MIXED.into();
             }
         }
+        // A snapshot with another model can be abandoned, and the former vectors are then reused.
+        let former = recorded
+            .iter()
+            .filter(|(key, _)| !digests.contains_key(*key));
+        let former = Vec::from_iter(former.take(MAX_FORMER));
+        digests.extend(
+            former
+                .into_iter()
+                .map(|(key, endpoint)| (key.clone(), endpoint.clone())),
+        );
         digests
     }
 
@@ -103,6 +116,8 @@ mod tests {
         assert!(moved.changed(&moved.configured()).is_empty());
         let revised = endpoints("http://a/y", "m#revision=2");
         assert!(revised.changed(&recorded).is_empty());
-        assert_eq!(revised.next(&recorded), revised.configured());
+        let abandoned = revised.next(&first.configured());
+        assert_eq!(moved.changed(&abandoned), ["v"]);
+        assert!(first.changed(&abandoned).is_empty());
     }
 }
