@@ -39,6 +39,7 @@ mod postgres;
 mod process;
 mod program;
 mod queues;
+mod quotas;
 mod redis;
 mod resync;
 mod secrets;
@@ -90,6 +91,8 @@ enum Command {
     Webhook(webhook::Arguments),
     /// Measure the SQS and Pub/Sub sinks beside loops with the vendors' clients.
     Queues(queues::Arguments),
+    /// Measure how much of a service's quota the sinks use.
+    Quotas(quotas::Arguments),
     /// Measure the same sink in each language.
     Languages(languages::Arguments),
     /// Measure many idle sinks in one process.
@@ -160,6 +163,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Opensearch(arguments) => opensearch::measure(&arguments).await,
         Command::Webhook(arguments) => webhook::measure(&arguments).await,
         Command::Queues(arguments) => queues::measure(&arguments).await,
+        Command::Quotas(arguments) => quotas::measure(&arguments).await,
         Command::Requests(requests) => webhook::send(requests).await,
         Command::Languages(arguments) => languages::measure(&arguments).await,
         Command::Secrets(arguments) => secrets::measure(&arguments).await,

@@ -2,10 +2,13 @@
 
 use std::cell::Cell;
 
+use super::batch_limit::BatchLimit;
 use super::{Transform, invalid};
 use crate::convergent::digest;
 use crate::json::{PlainText, push_plain};
 use crate::{Chunk, Column, ColumnType, Error, StoredView, View};
+
+pub(super) const HASH_DIGITS: usize = 32;
 
 /// A transform of one view.
 #[derive(Debug)]
@@ -16,6 +19,10 @@ pub struct Embedder {
     pub(super) size_parameter: Cell<Option<&'static str>>,
     /// Whether the service has returned vectors of the configured size.
     pub(super) is_size_confirmed: Cell<bool>,
+    /// Whether requests with a size parameter also ask for base64. Some gateways reject that.
+    pub(super) wants_base64: Cell<bool>,
+    pub(super) batch_limit: BatchLimit,
+    scope: String,
     sources: Vec<(usize, Option<PlainText>)>,
 }
 
@@ -26,6 +33,9 @@ impl Embedder {
             settings: transform.clone(),
             size_parameter: Cell::new(is_resizable.then_some("dimensions")),
             is_size_confirmed: Cell::new(false),
+            wants_base64: Cell::new(is_resizable),
+            batch_limit: BatchLimit::new(transform.batch_texts),
+            scope: String::new(),
             sources,
         }
     }
@@ -56,7 +66,14 @@ impl Embedder {
                     transform.attribute, view.name
                 )));
             }
-            embedders.push(Self::new(transform, sources));
+            let mut embedder = Self::new(transform, sources);
+            if transforms
+                .iter()
+                .any(|other| other.model == transform.model && other.endpoint != transform.endpoint)
+            {
+                embedder.scope = digest(&transform.endpoint)[..8].to_owned();
+            }
+            embedders.push(embedder);
         }
         Ok(embedders)
     }
@@ -64,6 +81,12 @@ impl Embedder {
     /// Whether this column is the only source.
     pub fn has_only_source(&self, column: usize) -> bool {
         matches!(self.sources[..], [(only, _)] if only == column)
+    }
+
+    /// Hex digits that follow a stored hash in the keys of [`Vectors`](super::Vectors). They keep the vectors
+    /// of two endpoints apart whose models have the same name, and are empty otherwise.
+    pub fn scope(&self) -> &str {
+        &self.scope
     }
 
     /// The name of the column that holds the hash of the embedded text.
@@ -102,7 +125,7 @@ impl Embedder {
             "{dimensions} {bits} {} {model}{text}",
             model.len()
         ));
-        hash.truncate(32);
+        hash.truncate(HASH_DIGITS);
         hash
     }
 }
