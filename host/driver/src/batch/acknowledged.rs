@@ -90,3 +90,21 @@ impl Acknowledged {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_that_a_rollback_would_lose_are_not_settled() {
+        for (guarantee, is_settled) in [
+            (Guarantee::Transactional, false),
+            (Guarantee::Convergent, true),
+        ] {
+            let acknowledged = Acknowledged::new(guarantee);
+            acknowledged.state().rows = vec![false; 2];
+            acknowledged.delivered(0..1);
+            assert_eq!(acknowledged.state().rows, [is_settled, false]);
+        }
+    }
+}
