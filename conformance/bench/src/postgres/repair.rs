@@ -76,10 +76,16 @@ async fn repair(arguments: &Arguments, program: &Program) -> Result<Repair> {
     let mut worker = probe.start(program, settings).await?;
     control.delay_catalog(Duration::from_millis(arguments.catalog_delay));
     let started = Instant::now();
-    // A commit is nearly always pending, so the one that follows the repair has waited for all of it.
+    // Whole gaps between commits count, because the simulator's scan can also delay the next insert.
+    let (mut committed_at, mut previous_gap) = (started, Duration::ZERO);
     loop {
-        let pause_ms = probe.commit(&mut worker).await?;
+        probe.commit(&mut worker).await?;
+        let gap = std::mem::replace(&mut committed_at, Instant::now()).elapsed();
+        let longest = std::mem::replace(&mut previous_gap, gap).max(gap);
         if probe.client.query_typed(&damaged, &[]).await?.is_empty() {
+            // The repair may have followed that commit.
+            probe.commit(&mut worker).await?;
+            let pause_ms = longest.max(committed_at.elapsed()).as_secs_f64() * 1000.0;
             let seconds = started.elapsed().as_secs_f64();
             return Ok(Repair { pause_ms, seconds });
         }
