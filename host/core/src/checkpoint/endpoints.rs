@@ -59,7 +59,7 @@ impl Endpoints {
         digests
     }
 
-    /// What a worker's checkpoint records after `recorded`.
+    /// The digests for a worker's next checkpoint, given the `recorded` ones.
     pub(super) fn next(&self, recorded: &Digests) -> Digests {
         let mut digests = self.configured();
         for (key, endpoint) in &mut digests {

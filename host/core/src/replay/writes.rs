@@ -89,7 +89,7 @@ impl Writes {
         Ok(held.encode()?)
     }
 
-    /// What the sink gets to know about the batch. The rows are below the committed frontier.
+    /// The description of the batch for the sink. The rows are below the committed frontier.
     pub fn info(&self, rows: &[Arc<Chunk>]) -> BatchInfo {
         let first = rows.iter().flat_map(|c| &c.timestamps).min();
         BatchInfo {
