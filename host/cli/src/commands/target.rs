@@ -1,19 +1,18 @@
 //! Decides where a command runs, and says which sink it acts on.
 
+mod execute;
+
 use std::io::{IsTerminal, stderr, stdin, stdout};
 use std::path::Path;
 
-use mz_sink_admin::recovery::Command;
 use mz_sink_runtime::{ComponentPlace, Config, Failure};
 use mz_sink_supervisor::executor::Executor;
 use mz_sink_supervisor::locate::LocatedSink;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::prompt;
 use crate::commands::remote::{self, ProcessArguments, ServedSink};
-use crate::output::{self, one_line};
+use crate::output;
 
 /// What a command is about to do.
 #[derive(Clone, Copy)]
@@ -273,28 +272,5 @@ impl Target {
             Self::Local(_) => failure,
             Self::Remote(sink) => sink.selector.qualify(failure),
         }
-    }
-
-    /// Runs a command, and returns the result that [`Command`] describes.
-    ///
-    /// # Errors
-    /// Returns the command's error, or that of the connection.
-    pub async fn execute<T: DeserializeOwned>(&mut self, command: Command) -> Result<T, Failure> {
-        let executor = match self {
-            Self::Local(executor) => executor,
-            Self::Remote(sink) => return sink.execute(command).await,
-        };
-        let result = executor.execute(command).await;
-        executor.take_notes().iter().for_each(|note| tell(note));
-        serde_json::from_value(result?).map_err(|error| Failure::failed("output", error))
-    }
-
-    /// Runs a command whose result is a message.
-    ///
-    /// # Errors
-    /// As [`Self::execute`].
-    pub async fn message(&mut self, command: Command) -> Result<String, Failure> {
-        let done: Value = self.execute(command).await?;
-        Ok(one_line(done["message"].as_str().unwrap_or("done")))
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytesize::ByteSize;
 use clap::Args;
 use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressStyle};
-use mz_sink_admin::recovery::{Command, VerifyOptions, ViewReport};
+use mz_sink_admin::recovery::{VerifyOptions, ViewReport};
 use mz_sink_core::message::{command_with, short_command};
 use mz_sink_core::verification::Unrepaired;
 use mz_sink_driver::VerifyProgress;
@@ -148,19 +148,19 @@ fn print(views: &[ViewReport], arguments: &Arguments) -> Result<(), Failure> {
 }
 
 async fn verify(target: &mut Target, arguments: &Arguments) -> Result<Vec<ViewReport>, Failure> {
-    let command = Command::Verify(VerifyOptions {
+    let options = VerifyOptions {
         view: arguments.view.clone(),
         sample: arguments.sample,
         show: arguments.show,
         values: arguments.values,
         memory: arguments.memory.as_u64(),
-    });
+    };
     let Target::Local(executor) = &*target else {
-        return target.execute(command).await;
+        return target.verify(options).await;
     };
     let progress = executor.progress();
     tokio::select! {
-        views = target.execute(command) => views,
+        views = target.verify(options) => views,
         () = show(&progress) => Ok(Vec::new()),
     }
 }

@@ -8,6 +8,7 @@ use mz_sink_admin::{Name, Problem, Record};
 use mz_sink_core::message::setting;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Failure, dead_letters};
+use mz_sink_sandbox::Engine;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -30,13 +31,12 @@ impl SinkOperations {
         // The previous version must not take the snapshot that is meant for the refused one.
         if let Some(record) = record
             .clone()
-            .filter(|it| is_snapshot && it.rollout().failed.is_some())
+            .filter(|record| is_snapshot && record.rollout().failed.is_some())
         {
             _held = Some(HoldGuard::stop(record).await?);
         }
         if let Command::Discard(_) | Command::Replay { dry_run: false, .. } = command {
-            let listed = self.execute(sink.clone(), Command::ListDeadLetters).await?;
-            if listed == json!([]) {
+            if !self.has_stored_dead_letters(sink.clone()).await? {
                 return Ok(json!({ "message": NO_DEAD_LETTERS }));
             }
             // A worker locks its dead-letter file, but not a table.
@@ -68,13 +68,48 @@ impl SinkOperations {
         sink: Arc<SinkSpec>,
         mut command: Command,
     ) -> Result<Value, ActionError> {
-        let engine = self.resources.as_ref().map(|it| it.engine.clone());
+        let engine = self.engine();
         blocking(self, async move || {
             prepare(&sink, &mut command)?;
             let mut executor = Executor::beside_worker(&sink, engine);
             executor.execute(command).await
         })
         .await
+    }
+
+    async fn has_stored_dead_letters(&self, sink: Arc<SinkSpec>) -> Result<bool, ActionError> {
+        let engine = self.engine();
+        blocking(self, async move || {
+            require_dead_letters(&sink)?;
+            let mut executor = Executor::beside_worker(&sink, engine);
+            Ok(!executor.dead_letters().await?.is_empty())
+        })
+        .await
+    }
+
+    fn engine(&self) -> Option<Engine> {
+        Some(self.resources.as_ref()?.engine.clone())
+    }
+}
+
+#[doc(hidden)]
+impl Executor {
+    /// Runs a command, and serializes its result as the admin API's response body.
+    ///
+    /// # Errors
+    /// Returns the command's error, with its exit code.
+    pub async fn execute(&mut self, command: Command) -> Result<Value, Failure> {
+        let message = |summary: String| json!({ "message": summary });
+        Ok(match command {
+            Command::ListDeadLetters => json!(self.dead_letters().await?),
+            Command::ShowDeadLetter(id) => self.dead_letter(id).await?,
+            Command::Replay { ids, dry_run } => json!(self.replay(ids, dry_run).await?),
+            Command::Discard(ids) => message(self.discard(ids).await?),
+            Command::Resnapshot(views) => message(self.resnapshot(&views).await?),
+            Command::AcceptEnvironment => message(self.accept_environment().await?),
+            Command::Verify(options) => json!(self.verify(options).await?),
+            Command::Repair(options) => json!(self.repair(options).await?),
+        })
     }
 }
 

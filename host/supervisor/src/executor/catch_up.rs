@@ -13,12 +13,13 @@ use tokio::time::Instant;
 use super::{Executor, Subject};
 use crate::names::PAUSED;
 
-/// How much longer than its commit interval a running worker may take for a commit.
+/// The time beyond its idle commit interval that a running worker is given to commit.
 const COMMIT_MARGIN: Duration = Duration::from_secs(3);
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps history readable, and makes runs of `--once` wait, until the command ends.
+/// The guards that last until the command ends: `upstream` keeps the views' history readable, and
+/// `once` makes `run --once` wait.
 #[derive(Default)]
 pub(super) struct CatchUp {
     upstream: Arc<UpstreamSlot>,
@@ -26,23 +27,26 @@ pub(super) struct CatchUp {
 }
 
 impl Executor {
-    /// The sink's id, unless a server's state says that it is paused.
+    /// Returns the sink's id, unless a server has recorded the sink as paused.
     pub fn unpaused_sink_id(&self) -> Option<&str> {
         let Subject::Sink(sink) = &self.subject else {
             return None;
         };
-        let mut folder = sink.config.buffer.dir.iter();
-        (!folder.any(|it| it.join(PAUSED).exists())).then_some(sink.config.sink_id.as_str())
+        let mut folders = sink.config.buffer.dir.iter();
+        (!folders.any(|folder| folder.join(PAUSED).exists()))
+            .then_some(sink.config.sink_id.as_str())
     }
 
-    /// Waits for a `run --once` on this machine, and makes later ones wait for this executor.
+    /// Waits for any `run --once` of this sink on this machine to end, and makes later runs wait
+    /// until this executor is dropped.
     pub async fn exclude_once(&mut self) {
         if let Subject::Sink(sink) = &self.subject {
             self.catch_up.once = OnceGuard::acquire(&sink.config, true).await;
         }
     }
 
-    /// Whether the sink has a checkpoint that stays unchanged for longer than a worker would leave it.
+    /// Returns whether no worker is committing: the sink has a checkpoint, and it stays unchanged
+    /// for longer than a worker's idle commit interval.
     ///
     /// # Errors
     /// Returns an error if the checkpoint cannot be read.
@@ -73,7 +77,7 @@ impl Executor {
             return Ok(());
         };
         let mut config = sink.config.clone();
-        // The command decides what is compared and written.
+        // Turn scheduled verification off, so that only the command compares and repairs rows.
         config.verify = VerifySettings::off();
         let context = WorkerContext {
             loaded: Some(deployment.loaded()),
@@ -94,7 +98,7 @@ impl Executor {
 
 async fn checkpoint(deployment: &Deployment) -> Result<Option<String>, Failure> {
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-    let standing = mz_sink_driver::standing(&mut source, &mut sink, &deployment.session()).await;
-    let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
-    Ok(standing.stored)
+    let position = mz_sink_driver::standing(&mut source, &mut sink, &deployment.session()).await;
+    let position = position.map_err(|error| checkpoint_ops::session_failure(&error))?;
+    Ok(position.stored)
 }

@@ -15,17 +15,22 @@ pub(crate) const NO_DEAD_LETTERS: &str = "there are no dead letters";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
-    /// Read, and report the other partitions of a table.
+    /// Like `Read`, but also notes the dead letters in other partitions of the table.
     List,
     Read,
     Update,
 }
 
-/// The selected dead letters with their store, which a sink that has not run yet lacks.
+/// The dead-letter store and the entries selected from it. The store is `None` if the sink has not
+/// created its dead-letter file yet.
 type Selected = (Option<Box<dyn LetterStore>>, Vec<Entry>);
 
 impl Executor {
-    pub(super) async fn list(&mut self) -> Result<Vec<DeadLetterSummary>, Failure> {
+    /// Lists the dead letters, without row values other than their keys.
+    ///
+    /// # Errors
+    /// Returns an error if the store cannot be read.
+    pub async fn dead_letters(&mut self) -> Result<Vec<DeadLetterSummary>, Failure> {
         let (store, entries) = self.select(Vec::new(), Access::List).await?;
         if let Some(letters) = store.as_ref().map(|store| store.letters()) {
             self.notes.extend(letters.fragment.is_some().then(|| {
@@ -49,14 +54,23 @@ impl Executor {
         Ok(entries.iter().map(DeadLetterSummary::from).collect())
     }
 
-    pub(super) async fn show(&mut self, id: String) -> Result<Value, Failure> {
+    /// Returns the dead letter with this id as it is stored. The result is JSON because the row's
+    /// columns and the fields of the stored line vary.
+    ///
+    /// # Errors
+    /// Returns an error if the store cannot be read, or `id` does not select one dead letter.
+    pub async fn dead_letter(&mut self, id: String) -> Result<Value, Failure> {
         let (_, found) = self.select(vec![id], Access::Read).await?;
         let line = found.first().map(|entry| entry.line.as_str());
         serde_json::from_str(line.unwrap_or_default())
             .map_err(|error| Failure::failed("dead-letter", error))
     }
 
-    pub(super) async fn replay(
+    /// Writes the dead letters with these ids to the target. An empty list selects all.
+    ///
+    /// # Errors
+    /// Returns an error if an id is unknown, or the store or the target cannot be written.
+    pub async fn replay(
         &mut self,
         ids: Vec<String>,
         dry_run: bool,
@@ -81,7 +95,11 @@ impl Executor {
         })
     }
 
-    pub(super) async fn discard(&mut self, ids: Vec<String>) -> Result<String, Failure> {
+    /// Deletes the dead letters with these ids, and returns a summary. An empty list selects all.
+    ///
+    /// # Errors
+    /// Returns an error if an id is unknown, or the store cannot be written.
+    pub async fn discard(&mut self, ids: Vec<String>) -> Result<String, Failure> {
         match self.select(ids, Access::Update).await? {
             (Some(mut store), entries) if !entries.is_empty() => {
                 dead_letters::remove(&mut *store, &entries)
@@ -90,16 +108,16 @@ impl Executor {
         }
     }
 
-    /// Checks that this sink may change its dead letters. An empty list can also mean that the
-    /// arguments lead to another sink's checkpoint.
+    /// Checks that this sink may change its dead letters. Call this when the listing is empty,
+    /// because the cause may be that the arguments lead to another sink's checkpoint.
     ///
     /// # Errors
-    /// Returns the error that a replay or a discard would have.
+    /// Returns the error with which a replay or a discard would fail.
     pub async fn admit_update(&mut self) -> Result<(), Failure> {
         self.open(Access::Update).await.map(drop)
     }
 
-    /// `ids` may be prefixes. None select all.
+    /// Opens the store and selects dead letters by id or id prefix. An empty list selects all.
     async fn select(&mut self, ids: Vec<String>, access: Access) -> Result<Selected, Failure> {
         let store = self.open(access).await?;
         let stored = store.iter().flat_map(|store| &store.letters().entries);
@@ -107,7 +125,7 @@ impl Executor {
             Subject::Sink(sink) => Some(&sink.config.sink_id),
             Subject::DeadLetterFile(_) => None,
         });
-        let is_own = |entry: &&Entry| sink_id.is_none_or(|it| *it == entry.sink_id);
+        let is_own = |entry: &&Entry| sink_id.is_none_or(|id| *id == entry.sink_id);
         let entries = with_ids(stored.filter(is_own).cloned().collect(), ids)?;
         Ok((store, entries))
     }
@@ -149,7 +167,8 @@ fn with_ids(mut entries: Vec<Entry>, ids: Vec<String>) -> Result<Vec<Entry>, Fai
     if ids.is_empty() {
         return Ok(entries);
     }
-    // A filter arrives as a list of whole ids, which is too long to compare each as a prefix.
+    // The CLI resolves a filter to a list of full ids, which can be long. Look those up in a set,
+    // because matching a prefix scans all entries.
     let stored: BTreeSet<_> = entries.iter().map(|entry| entry.id.as_str()).collect();
     let (whole, prefixes): (Vec<_>, Vec<_>) =
         ids.into_iter().partition(|id| stored.contains(id.as_str()));

@@ -5,8 +5,9 @@
 //!        └── --server ──> admin API ──> quotas, worker ────┴──> Executor ──> runtime
 //! ```
 //!
-//! A [`Command`] has the same effect and the same result on both paths. The command line only prompts
-//! and prints, and the admin API only authorizes, limits, and stops the worker where that is needed.
+//! Each command is a method of [`Executor`] with a typed result, and has the same effect on both
+//! paths. The command line only prompts and prints. The admin API only authorizes, applies limits,
+//! stops the worker where that is needed, and serializes the result.
 
 mod catch_up;
 mod dead_letters;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mz_sink_admin::recovery::{
-    Command, MAX_DIFFERENCES, RepairOptions, RepairReport, VerifyOptions, ViewReport,
+    MAX_DIFFERENCES, RepairOptions, RepairReport, VerifyOptions, ViewReport,
 };
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_core::message::Message;
@@ -25,19 +26,22 @@ use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
 use mz_sink_runtime::verify::{self, Repaired, VerifyRequest};
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};
 use mz_sink_sandbox::Engine;
-use serde_json::{Value, json};
 
 use crate::admin::SinkSpec;
 use crate::locate::LocatedSink;
 
 pub(crate) use dead_letters::NO_DEAD_LETTERS;
 
-/// Runs the commands of one invocation or request. Its futures block, so each needs its own thread.
+/// Runs the commands of one CLI invocation or one admin API request.
+///
+/// The methods do blocking I/O, so each executor needs a thread of its own.
 pub struct Executor {
     subject: Subject,
-    /// Selects the dead letters of this id instead of the sink's own. Several sinks may use one file.
+    /// Selects the dead letters with this sink id instead of the sink's own, because several sinks
+    /// may share one file.
     pub other_sink_id: Option<String>,
-    /// Whether a repair rewrites the rows that the previous comparison found, instead of comparing again.
+    /// Whether a repair rewrites the rows that the previous comparison found, instead of comparing
+    /// again.
     pub keeps_differences: bool,
     differences: Option<Vec<Verified>>,
     progress: Arc<VerifyProgress>,
@@ -51,7 +55,8 @@ enum Subject {
 }
 
 struct Sink {
-    /// Or the error of a configuration without one, which is enough for most dead-letter commands.
+    /// The component's location, or the error to report if the configuration names no component.
+    /// The error is deferred because most dead-letter commands work without a component.
     component: Result<ComponentPlace, Message>,
     config: Config,
     loaded: Option<LoadedComponent>,
@@ -78,7 +83,7 @@ impl Sink {
 }
 
 impl Executor {
-    /// For a sink that was found in files or derived from flags.
+    /// Creates an executor for a sink that was found in files or derived from flags.
     pub fn new(sink: LocatedSink) -> Self {
         Self::of_sink(Sink {
             component: sink.component().map_err(|error| error.message().clone()),
@@ -89,12 +94,13 @@ impl Executor {
         })
     }
 
-    /// For the dead letters of all sinks in a file. They cannot be replayed.
+    /// Creates an executor for all dead letters in a file. Without a sink, it cannot replay them.
     pub fn of_dead_letter_file(path: PathBuf) -> Self {
         Self::of(Subject::DeadLetterFile(path))
     }
 
-    /// For a sink of this process, with its component and its quotas.
+    /// Creates an executor for a sink that this process serves. The executor shares the worker's
+    /// loaded component and quotas.
     pub(crate) fn beside_worker(sink: &SinkSpec, engine: Option<Engine>) -> Self {
         Self::of_sink(Sink {
             component: Ok(sink.component.clone()),
@@ -121,17 +127,18 @@ impl Executor {
         }
     }
 
-    /// How far the current comparison is.
+    /// Returns the row counters of the comparison in progress.
     pub fn progress(&self) -> Arc<VerifyProgress> {
         self.progress.clone()
     }
 
-    /// Remarks about the commands so far that are not part of their results.
+    /// Takes the notes for the user that are not part of a result, such as which dead letters
+    /// [`Self::dead_letters`] has ignored.
     pub fn take_notes(&mut self) -> Vec<String> {
         std::mem::take(&mut self.notes)
     }
 
-    /// What a new snapshot means for the target.
+    /// Describes the effect of a new snapshot on the target, for a confirmation prompt.
     ///
     /// # Errors
     /// Returns an error if the sink cannot be loaded.
@@ -139,26 +146,21 @@ impl Executor {
         Ok(checkpoint_ops::snapshot_effect(&self.deployment().await?))
     }
 
-    /// Returns the result that [`Command`] describes.
+    /// Requests a new snapshot of `views`, or of all views if the list is empty. Returns a summary.
     ///
     /// # Errors
-    /// Returns the command's error, with its exit code.
-    pub async fn execute(&mut self, command: Command) -> Result<Value, Failure> {
-        let message = match command {
-            Command::ListDeadLetters => return Ok(json!(self.list().await?)),
-            Command::ShowDeadLetter(id) => return self.show(id).await,
-            Command::Replay { ids, dry_run } => return Ok(json!(self.replay(ids, dry_run).await?)),
-            Command::Verify(options) => return Ok(json!(self.verify(options).await?)),
-            Command::Repair(options) => return Ok(json!(self.repair(options).await?)),
-            Command::Discard(ids) => self.discard(ids).await?,
-            Command::Resnapshot(views) => {
-                checkpoint_ops::request_snapshot(&self.deployment().await?, &views).await?
-            }
-            Command::AcceptEnvironment => {
-                checkpoint_ops::accept_environment(&self.deployment().await?).await?
-            }
-        };
-        Ok(json!({ "message": message }))
+    /// Returns an error if there is no checkpoint, or it cannot be written.
+    pub async fn resnapshot(&mut self, views: &[String]) -> Result<String, Failure> {
+        checkpoint_ops::request_snapshot(&self.deployment().await?, views).await
+    }
+
+    /// Moves the sink to the configured Materialize environment, and requests a snapshot of all
+    /// views there. Returns a summary.
+    ///
+    /// # Errors
+    /// Returns an error if there is no checkpoint, or it cannot be written.
+    pub async fn accept_environment(&mut self) -> Result<String, Failure> {
+        checkpoint_ops::accept_environment(&self.deployment().await?).await
     }
 
     async fn deployment(&mut self) -> Result<Deployment, Failure> {
@@ -171,8 +173,12 @@ impl Executor {
         }
     }
 
-    async fn verify(&mut self, options: VerifyOptions) -> Result<Vec<ViewReport>, Failure> {
-        // One more shows whether there are more.
+    /// Compares the target with its views, and returns a report for each view.
+    ///
+    /// # Errors
+    /// Returns an error if the target or a view cannot be read. A difference is not an error.
+    pub async fn verify(&mut self, options: VerifyOptions) -> Result<Vec<ViewReport>, Failure> {
+        // Collect one extra difference to detect whether the list is truncated.
         let mut max_differences = options.show.saturating_add(1);
         if self.keeps_differences {
             max_differences = max_differences.max(MAX_DIFFERENCES);
@@ -200,7 +206,11 @@ impl Executor {
         verify::compare(&self.deployment().await?, request, &self.progress).await
     }
 
-    async fn repair(&mut self, options: RepairOptions) -> Result<RepairReport, Failure> {
+    /// Rewrites the rows that differ in the target.
+    ///
+    /// # Errors
+    /// Returns an error if the comparison or the write fails, or a differing view has no key.
+    pub async fn repair(&mut self, options: RepairOptions) -> Result<RepairReport, Failure> {
         let verified = match self.differences.take() {
             Some(verified) => verified,
             None => {

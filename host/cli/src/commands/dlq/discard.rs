@@ -1,6 +1,5 @@
 //! `dlq discard`.
 
-use mz_sink_admin::recovery::Command;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
 
@@ -44,7 +43,7 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
             return output::print("nothing was discarded\n");
         }
         for ids in requests {
-            let message = target.message(Command::Discard(ids)).await?;
+            let message = output::one_line(&target.discard(ids).await?);
             output::print(&format!("{message}\n"))?;
         }
         Ok(())

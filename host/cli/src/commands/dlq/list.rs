@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use mz_sink_admin::recovery::{Command, DeadLetterSummary};
+use mz_sink_admin::recovery::DeadLetterSummary;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
 use serde_json::{Value, json};
@@ -114,7 +114,7 @@ pub fn show(mut arguments: ShowArguments) -> Result<(), Failure> {
     target.require_recovery()?;
     block_on(async {
         for letter in select(&mut target, &filters.selection(&[arguments.id])).await? {
-            let value: Value = target.execute(Command::ShowDeadLetter(letter.id)).await?;
+            let value = target.dead_letter(letter.id).await?;
             output::print(&output::json(&format!("{value:#}\n")))?;
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use mz_sink_admin::recovery::{self, DeadLetterSummary};
+use mz_sink_admin::recovery::DeadLetterSummary;
 use mz_sink_core::dead_letter::Selection;
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate;
@@ -248,8 +248,7 @@ async fn select(
     target: &mut Target,
     selection: &Selection,
 ) -> Result<Vec<DeadLetterSummary>, Failure> {
-    let mut letters: Vec<DeadLetterSummary> =
-        target.execute(recovery::Command::ListDeadLetters).await?;
+    let mut letters = target.dead_letters().await?;
     let entries: Vec<_> = letters.iter().map(DeadLetterSummary::to_entry).collect();
     let chosen = selection.of(&entries);
     let chosen =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mz_sink_admin::recovery::{Command, DeadLetterSummary, ReplayReport};
+use mz_sink_admin::recovery::ReplayReport;
 use mz_sink_core::message::short_command;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
@@ -76,17 +76,13 @@ async fn replay(
     dry_run: bool,
     yes: bool,
 ) -> Result<ReplayReport, Failure> {
-    let first = Command::Replay {
-        ids: ids.clone(),
-        dry_run,
-    };
-    match target.execute(first).await {
+    match target.replay(ids.clone(), dry_run).await {
         Err(failure) if !dry_run => catch_up::offer(target, failure, yes).await?,
         result => return result,
     }
     // Catching up can settle dead letters, and no ids would select all.
     if !ids.is_empty() {
-        let stored: Vec<DeadLetterSummary> = target.execute(Command::ListDeadLetters).await?;
+        let stored = target.dead_letters().await?;
         let stored: BTreeSet<_> = stored.into_iter().map(|letter| letter.id).collect();
         ids.retain(|id| stored.contains(id));
         if ids.is_empty() {
@@ -97,5 +93,5 @@ async fn replay(
             });
         }
     }
-    target.execute(Command::Replay { ids, dry_run }).await
+    target.replay(ids, dry_run).await
 }

@@ -1,6 +1,5 @@
 //! `mz-wasm-sink resnapshot`.
 
-use mz_sink_admin::recovery::Command;
 use mz_sink_runtime::Failure;
 
 use crate::commands::chosen::ChosenSink;
@@ -41,11 +40,6 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         [] => "all views".into(),
         views => views.join(", "),
     };
-    let command = if arguments.accept_environment {
-        Command::AcceptEnvironment
-    } else {
-        Command::Resnapshot(arguments.view.clone())
-    };
     let (sink, server) = (&arguments.sink, &arguments.server);
     let intent = Intent::action("resnapshot", arguments.yes);
     let mut target = if let Some(served) = sink.on_server(server)? {
@@ -71,7 +65,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         if !confirm(&format!("take a new snapshot of {question}"), arguments.yes)? {
             return output::print("nothing was changed\n");
         }
-        let message = target.message(command).await?;
-        output::print(&format!("{prefix}{message}\n"))
+        let summary = if arguments.accept_environment {
+            target.accept_environment().await?
+        } else {
+            target.resnapshot(&arguments.view).await?
+        };
+        output::print(&format!("{prefix}{}\n", output::one_line(&summary)))
     })
 }

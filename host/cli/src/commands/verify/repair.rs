@@ -1,6 +1,6 @@
 //! Rewrites the rows that differ in the target.
 
-use mz_sink_admin::recovery::{Command, MAX_DIFFERENCES, RepairOptions, RepairReport, ViewReport};
+use mz_sink_admin::recovery::{MAX_DIFFERENCES, RepairOptions, RepairReport, ViewReport};
 use mz_sink_runtime::Failure;
 
 use super::Arguments;
@@ -41,8 +41,8 @@ pub(super) async fn repair(
         return Err(Failure::failed("different", "nothing was repaired"));
     }
     let view = arguments.view.clone();
-    let repair = Command::Repair(RepairOptions { view, dry_run });
-    let RepairReport { written, left } = target.execute(repair).await?;
+    let options = RepairOptions { view, dry_run };
+    let RepairReport { written, left } = target.repair(options).await?;
     let what = match dry_run {
         true => "would be rewritten",
         false if written == 1 => "was rewritten",

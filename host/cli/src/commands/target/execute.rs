@@ -1,0 +1,95 @@
+//! Runs each command of the executor on a [`Target`]: by a direct call, or through the admin API,
+//! whose response is deserialized into the same type.
+//!
+//! Each method returns the error of the executor's method of the same name, or a connection error.
+
+use mz_sink_admin::recovery::{
+    Command, DeadLetterSummary, RepairOptions, RepairReport, ReplayReport, VerifyOptions,
+    ViewReport,
+};
+use mz_sink_runtime::Failure;
+use serde_json::Value;
+
+use super::{Target, tell};
+use crate::commands::remote::ServedSink;
+
+impl Target {
+    /// Lists the dead letters, and prints the executor's notes about those that it ignores.
+    pub async fn dead_letters(&mut self) -> Result<Vec<DeadLetterSummary>, Failure> {
+        match self {
+            Self::Local(executor) => {
+                let letters = executor.dead_letters().await;
+                executor.take_notes().iter().for_each(|note| tell(note));
+                letters
+            }
+            Self::Remote(sink) => sink.execute(Command::ListDeadLetters).await,
+        }
+    }
+
+    /// Returns a dead letter as it is stored, with its row.
+    pub async fn dead_letter(&mut self, id: String) -> Result<Value, Failure> {
+        match self {
+            Self::Local(executor) => executor.dead_letter(id).await,
+            Self::Remote(sink) => sink.execute(Command::ShowDeadLetter(id)).await,
+        }
+    }
+
+    /// Writes dead letters to the sink's target. An empty list selects all.
+    pub async fn replay(
+        &mut self,
+        ids: Vec<String>,
+        dry_run: bool,
+    ) -> Result<ReplayReport, Failure> {
+        match self {
+            Self::Local(executor) => executor.replay(ids, dry_run).await,
+            Self::Remote(sink) => sink.execute(Command::Replay { ids, dry_run }).await,
+        }
+    }
+
+    /// Deletes dead letters, and returns an unescaped summary. An empty list selects all.
+    pub async fn discard(&mut self, ids: Vec<String>) -> Result<String, Failure> {
+        match self {
+            Self::Local(executor) => executor.discard(ids).await,
+            Self::Remote(sink) => summary(sink, Command::Discard(ids)).await,
+        }
+    }
+
+    /// Requests a new snapshot, and returns an unescaped summary. An empty list selects all views.
+    pub async fn resnapshot(&mut self, views: &[String]) -> Result<String, Failure> {
+        match self {
+            Self::Local(executor) => executor.resnapshot(views).await,
+            Self::Remote(sink) => summary(sink, Command::Resnapshot(views.into())).await,
+        }
+    }
+
+    /// Moves the sink to the configured Materialize environment, and returns an unescaped summary.
+    pub async fn accept_environment(&mut self) -> Result<String, Failure> {
+        match self {
+            Self::Local(executor) => executor.accept_environment().await,
+            Self::Remote(sink) => summary(sink, Command::AcceptEnvironment).await,
+        }
+    }
+
+    /// Compares the sink's target with its views.
+    pub async fn verify(&mut self, options: VerifyOptions) -> Result<Vec<ViewReport>, Failure> {
+        match self {
+            Self::Local(executor) => executor.verify(options).await,
+            Self::Remote(sink) => sink.execute(Command::Verify(options)).await,
+        }
+    }
+
+    /// Rewrites the rows that differ in the sink's target.
+    pub async fn repair(&mut self, options: RepairOptions) -> Result<RepairReport, Failure> {
+        match self {
+            Self::Local(executor) => executor.repair(options).await,
+            Self::Remote(sink) => sink.execute(Command::Repair(options)).await,
+        }
+    }
+}
+
+/// Runs a command whose response is only a summary. The command has taken effect by then, so a
+/// response of another shape, which another version might send, is not an error.
+async fn summary(sink: &ServedSink, command: Command) -> Result<String, Failure> {
+    let response: Value = sink.execute(command).await?;
+    Ok(response["message"].as_str().unwrap_or("done").into())
+}
