@@ -22,12 +22,12 @@ const PASSING: [&str; 6] = ["08", "40", "53", "55", "57", "58"];
 const CANCEL: Duration = Duration::from_secs(5);
 
 /// Why a statement has no result.
-pub(crate) enum Trouble {
-    /// The server refused it, and nothing was changed.
+pub(crate) enum StatementError {
+    /// The server refused the statement, and nothing was changed.
     Refused(ServerError),
-    /// It was not sent, or only to a server that cannot write.
+    /// The statement was not sent, or was sent only to a server that cannot write.
     NotSent(SinkError),
-    /// It may have been carried out.
+    /// The response was lost, so the statement may have been executed.
     Lost(String),
 }
 
@@ -60,13 +60,13 @@ impl Connection {
         }
     }
 
-    pub(crate) async fn client(&mut self) -> Result<Session<'_>, Trouble> {
+    pub(crate) async fn client(&mut self) -> Result<Session<'_>, StatementError> {
         let open = self.connected.take();
         // After a switchover, only a new connection finds the primary.
         let open = open.filter(|it| !it.client.is_closed() && !self.info.is_read_only);
         let connected = match open {
             Some(connected) => connected,
-            None => self.connect().await.map_err(Trouble::NotSent)?,
+            None => self.connect().await.map_err(StatementError::NotSent)?,
         };
         Ok(Session {
             client: &self.connected.insert(connected).client,
@@ -78,7 +78,7 @@ impl Connection {
     pub(crate) fn finish<T>(
         &mut self,
         result: Result<Result<T, tokio_postgres::Error>, Elapsed>,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, StatementError> {
         let lost = match (result, &self.connected) {
             (Ok(Ok(rows)), _) => return Ok(rows),
             (Ok(Err(error)), Some(connected)) => {
@@ -89,10 +89,10 @@ impl Connection {
                 let told = connected.lost.explain(&error);
                 if is_refusal && told.code.as_deref() == Some(READ_ONLY) {
                     self.connected = None;
-                    return Err(Trouble::NotSent(self.read_only()));
+                    return Err(StatementError::NotSent(self.read_only()));
                 }
                 if is_refusal && !is_indeterminate(&told) {
-                    return Err(Trouble::Refused(told));
+                    return Err(StatementError::Refused(told));
                 }
                 told.to_string()
             }
@@ -103,7 +103,7 @@ impl Connection {
             self.runtime
                 .spawn(async { tokio::time::timeout(CANCEL, connected.cancel()).await });
         }
-        Err(Trouble::Lost(format!(
+        Err(StatementError::Lost(format!(
             "{}: {lost}",
             self.table.connection()
         )))

@@ -7,7 +7,7 @@ use mz_sink_core::classify::is_permanent;
 use mz_sink_core::statements::identifier;
 use mz_sink_driver::CheckpointStore;
 
-use crate::connection::{Connection, Trouble};
+use crate::connection::{Connection, StatementError};
 use crate::failure;
 use crate::session::PATIENCE;
 use crate::table::{Rows, Statement, Table};
@@ -77,16 +77,19 @@ impl PostgresCheckpoint {
                  rows to start again with a snapshot, or use another table",
                 self.sink_id
             ))),
-            Err(Trouble::Refused(error)) if self.connection.table.is_missing(&error) => Ok(None),
-            Err(Trouble::Lost(text)) => Err(SinkError::Retryable(failure(text))),
-            Err(trouble) => Err(self.explain(trouble)),
+            Err(StatementError::Refused(error)) if self.connection.table.is_missing(&error) => {
+                Ok(None)
+            }
+            Err(StatementError::Lost(text)) => Err(SinkError::Retryable(failure(text))),
+            Err(error) => Err(self.explain(error)),
         }
     }
 
-    async fn change(&mut self, expected: Option<&str>, next: &str) -> Result<Rows, Trouble> {
+    async fn change(&mut self, expected: Option<&str>, next: &str) -> Result<Rows, StatementError> {
         let checkpoint = Checkpoint::parse(next, &self.sink_id);
         let frontier = checkpoint.map(|checkpoint| checkpoint.frontier.map(|f| f.to_string()));
-        let frontier = frontier.map_err(|e| Trouble::NotSent(SinkError::Store(e.to_string())))?;
+        let frontier =
+            frontier.map_err(|e| StatementError::NotSent(SinkError::Store(e.to_string())))?;
         let frontier = frontier.as_deref();
         self.query(Statement::Replace {
             expected,
@@ -96,28 +99,31 @@ impl PostgresCheckpoint {
         .await
     }
 
-    async fn query(&mut self, statement: Statement<'_>) -> Result<Rows, Trouble> {
+    async fn query(&mut self, statement: Statement<'_>) -> Result<Rows, StatementError> {
         let table = self.connection.table.clone();
         let running = table.execute(self.connection.client().await?, &self.sink_id, statement);
         let result = tokio::time::timeout(PATIENCE, running).await;
         match self.connection.finish(result) {
             // An unknown error does not prove that nothing was written.
-            Err(Trouble::Refused(error))
+            Err(StatementError::Refused(error))
                 if self.has_worked
                     && !is_permanent(&error)
                     && !self.connection.is_temporary(&error) =>
             {
-                Err(Trouble::Lost(format!("{}: {error}", table.connection())))
+                Err(StatementError::Lost(format!(
+                    "{}: {error}",
+                    table.connection()
+                )))
             }
             result => result.inspect(|rows| self.has_worked |= rows.count > 0),
         }
     }
 
-    fn explain(&self, trouble: Trouble) -> SinkError {
-        match trouble {
-            Trouble::NotSent(error) => error,
-            Trouble::Lost(text) => SinkError::Unknown(failure(text)),
-            Trouble::Refused(error) => {
+    fn explain(&self, error: StatementError) -> SinkError {
+        match error {
+            StatementError::NotSent(error) => error,
+            StatementError::Lost(text) => SinkError::Unknown(failure(text)),
+            StatementError::Refused(error) => {
                 if self.connection.is_temporary(&error) {
                     SinkError::Retryable(failure(error.to_string()))
                 } else {
@@ -151,20 +157,20 @@ impl CheckpointStore for PostgresCheckpoint {
 
     async fn replace(&mut self, expected: Option<&str>, next: &str) -> Result<(), SinkError> {
         let mut changed = self.change(expected, next).await;
-        if let Err(Trouble::Refused(error)) = &changed
+        if let Err(StatementError::Refused(error)) = &changed
             && self.connection.table.is_missing(error)
         {
             let created = self.query(Statement::CreateTable).await;
             changed = self.change(expected, next).await;
             // If another sink creates it at the same time, PostgreSQL refuses one of them.
-            if let (Err(Trouble::Refused(_)), Err(trouble)) = (&changed, created) {
-                changed = Err(trouble);
+            if let (Err(StatementError::Refused(_)), Err(error)) = (&changed, created) {
+                changed = Err(error);
             }
         }
         match changed {
             Ok(rows) if rows.count > 0 => Ok(()),
             Ok(_) => Err(SinkError::Conflict(self.stored().await?)),
-            Err(trouble) => Err(self.explain(trouble)),
+            Err(error) => Err(self.explain(error)),
         }
     }
 
@@ -172,7 +178,7 @@ impl CheckpointStore for PostgresCheckpoint {
         match self.query(Statement::Remove { expected }).await {
             Ok(rows) if rows.count > 0 => Ok(()),
             Ok(_) => Err(SinkError::Conflict(self.stored().await?)),
-            Err(trouble) => Err(self.explain(trouble)),
+            Err(error) => Err(self.explain(error)),
         }
     }
 }

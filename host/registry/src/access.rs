@@ -5,12 +5,12 @@ use reqwest::header::{HeaderMap, WWW_AUTHENTICATE};
 use serde::Deserialize;
 use url::Url;
 
-/// What a registry wants.
+/// The authentication that a registry asks for in a 401 response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
-    /// The password itself.
+pub(crate) enum AuthMethod {
+    /// HTTP basic authentication with the password.
     Password,
-    /// A token that this URL gives, for the password or for nothing.
+    /// A bearer token, which this URL issues for the password or anonymously.
     Token(Url),
 }
 
@@ -30,7 +30,7 @@ impl Answer {
 
 /// Reads the headers of an answer with status 401. A token is preferred, because it can only read,
 /// and only for some minutes.
-pub(crate) fn wanted(headers: &HeaderMap, repository: &str) -> Option<Wanted> {
+pub(crate) fn auth_method(headers: &HeaderMap, repository: &str) -> Option<AuthMethod> {
     let texts = headers.get_all(WWW_AUTHENTICATE).iter();
     let texts = texts.filter_map(|text| text.to_str().ok());
     let challenges: Vec<_> = texts
@@ -42,8 +42,8 @@ pub(crate) fn wanted(headers: &HeaderMap, repository: &str) -> Option<Wanted> {
         challenges.find(|challenge| challenge.scheme.eq_ignore_ascii_case(scheme))
     };
     match of("bearer") {
-        Some(challenge) => token(challenge, repository).map(Wanted::Token),
-        None => of("basic").map(|_| Wanted::Password),
+        Some(challenge) => token(challenge, repository).map(AuthMethod::Token),
+        None => of("basic").map(|_| AuthMethod::Password),
     }
 }
 
@@ -69,12 +69,12 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn of(headers: &[&str]) -> Option<Wanted> {
+    fn of(headers: &[&str]) -> Option<AuthMethod> {
         let mut map = HeaderMap::new();
         for text in headers {
             map.append(WWW_AUTHENTICATE, text.parse().unwrap());
         }
-        wanted(&map, "acme/sink")
+        auth_method(&map, "acme/sink")
     }
 
     #[test]
@@ -82,10 +82,10 @@ mod tests {
         let bearer =
             r#"Bearer realm="https://login.example/token",service="registry, \"1\"",scope="x""#;
         let url = "https://login.example/token?service=registry%2C+%221%22&scope=repository%3Aacme%2Fsink%3Apull";
-        let token = Some(Wanted::Token(url.parse().unwrap()));
+        let token = Some(AuthMethod::Token(url.parse().unwrap()));
         assert_eq!(of(&[bearer]), token);
         assert_eq!(of(&["Basic realm=\"r\"", bearer]), token);
-        assert_eq!(of(&["basic realm=r"]), Some(Wanted::Password));
+        assert_eq!(of(&["basic realm=r"]), Some(AuthMethod::Password));
     }
 
     #[test]

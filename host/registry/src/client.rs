@@ -14,7 +14,7 @@ use rustls::ClientConfig;
 use rustls::crypto::ring;
 use url::{Host, Url};
 
-use crate::access::{self, Wanted};
+use crate::access::{self, AuthMethod};
 use crate::error::FetchError;
 use crate::options::{Login, MayReach, Options, Proxy};
 
@@ -102,9 +102,9 @@ impl Client {
         let url = url.map_err(|error| FetchError::Setup(error.to_string()))?;
         let mut response = self.send(url.clone()).await?;
         if response.status() == StatusCode::UNAUTHORIZED && self.authorization.is_none() {
-            let wanted = access::wanted(response.headers(), &self.repository);
-            if let Some(wanted) = wanted {
-                self.log_in(wanted).await?;
+            let method = access::auth_method(response.headers(), &self.repository);
+            if let Some(method) = method {
+                self.log_in(method).await?;
                 response = self.send(url).await?;
             }
         }
@@ -198,7 +198,7 @@ impl Client {
     }
 
     /// Gets what the registry accepts as a proof.
-    async fn log_in(&mut self, wanted: Wanted) -> Result<(), FetchError> {
+    async fn log_in(&mut self, method: AuthMethod) -> Result<(), FetchError> {
         let password = match &self.login {
             None => None,
             Some(login) => {
@@ -211,8 +211,8 @@ impl Client {
         self.is_password_padded = password
             .as_ref()
             .is_some_and(|(_, text)| text.trim() != text);
-        let request = match wanted {
-            Wanted::Password => {
+        let request = match method {
+            AuthMethod::Password => {
                 let Some((username, password)) = password else {
                     return Err(self.refused(self.server.clone(), StatusCode::UNAUTHORIZED));
                 };
@@ -223,7 +223,7 @@ impl Client {
                 self.authorization = request.headers().get(AUTHORIZATION).cloned();
                 return Ok(());
             }
-            Wanted::Token(url) => {
+            AuthMethod::Token(url) => {
                 let request = self.http.get(self.allowed(url).await?);
                 match password {
                     Some((username, password)) => request.basic_auth(username, Some(password)),

@@ -64,7 +64,7 @@ pub(super) async fn sinks(State(admin): State<Admin>, caller: Caller) -> Events 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct LogQuery {
     /// Only lines about this sink: `TENANT/NAME`.
     sink: Option<String>,
     /// The number of earlier lines to send first. Default: 100.
@@ -76,17 +76,17 @@ pub(super) struct Wanted {
 
 /// Get recent log lines, and optionally stream new ones. The log never contains row values or
 /// secrets.
-#[utoipa::path(get, path = "/api/v1/logs", tag = "process", params(Wanted), responses(
+#[utoipa::path(get, path = "/api/v1/logs", tag = "process", params(LogQuery), responses(
     (status = 200, body = String, content_type = "text/event-stream", description = "`line` events with JSON, and `missed` events with a count if the client reads too slowly"),
     (status = 404, body = Problem, content_type = "application/problem+json"),
 ))]
 pub(super) async fn log(
     State(admin): State<Admin>,
     caller: Caller,
-    wanted: Result<Query<Wanted>, QueryRejection>,
+    query: Result<Query<LogQuery>, QueryRejection>,
 ) -> Result<Events, Problem> {
-    let Query(wanted) = wanted.map_err(|error| Problem::bad_request("query", error))?;
-    let only = match &wanted.sink {
+    let Query(query) = query.map_err(|error| Problem::bad_request("query", error))?;
+    let only = match &query.sink {
         None => None,
         Some(name) => {
             let name: Name = name
@@ -109,9 +109,9 @@ pub(super) async fn log(
             .iter()
             .any(|record| is_about(line, record)),
     };
-    let (lines, news) = admin.log.read(wanted.lines.unwrap_or(LINES), &is_wanted);
+    let (lines, news) = admin.log.read(query.lines.unwrap_or(LINES), &is_wanted);
     let first = stream::iter(lines).map(|line| json("line", &*line));
-    if !wanted.follow {
+    if !query.follow {
         return Ok(events(first));
     }
     let state = (news, is_wanted, admin, caller);

@@ -11,7 +11,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 
 use super::signed;
-use crate::connection::{Connection, Trouble};
+use crate::connection::{Connection, StatementError};
 use crate::session::PATIENCE;
 use crate::table::Table;
 
@@ -144,20 +144,22 @@ impl PostgresLedger {
         };
         Err(match result {
             Ok(rows) => return Ok(Some(rows)),
-            Err(Trouble::Refused(error)) if self.connection.table.is_missing(&error) => {
+            Err(StatementError::Refused(error)) if self.connection.table.is_missing(&error) => {
                 return Ok(None);
             }
             // The detail of an error can quote a page.
-            Err(Trouble::Refused(error)) if self.connection.is_temporary(&error) => {
+            Err(StatementError::Refused(error)) if self.connection.is_temporary(&error) => {
                 StoreError::Transient(format!("{name}: {}", foreign(&error.message)))
             }
-            Err(Trouble::Refused(error)) => unusable(&foreign(&error.message)),
-            Err(Trouble::NotSent(SinkError::Store(why))) => unusable(&why),
-            Err(Trouble::NotSent(SinkError::Retryable(failure))) => {
+            Err(StatementError::Refused(error)) => unusable(&foreign(&error.message)),
+            Err(StatementError::NotSent(SinkError::Store(why))) => unusable(&why),
+            Err(StatementError::NotSent(SinkError::Retryable(failure))) => {
                 StoreError::Transient(failure.message)
             }
-            Err(Trouble::NotSent(_)) => StoreError::Transient(format!("{name}: not connected")),
-            Err(Trouble::Lost(why)) => StoreError::Transient(why),
+            Err(StatementError::NotSent(_)) => {
+                StoreError::Transient(format!("{name}: not connected"))
+            }
+            Err(StatementError::Lost(why)) => StoreError::Transient(why),
         })
     }
 }
