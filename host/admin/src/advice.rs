@@ -1,11 +1,11 @@
 //! Chooses the one problem that a sink's status shows, and the next step that fits its state.
 
-use mz_sink_core::message::{Audience, Form, Message, Part, command};
+use mz_sink_core::message::{Audience, Form, Message, Part};
 use mz_sink_health::{Activity, StuckReason};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
-use crate::status::Status;
+use crate::status::{Status, stuck_message};
 
 const WHILE_RETRYING: &str = "wait for the next retry, and fix the cause if the error persists";
 
@@ -34,17 +34,6 @@ impl StatusParts {
             self.diagnostic.as_ref()?,
             audience,
         ))
-    }
-}
-
-pub(crate) fn stuck_message(reason: StuckReason) -> Message {
-    let message = Message::new(reason.problem());
-    match reason {
-        StuckReason::HistoryLost => message.advise_with(
-            "take a new snapshot with {}, and raise RETAIN HISTORY on the object",
-            [command("resnapshot")],
-        ),
-        _ => message.advise(reason.remedy()),
     }
 }
 

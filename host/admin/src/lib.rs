@@ -29,6 +29,7 @@ mod rollout;
 mod socket;
 mod staleness;
 mod status;
+mod status_response;
 mod verification;
 
 pub use access::{Access, Scope, Token, WeakToken};

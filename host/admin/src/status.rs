@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use mz_sink_core::message::{Audience, Message};
+use mz_sink_core::message::{Audience, Message, command};
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Snapshot;
 use mz_sink_health::{Activity, Observation, StuckReason};
@@ -10,11 +10,7 @@ use mz_sink_sandbox::Limit;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::advice::{StatusParts, stuck_message};
-use crate::diagnostic::Diagnostic;
 use crate::record::Record;
-use crate::staleness::Stale;
-use crate::verification::LastVerification;
 
 /// Why a sink is not delivering.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -145,89 +141,19 @@ impl From<StuckReason> for Trouble {
     }
 }
 
-/// The status of a sink. Counters start at zero when the process starts.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct StatusResponse {
-    #[serde(flatten)]
-    status: Status,
-    /// Where the sink writes, in words; `null` until its component is loaded.
-    target: Option<String>,
-    /// The fraction of a streamed snapshot that the sink has read, from 0 to 1.
-    snapshot_ratio: Option<f64>,
-    /// The rows of that snapshot that the sink has read.
-    snapshot_rows: Option<u64>,
-    /// All rows of that snapshot.
-    snapshot_total_rows: Option<u64>,
-    /// The estimated time remaining for the snapshot, in milliseconds.
-    snapshot_left_ms: Option<u64>,
-    /// The last interval whose individual changes the sink did not receive.
-    last_gap: Option<GapResponse>,
-    /// Whether its worker is retrying an error, and the sink is not stuck yet.
-    is_retrying: bool,
-    /// Whether the sink has waited for a service's rate limit within the last minute.
-    is_throttled: bool,
-    /// Why the sink is not delivering, or else its last error, laid out for display.
-    diagnostic: Option<Diagnostic>,
-    /// Why the sink's files are not in effect. It runs a previous version until the process exits.
-    refused_change: Option<Diagnostic>,
-    /// Why the data is old, if the cause is in Materialize.
-    stale: Option<Stale>,
-    /// The worker's last comparison of its target with its views.
-    last_verification: Option<LastVerification>,
-    /// `diagnostic`, `last_error` and `last_verification` as lists of texts and commands.
-    #[schema(value_type = Object)]
-    parts: StatusParts,
-}
-
-/// A gap in the changes, and how it was closed.
-#[derive(Serialize, ToSchema)]
-struct GapResponse {
-    /// The committed frontier before the gap, in milliseconds since the Unix epoch.
-    lower: u64,
-    /// The committed frontier after the gap.
-    upper: u64,
-    /// `history-lost`, `swap`, `view-error`, `duplicate-keys`, `added-columns` or `interrupted-resync`.
-    cause: String,
-    /// Whether only the difference was sent, rather than a snapshot.
-    resync: bool,
-    /// The number of rows written to close the gap.
-    rows: u64,
-}
-
-impl StatusResponse {
-    pub(crate) fn of(record: &Record) -> Self {
-        let loading = record.progress.loading();
-        let (status, message) = Status::with_message(record);
-        let audience = record.audience();
-        let mut parts = status.parts(message.as_ref(), audience.clone());
-        parts.last_verification = (record.progress.verification())
-            .map(|last| last.message().with_settings_for(&audience));
-        Self {
-            target: record.target(),
-            is_retrying: status.is_retrying(),
-            is_throttled: record.component().1.is_throttled(),
-            diagnostic: parts.diagnostic_for(&audience),
-            parts,
-            refused_change: record.refused_change(),
-            last_verification: LastVerification::of(record),
-            stale: record.progress.staleness().map(Stale::from),
-            status,
-            snapshot_ratio: loading.map(|loading| loading.ratio()),
-            snapshot_rows: loading.map(|loading| loading.rows),
-            snapshot_total_rows: loading.map(|loading| loading.total),
-            snapshot_left_ms: loading.and_then(|loading| loading.remaining()).map(millis),
-            last_gap: record.progress.last_gap().map(|gap| GapResponse {
-                lower: gap.lower,
-                upper: gap.upper,
-                cause: gap.cause,
-                resync: gap.resync,
-                rows: gap.rows,
-            }),
-        }
+/// Returns the problem and the remedy for a sink that is stuck.
+pub(crate) fn stuck_message(reason: StuckReason) -> Message {
+    let message = Message::new(reason.problem());
+    match reason {
+        StuckReason::HistoryLost => message.advise_with(
+            "take a new snapshot with {}, and raise RETAIN HISTORY on the object",
+            [command("resnapshot")],
+        ),
+        _ => message.advise(reason.remedy()),
     }
 }
 
-fn millis(time: Duration) -> u64 {
+pub(crate) fn millis(time: Duration) -> u64 {
     time.as_millis() as u64
 }
 
@@ -237,8 +163,8 @@ impl Status {
         Self::with_message(record).0
     }
 
-    /// Also returns the message of its last error.
-    fn with_message(record: &Record) -> (Self, Option<Message>) {
+    /// Returns the sink's status, and the typed message of its last error.
+    pub(crate) fn with_message(record: &Record) -> (Self, Option<Message>) {
         let worker = record.progress.snapshot();
         let seen = seen(record, &worker);
         let stuck = record.progress.stuck(&seen);

@@ -16,11 +16,10 @@ use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
 use tokio_postgres::{CancelToken, Client, Error, NoTls, SimpleQueryMessage};
 
 use crate::deadline::Deadline;
-use crate::error::{self, ConnectError};
+use crate::error::{self, ConnectError, TooLong};
 use crate::hosts::{self, Server};
 use crate::liveness::{self, MAX_SILENCE};
 use crate::login::{self, Connection};
-use crate::messages::TooLong;
 use crate::options::ConnectOptions;
 use crate::tap::RowTap;
 use crate::tcp::Addresses;

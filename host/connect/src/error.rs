@@ -8,7 +8,6 @@ use mz_sink_core::message::quotation;
 use mz_sink_core::server_error::{ErrorKind, ServerError};
 use tokio_postgres::Error;
 
-use crate::messages::TooLong;
 use crate::options::{ConnectOptions, Names};
 use crate::scram::ScramError;
 use crate::tls::Violation;
@@ -24,6 +23,16 @@ const UNKNOWN_DATABASE: &str = "3D000";
 
 /// "Protocol violation": the settings of client and server do not match.
 const NO_AGREEMENT: &str = "08P01";
+
+/// The server has begun to send a message that is longer than allowed. Both are in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the server sent a message of {length} bytes, but the limit is {allowed}")]
+pub struct TooLong {
+    /// What the server announced.
+    pub length: usize,
+    /// The longest message that is allowed.
+    pub allowed: usize,
+}
 
 /// An error before the session was ready.
 #[derive(Debug, thiserror::Error)]

@@ -36,8 +36,7 @@ mod warnings;
 #[doc(hidden)]
 pub use connect::finish_cancel_requests;
 pub use connect::{Connected, ConnectionTask, Lost, connect};
-pub use error::connection as not_connected;
-pub use messages::TooLong;
+pub use error::{TooLong, connection as not_connected};
 pub use options::{ConnectOptions, ConnectSource, Names};
 pub use refusal::OptionsError;
 #[doc(hidden)]

@@ -40,7 +40,7 @@ pub(crate) async fn log_in(
     deadline: &mut Deadline,
 ) -> Result<(Client, Connection), ConnectError> {
     let config = options.config();
-    let user = user(config)?;
+    let user = crate::url::user(config)?;
     let mut login = Login {
         stream: transport.stream,
         deadline,
@@ -59,14 +59,6 @@ pub(crate) async fn log_in(
     }
     let messages = Messages::new(login.stream, login.received, options.longest_message(), tap);
     deadline.wait(library.connect_raw(messages, NoTls)).await
-}
-
-/// The user of the URL, or else that of this process.
-pub(crate) fn user(config: &Config) -> std::io::Result<String> {
-    match config.get_user() {
-        Some(user) => Ok(user.to_owned()),
-        None => Ok(whoami::username()?),
-    }
 }
 
 struct Login<'a> {

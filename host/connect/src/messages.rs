@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::error::TooLong;
 use crate::tap::{self, RowTap};
 use crate::transport::Stream;
 
@@ -20,16 +21,6 @@ const READY_FOR_QUERY: u8 = b'Z';
 
 /// The size of an idle connection's buffer.
 const MIN_INPUT: usize = 1 << 10;
-
-/// The server has begun to send a message that is longer than allowed. Both are in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the server sent a message of {length} bytes, but the limit is {allowed}")]
-pub struct TooLong {
-    /// What the server announced.
-    pub length: usize,
-    /// The longest message that is allowed.
-    pub allowed: usize,
-}
 
 /// The bytes of a connection. Reading fails when the server announces a message that is too long.
 pub(crate) struct Messages {

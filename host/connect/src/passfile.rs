@@ -14,7 +14,7 @@ pub(crate) fn password(path: &str, config: &Config) -> Result<Option<Vec<u8>>, P
         Vec::new()
     });
     // The login reports a user that cannot be determined.
-    let user = &crate::login::user(config).unwrap_or_default();
+    let user = &crate::url::user(config).unwrap_or_default();
     let database = config.get_dbname().unwrap_or(user);
     let ports = config.get_ports();
     let mut passwords = config.get_hosts().iter().enumerate().map(|(index, host)| {

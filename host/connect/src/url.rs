@@ -212,3 +212,11 @@ fn is_word(name: &str) -> bool {
 fn decode(text: &str) -> Option<String> {
     Some(percent_decode_str(text).decode_utf8().ok()?.into_owned())
 }
+
+/// Returns the user that the URL names, or else the user who runs this process.
+pub(crate) fn user(config: &Config) -> std::io::Result<String> {
+    match config.get_user() {
+        Some(user) => Ok(user.to_owned()),
+        None => Ok(whoami::username()?),
+    }
+}

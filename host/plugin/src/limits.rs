@@ -266,6 +266,24 @@ impl Usage {
         self.computed.fetch_add(nanos, Relaxed);
     }
 
+    /// Returns the total length of the pauses that followed a 429.
+    #[doc(hidden)]
+    pub fn throttled_time(&self) -> Duration {
+        self.throttling.total()
+    }
+
+    /// Returns whether the sink is pausing after a 429, or has done so within the last minute.
+    #[doc(hidden)]
+    pub fn is_throttled(&self) -> bool {
+        self.throttling.is_throttled()
+    }
+
+    /// Returns how long ago a row last got through, if the sink is throttled.
+    #[doc(hidden)]
+    pub fn since_throttled_progress(&self) -> Option<Duration> {
+        self.throttling.since_progress()
+    }
+
     /// Nanoseconds for which rates have made the sink wait so far. Waits at the same time add up.
     pub fn waited(&self) -> u64 {
         self.waited.load(Relaxed)

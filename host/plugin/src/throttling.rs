@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::limits::Usage;
-
 /// A sink counts as throttled for this long after a pause. Most quotas are renewed each minute.
 const LINGER: Duration = Duration::from_secs(60);
 
@@ -36,24 +34,18 @@ impl Throttling {
         let mut state = self.state();
         state.progressed_at = state.resumes_at.map(|_| Instant::now());
     }
-}
 
-#[doc(hidden)]
-impl Usage {
-    /// The length of all pauses that followed a 429.
-    pub fn throttled_time(&self) -> Duration {
-        self.throttling.state().total
+    pub(crate) fn total(&self) -> Duration {
+        self.state().total
     }
 
-    /// Whether the sink is in such a pause, or was recently.
-    pub fn is_throttled(&self) -> bool {
-        let resumes_at = self.throttling.state().resumes_at;
+    pub(crate) fn is_throttled(&self) -> bool {
+        let resumes_at = self.state().resumes_at;
         resumes_at.is_some_and(|resumes_at| resumes_at.elapsed() < LINGER)
     }
 
-    /// If the sink is throttled, how long ago a row last got through.
-    pub fn since_throttled_progress(&self) -> Option<Duration> {
-        let progressed_at = self.throttling.state().progressed_at?;
+    pub(crate) fn since_progress(&self) -> Option<Duration> {
+        let progressed_at = self.state().progressed_at?;
         self.is_throttled().then(|| progressed_at.elapsed())
     }
 }
@@ -64,16 +56,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn progress_counts_only_while_the_sink_is_throttled() {
-        let (usage, pause) = (Usage::default(), Duration::from_secs(90));
-        usage.throttling.record_progress();
-        usage.throttling.record_pause(pause);
-        assert!(usage.is_throttled());
-        assert_eq!(usage.since_throttled_progress(), None);
-        usage.throttling.record_progress();
+        let (throttling, pause) = (Throttling::default(), Duration::from_secs(90));
+        throttling.record_progress();
+        throttling.record_pause(pause);
+        assert!(throttling.is_throttled());
+        assert_eq!(throttling.since_progress(), None);
+        throttling.record_progress();
         tokio::time::advance(pause).await;
-        assert_eq!(usage.since_throttled_progress(), Some(pause));
+        assert_eq!(throttling.since_progress(), Some(pause));
         tokio::time::advance(LINGER).await;
-        assert_eq!(usage.since_throttled_progress(), None);
-        assert_eq!(usage.throttled_time(), pause);
+        assert_eq!(throttling.since_progress(), None);
+        assert_eq!(throttling.total(), pause);
     }
 }

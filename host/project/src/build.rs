@@ -43,7 +43,7 @@ pub fn build_with(
 ) -> Result<Built, Error> {
     let programs = Programs { first: programs };
     let project = fs::canonicalize(folder).map_err(Error::file(folder))?;
-    let (language, name) = find(&project)?;
+    let (language, name) = manifest::find(&project)?;
     let component = match out {
         Some(out) => std::path::absolute(out).map_err(Error::file(out))?,
         None => project.join(format!("{name}.wasm")),
@@ -59,55 +59,6 @@ pub fn build_with(
     }
     stale::mark_current(&component, started);
     Ok(Built { component, project })
-}
-
-/// The language of a project and its name, by its manifest. A Rust project may have a package.json
-/// for its tools, and any project a script, so the order matters.
-pub(crate) fn find(project: &Path) -> Result<(Language, String), Error> {
-    for (language, manifest, table) in [
-        (Language::Rust, "Cargo.toml", "package"),
-        (Language::JavaScript, "package.json", ""),
-        (Language::Python, "pyproject.toml", "project"),
-        (Language::Go, "go.mod", ""),
-        (Language::C, "compile_flags.txt", ""),
-        (Language::Wit, "build.sh", ""),
-    ] {
-        let path = project.join(manifest);
-        let text = match manifest::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            text => text.map_err(Error::file(&path))?,
-        };
-        let name = match language {
-            Language::JavaScript => serde_json::from_str::<serde_json::Value>(&text)
-                .map(|manifest| manifest["name"].as_str().map(str::to_owned))
-                .map_err(|error| error.to_string()),
-            Language::Go => Ok(go_module(&text)),
-            // These files have no name in them, so the folder's counts.
-            Language::C | Language::Wit => Ok(project
-                .file_name()
-                .map(|name| name.to_string_lossy().into_owned())),
-            _ => manifest::parse_toml(&text)
-                .map(|manifest| Some(manifest.get(table)?.get("name")?.as_str()?.to_owned())),
-        };
-        let wrong = |reason| Error::Manifest { path, reason };
-        return match name {
-            Ok(Some(name)) if !name.contains(['/', '\\']) => Ok((language, name)),
-            Ok(_) => Err(wrong(
-                "the sink's name is missing, or is not a valid file name".into(),
-            )),
-            Err(reason) => Err(wrong(reason)),
-        };
-    }
-    Err(Error::NoProject {
-        folder: project.to_owned(),
-    })
-}
-
-/// The last part of a module's path, such as `my-sink` in `module example.com/my-sink`.
-fn go_module(manifest: &str) -> Option<String> {
-    let mut lines = manifest.lines().map(str::trim);
-    let path = lines.find_map(|line| line.strip_prefix("module "))?;
-    Some(path.trim().rsplit('/').next()?.to_owned())
 }
 
 fn javascript(project: &Path, component: &Path) -> Result<(), Error> {
@@ -189,29 +140,6 @@ fn run(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_project_is_found_by_its_manifest() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let found = |file: &str, text: &str| {
-            fs::write(folder.path().join(file), text).expect("a file");
-            find(folder.path())
-        };
-        assert!(matches!(find(folder.path()), Err(Error::NoProject { .. })));
-        let (language, name) = found("pyproject.toml", "[project]\nname = \"p\"").expect("one");
-        assert_eq!((language, &*name), (Language::Python, "p"));
-        let (language, name) = found("package.json", r#"{"name": "j"}"#).expect("one");
-        assert_eq!((language, &*name), (Language::JavaScript, "j"));
-        for wrong in ["{", "{}", r#"{"name": "../j"}"#] {
-            let refused = found("package.json", wrong);
-            assert!(
-                matches!(refused, Err(Error::Manifest { .. })),
-                "{refused:?}"
-            );
-        }
-        let (language, name) = found("Cargo.toml", "[package]\nname = \"r\"").expect("one");
-        assert_eq!((language, &*name), (Language::Rust, "r"));
-    }
 
     #[test]
     fn dependencies_that_are_not_installed_are_told_with_the_command() {

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::build::find;
 use crate::language::Language;
+use crate::manifest;
 
 /// Bounds the scan, which delays the start of a sink.
 const MAX_DEPTH: usize = 8;
@@ -36,7 +36,7 @@ impl StaleBuild {
     pub fn of(component: &Path) -> Option<Self> {
         let component = std::path::absolute(component).ok()?;
         let project = component.parent()?;
-        let (language, name) = find(project).ok()?;
+        let (language, name) = manifest::find(project).ok()?;
         if !component.ends_with(format!("{name}.wasm")) {
             return None;
         }

@@ -11,7 +11,7 @@ use crate::access::Caller;
 use crate::metrics;
 use crate::problem::Problem;
 use crate::record::Setting;
-use crate::status::StatusResponse;
+use crate::status_response::StatusResponse;
 
 /// The metrics of all sinks, in the OpenMetrics format.
 #[utoipa::path(get, path = "/metrics", tag = "process", responses(
