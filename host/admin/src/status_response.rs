@@ -1,5 +1,5 @@
-//! The admin API's response for one sink: the released [`Status`], which cannot gain fields, and the
-//! details that were added beside it.
+//! The admin API's response for one sink: the released [`Status`], which cannot gain fields, and
+//! the details that were added beside it.
 
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -1,4 +1,5 @@
-//! Brings a stopped sink up to date, so that a command can read its views at the committed frontier.
+//! Brings a stopped sink up to date, so that a command can read its views at the committed
+//! frontier.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

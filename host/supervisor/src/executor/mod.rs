@@ -209,7 +209,7 @@ impl Executor {
     /// Rewrites the rows that differ in the target.
     ///
     /// # Errors
-    /// Returns an error if the comparison or the write fails, or a differing view has no key.
+    /// Returns an error if the comparison or the write fails, or a view has no key.
     pub async fn repair(&mut self, options: RepairOptions) -> Result<RepairReport, Failure> {
         let verified = match self.differences.take() {
             Some(verified) => verified,
