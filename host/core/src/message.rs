@@ -1,8 +1,9 @@
 //! An error's text as data: the problem, and a remedy whose settings and commands are typed.
 //!
-//! The same remedy reads differently for a sink with a file, a sink with flags, a tenant, a Kubernetes
-//! resource and the subscribe library. So an error builds a [`Message`], and whoever prints it passes
-//! the [`Audience`]. `Display` renders it for a file.
+//! The same remedy reads differently for a sink with a file, a sink with flags, a tenant, a
+//! Kubernetes resource and the subscribe library. So an error builds a [`Message`], and the code
+//! that prints it passes the [`Audience`]. `Display` renders it for a reader who has a
+//! configuration file.
 //!
 //! A message stays typed in the log ([`Message::logged`]) and in the admin API (its `Serialize`).
 //! Text that arrives as a string is trusted according to its author:
@@ -11,10 +12,13 @@
 //! | --- | --- | --- |
 //! | a target or Materialize | [`foreign`] | nothing |
 //! | a guest | [`Message::from_guest`] | its words, and known commands that delete nothing |
-//! | a `serve` that sent no parts | [`Message::from_server`] | the same, with a sink's name |
+//! | a `serve` that sent no parts | [`Message::from_server`] | the same, and a sink's name in them |
 //! | the host, in a released type that holds only strings | [`Message::parse`] | its words, and known commands |
 //!
-//! Clippy refuses the three parsers, except in adapters that state their reason.
+//! Clippy disallows the three parsers, except in adapters that state their reason.
+//!
+//! This module is not protocol. It is in this crate because the protocol's errors build messages,
+//! and released programs call the parsers and the renderer as methods of [`Message`].
 
 mod commands;
 mod parse;
@@ -24,50 +28,52 @@ mod render;
 mod tests;
 mod wire;
 
+pub use commands::PROGRAM;
+pub use parse::{advice_start, foreign, resembles_advice};
 pub(crate) use quotation::own_words_start;
-pub use quotation::{foreign, quotation, quote_responses};
+pub use quotation::{CLOSE_QUOTE, ends_in_quotation, quotation};
 pub use render::{Audience, Form, Layout};
 
 use crate::excerpt::excerpt;
 
-/// The fewest bytes to which a text is shortened.
+/// The fewest bytes to which [`Message::bounded`] shortens a single text part.
 const MIN_EXCERPT: usize = 100;
 
 /// A piece of a [`Message`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The same for every audience.
+    /// Text that is the same for every audience.
     Text(String),
-    /// The setting that a problem is about, at its start.
+    /// The setting that a problem is about, rendered as the prefix `NAME: `.
     Subject(&'static str),
-    /// A setting.
+    /// A setting, which an audience may know by another name.
     Setting {
-        /// Its dotted name.
+        /// The dotted name, such as `source.key`.
         name: String,
         /// The advised value, in TOML.
         value: Option<String>,
-        /// How it is written for a file.
+        /// The rendering for a reader who has a configuration file.
         text: String,
     },
     /// A command of this program that acts on the sink.
     Command {
-        /// Such as `checkpoint reset`.
+        /// The subcommand, such as `checkpoint reset`.
         name: &'static str,
-        /// Quoted for a shell, each after a space.
+        /// The arguments, each quoted for a shell and preceded by a space.
         arguments: String,
-        /// Whether it was written without the program's name.
+        /// Whether to omit the program's name if no arguments are needed to select the sink.
         is_short: bool,
     },
     /// Advice to restart, which is wrong for a sink that restarts by itself.
     Restart(String),
 }
 
-/// Text that is inserted into a template.
+/// Returns plain text as a part, to fill a template.
 pub fn text(text: impl ToString) -> Part {
     Part::Text(text.to_string())
 }
 
-/// A setting without a value.
+/// Returns a part that names a setting.
 pub fn setting(name: &str) -> Part {
     Part::Setting {
         name: name.into(),
@@ -76,7 +82,7 @@ pub fn setting(name: &str) -> Part {
     }
 }
 
-/// A setting without a value, in backticks.
+/// Returns a part that names a setting in backticks.
 pub fn quoted_setting(name: &str) -> Part {
     Part::Setting {
         name: name.into(),
@@ -85,7 +91,7 @@ pub fn quoted_setting(name: &str) -> Part {
     }
 }
 
-/// A setting with a value in TOML.
+/// Returns a part that reads `name = value`. `value` must be TOML.
 pub fn assign(name: &str, value: &str) -> Part {
     Part::Setting {
         name: name.into(),
@@ -94,12 +100,13 @@ pub fn assign(name: &str, value: &str) -> Part {
     }
 }
 
-/// A command without arguments.
+/// Returns a part for a command without arguments.
 pub fn command(name: &'static str) -> Part {
     command_with(name, [])
 }
 
-/// A command that lacks the program's name unless it needs arguments that select the sink.
+/// Returns a part for a command that is rendered without the program's name, unless the reader
+/// needs arguments to select the sink.
 pub fn short_command(name: &'static str) -> Part {
     Part::Command {
         name,
@@ -108,7 +115,8 @@ pub fn short_command(name: &'static str) -> Part {
     }
 }
 
-/// A command with arguments other than those that select the sink.
+/// Returns a part for a command with `arguments`. Rendering adds the arguments that select the
+/// sink.
 pub fn command_with<'a>(name: &'static str, arguments: impl IntoIterator<Item = &'a str>) -> Part {
     let words = arguments.into_iter().map(shell_word);
     Part::Command {
@@ -118,7 +126,7 @@ pub fn command_with<'a>(name: &'static str, arguments: impl IntoIterator<Item = 
     }
 }
 
-/// Quotes a word for a POSIX shell, if it needs that.
+/// Quotes a word for a POSIX shell, if necessary.
 pub fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_./:@=+,".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -128,12 +136,13 @@ pub fn shell_word(word: &str) -> String {
     }
 }
 
-/// What is wrong, and what to do.
+/// An error or a warning: the problem and, if one is known, the remedy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
-    /// The call of a sink that failed. It is a detail, because the sink's own words name the problem.
+    /// Describes the call into the sink that failed. A [`Layout`] shows this as a detail, because
+    /// the sink's own words make the better summary.
     call: Option<String>,
-    /// It ends with a separator if there is a remedy.
+    /// If there is a remedy, the problem ends with the separator between the two.
     problem: Vec<Part>,
     remedy: Vec<Part>,
 }
@@ -155,12 +164,12 @@ fn fill(template: &'static str, parts: impl IntoIterator<Item = Part>) -> Vec<Pa
 }
 
 impl Message {
-    /// A problem that names no setting.
+    /// Creates a message whose problem is plain text.
     pub fn new(problem: impl ToString) -> Self {
         Self::with("{}", [text(problem)])
     }
 
-    /// A problem in which each `{}` stands for one of `parts`.
+    /// Creates a message from a template in which each `{}` stands for one of `parts`.
     pub fn with(problem: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
         Self {
             problem: fill(problem, parts),
@@ -168,7 +177,7 @@ impl Message {
         }
     }
 
-    /// Puts the setting that the problem is about before it.
+    /// Prefixes the problem with the setting that it is about.
     #[must_use]
     pub fn about(self, setting: &'static str) -> Self {
         self.after_part(Part::Subject(setting))
@@ -179,7 +188,8 @@ impl Message {
         self
     }
 
-    /// Puts `prefix` before the problem.
+    /// Puts `prefix` at the start of the text: before the failed call if there is one, and
+    /// otherwise before the problem.
     #[must_use]
     pub fn after(mut self, prefix: impl ToString) -> Self {
         match &mut self.call {
@@ -189,7 +199,7 @@ impl Message {
         self
     }
 
-    /// Names the call of a sink that has returned this message.
+    /// Records which call into the sink returned this message.
     #[must_use]
     pub fn in_call(mut self, call: String) -> Self {
         self.call = Some(call);
@@ -202,19 +212,18 @@ impl Message {
         self.advise_with("{}", [text(remedy)])
     }
 
-    /// Adds a remedy in which each `{}` stands for one of `parts`. It becomes a sentence of its own if
-    /// it begins with a capital.
+    /// Adds a remedy in which each `{}` stands for one of `parts`. A remedy that begins with a
+    /// capital becomes a sentence of its own, and any other follows a semicolon.
     #[must_use]
     pub fn advise_with(self, remedy: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
         let remedy = fill(remedy, parts);
-        let is_sentence =
-            matches!(remedy.first(), Some(Part::Text(it)) if it.starts_with(char::is_uppercase));
+        let is_sentence = matches!(remedy.first(), Some(Part::Text(first)) if first.starts_with(char::is_uppercase));
         let mut message = self.append(if is_sentence { ". " } else { "; " });
         message.remedy.extend(remedy);
         message
     }
 
-    /// Adds a remedy after a separator other than the usual ones.
+    /// Adds a remedy after `separator`, instead of a semicolon or a period.
     #[must_use]
     pub fn advise_after(self, separator: &str, remedy: impl ToString) -> Self {
         let mut message = self.append(separator);
@@ -222,7 +231,8 @@ impl Message {
         message
     }
 
-    /// Adds advice to restart. It brings its own separator.
+    /// Adds advice to restart after `separator`. Rendering omits the advice if the sink restarts by
+    /// itself.
     #[must_use]
     pub fn advise_restart(self, separator: &str, advice: impl ToString) -> Self {
         let mut message = self.append(separator);
@@ -241,23 +251,23 @@ impl Message {
         self
     }
 
-    /// The problem and the remedy.
+    /// Returns the parts of the problem, followed by the parts of the remedy.
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
         self.problem.iter().chain(&self.remedy)
     }
 
-    /// Empty if none is known.
+    /// Returns the parts of the remedy, which are empty if no remedy is known.
     pub fn remedy(&self) -> &[Part] {
         &self.remedy
     }
 
-    /// For `tracing`, as in `warn!(message = it.logged())`. A subscriber that knows its reader can
-    /// downcast the value, and any other prints it for a file.
+    /// Returns the message as a `tracing` value, as in `warn!(message = message.logged())`. A
+    /// subscriber that knows its reader can downcast the value. Other subscribers use `Display`.
     pub fn logged(&self) -> &(dyn std::error::Error + 'static) {
         self
     }
 
-    /// The problem alone, for a context in which the remedy would be wrong.
+    /// Removes the remedy, for a context in which it would be wrong.
     #[must_use]
     pub fn without_remedy(mut self) -> Self {
         if !std::mem::take(&mut self.remedy).is_empty()
@@ -268,11 +278,12 @@ impl Message {
         self
     }
 
-    /// Keeps text that has names from looking like one of our commands, or being parsed into one.
+    /// Replaces the backticks in text parts that mention this program. An untrusted name, such as a
+    /// column's, can then neither look like an advised command nor be parsed as one.
     pub(crate) fn without_commands_in_text(mut self) -> Self {
         for part in self.problem.iter_mut().chain(&mut self.remedy) {
             if let Part::Text(text) = part
-                && text.contains(commands::PROGRAM)
+                && text.contains(PROGRAM)
             {
                 *text = text.replace('`', "'");
             }
@@ -292,14 +303,17 @@ impl Message {
         }
     }
 
-    /// Puts `summary` first in every layout, unlike [`Self::after`], which leaves it with the call.
+    /// Puts `summary` at the start of the problem, so that a [`Layout`] begins with it. In
+    /// contrast, [`Self::after`] adds its prefix to the failed call, which a layout shows as a
+    /// detail.
     #[must_use]
     pub fn below(mut self, summary: impl ToString) -> Self {
         let call = self.call.take().map(|call| call + ": ");
         self.after(call.unwrap_or_default()).after(summary)
     }
 
-    /// Cuts the text for a file to `max` bytes. It shortens the longest text, so commands stay whole.
+    /// Limits the `Display` text to `max` bytes. Only the longest text part is shortened if that is
+    /// enough, so that commands stay whole. Otherwise the result is plain text.
     #[must_use]
     pub fn bounded(mut self, max: usize) -> Self {
         let whole = self.to_string();
@@ -317,7 +331,8 @@ impl Message {
                 *longest = excerpt(longest, longest.len() - excess).into_owned();
                 self
             }
-            // The cut may go through a command, which must then not look like one.
+            // The cut may truncate a command, so remove the backticks that would make it look
+            // runnable.
             _ => Self::new(excerpt(&whole, max).replace('`', "'")),
         }
     }

@@ -1,6 +1,7 @@
 //! Per-instance accounting that the sandbox shares with capabilities.
 
 mod account;
+mod copied_passages;
 mod handles;
 mod reporter;
 mod requests;

@@ -1,12 +1,41 @@
 //! Decides which commands in a string become advice.
 //!
-//! A command is accepted only if its name and all its options are known. The host then builds it anew,
-//! so no text reaches a command line unquoted. Any other command of this program becomes a quotation.
+//! A command is accepted only if its name and all its options are known, and its arguments are
+//! quoted for a shell. So untrusted text cannot put anything else on a command line that the
+//! operator may paste. A command of this program that its author may not advise becomes a
+//! quotation.
 
-use super::render::COMMANDS;
-use super::{Part, quotation, shell_word};
+use super::quotation::{ends_in_quotation, quotation};
+use super::{Part, shell_word};
 
-pub(super) const PROGRAM: &str = "mz-wasm-sink ";
+/// The start of every command line of this program.
+pub const PROGRAM: &str = "mz-wasm-sink ";
+
+/// The commands that a message can advise, as
+/// `(name, reads the sink's configuration, can be sent to a server)`.
+pub(super) const COMMANDS: [(&str, bool, bool); 21] = [
+    ("check", true, false),
+    ("checkpoint accept-component", true, false),
+    ("checkpoint accept-endpoint", true, false),
+    ("checkpoint export", true, false),
+    ("checkpoint import", false, false),
+    ("checkpoint reset", true, false),
+    ("checkpoint show", true, false),
+    ("dlq discard", true, true),
+    ("dlq list", true, true),
+    ("dlq replay", true, true),
+    ("dlq show", true, true),
+    ("logs", false, true),
+    ("pause", false, true),
+    ("remove", false, true),
+    ("resnapshot", true, true),
+    ("restart", false, true),
+    ("resume", false, true),
+    ("retire", true, false),
+    ("rollback", false, true),
+    ("status", true, true),
+    ("verify", true, true),
+];
 
 /// Commands that delete data or override a safeguard. Only the host may advise them.
 const RESERVED: [&str; 8] = [
@@ -20,7 +49,8 @@ const RESERVED: [&str; 8] = [
     "rollback",
 ];
 
-/// Commands that take no arguments from the reader, and may be mentioned without any.
+/// Commands that any author may mention without arguments. They stay plain text, because they need
+/// no arguments that select the sink.
 const MENTIONS: [&str; 12] = [
     "build",
     "dev",
@@ -36,16 +66,17 @@ const MENTIONS: [&str; 12] = [
     "test",
 ];
 
-/// The author of a string.
+/// The author of a string, which determines the commands that the string may advise.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Author {
     Guest,
-    /// A `serve`, which names the sink in its commands, and may relay a guest's.
+    /// A `serve` process. Its commands include the sink's name, and it may relay a guest's text.
     Server,
     Host,
 }
 
-/// Splits words that [`shell_word`] has quoted, each after a space. Returns `None` for any other text.
+/// Splits a line of words, each preceded by a space and quoted by [`shell_word`], and unquotes
+/// them. Returns `None` if the line has any other form.
 pub(super) fn shell_words(line: &str) -> Option<Vec<String>> {
     let (mut words, mut is_quoted) = (Vec::<String>::new(), false);
     let mut characters = line.chars();
@@ -91,11 +122,12 @@ fn are_known_options(name: &str, words: &[String], author: Author) -> bool {
     true
 }
 
-/// The command in a code span, if `author` may advise it.
+/// Parses the content of a code span as a command. Returns `None` unless `author` may advise it.
 pub(super) fn accepted(code: &str, author: Author) -> Option<Part> {
     let full = code.strip_prefix(PROGRAM);
     let (name, arguments) = split_name(full.unwrap_or(code))?;
-    // In a string, `retire` can be meant for another sink, and a short form can be a guest's mention.
+    // Even the host's strings have exceptions: `retire` may refer to another sink, and a command
+    // without the program's name may come from a guest's text that the host has embedded.
     let may_be_reserved = author == Author::Host && full.is_some() && name != "retire";
     let is_allowed = may_be_reserved || !RESERVED.contains(&name);
     (is_allowed && are_known_options(name, &shell_words(arguments)?, author)).then(|| {
@@ -121,8 +153,8 @@ fn must_quote(code: &str, author: Author) -> bool {
     !is_harmless || (full.is_some() && author != Author::Host)
 }
 
-/// Turns the commands that `author` may not advise into quotations. Parsing the result again, even as
-/// the host's text, therefore finds no further commands.
+/// Turns the commands that `author` may not advise into quotations. Parsing the result again, even
+/// as the host's text, therefore finds no further commands.
 pub(super) fn quote_refused(text: &str, author: Author) -> String {
     let (mut result, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('`') {
@@ -141,7 +173,8 @@ pub(super) fn quote_refused(text: &str, author: Author) -> String {
     result
 }
 
-/// Appends text that is outside backticks. A command in it has no known end, so the rest is quoted.
+/// Appends text that is outside backticks. A command in such text has no known end, so everything
+/// from the start of the command is quoted.
 fn push_checked(result: &mut String, text: &str, author: Author) {
     let is_command = |&start: &usize| {
         let word = text[start + PROGRAM.len()..]
@@ -157,7 +190,7 @@ fn push_checked(result: &mut String, text: &str, author: Author) {
     let starts = text.match_indices(PROGRAM).map(|(start, _)| start);
     match starts
         .filter(is_command)
-        .find(|&start| !super::quotation::is_open(&text[..start]))
+        .find(|&start| !ends_in_quotation(&text[..start]))
     {
         Some(start) => result.extend([&text[..start], &quotation(&text[start..])]),
         None => result.push_str(text),

@@ -1,5 +1,6 @@
-//! Finds the remedy in text that arrives as a string: that of a guest, of a server, or of a released type.
-//! The [parent module](super) lists them. The host builds all its other messages from parts.
+//! Finds the remedy in an error that arrives as a string, from a guest, a server or a released
+//! type. The [parent module](super) lists these sources. The host builds all other messages from
+//! parts.
 //!
 //! By convention, such text states the problem and then the advice, in clauses that end with `;` or
 //! `.`. These forms become typed parts, and rendering them for a file restores the text:
@@ -13,8 +14,10 @@
 //!
 //! [`commands`](super::commands) decides which commands are accepted.
 
+use std::borrow::Cow;
+
 use super::commands::{self, Author, PROGRAM};
-use super::quotation::{CLOSE, OPEN, own_words_start};
+use super::quotation::{CLOSE_QUOTE, OPEN_QUOTE, own_words_start, quotation};
 use super::{Message, Part};
 
 /// Verbs with which advice begins.
@@ -27,30 +30,32 @@ const IMPERATIVES: &str = "add allow alter ask build cast change check choose co
 /// Words with which a condition or a purpose before the advice begins.
 const CONDITIONS: [&str; 7] = ["if", "to", "for", "once", "otherwise", "unless", "please"];
 
+/// The top-level tables of the configuration, with which the dotted name of a setting begins.
 const SECTIONS: &str = "admin buffer capabilities checkpoint commit component dead_letter grants ledger \
     limits materialize postgres registries retry secrets signing sink source verify";
 
-/// `sink.wasm` is not a setting.
+/// File extensions, which keep a file name such as `sink.wasm` from being parsed as a setting.
 const EXTENSIONS: [&str; 8] = ["checkpoint", "go", "js", "py", "rs", "toml", "ts", "wasm"];
 
-/// Bounds the work for hostile text.
+/// The most clauses that are searched for advice, which bounds the work for hostile text.
 const MAX_CLAUSES: usize = 64;
 
 const CLAUSE: &[&str] = &["; ", ". ", ": "];
 pub(super) const SENTENCE: &[&str] = &["; ", ". "];
 
 impl Message {
-    /// Adapts the host's own text in a released type that holds only strings.
+    /// Parses the host's own text, from a released type that holds only strings.
     pub fn parse(text: &str) -> Self {
         split(text, Author::Host)
     }
 
-    /// Adapts an error, a warning or a rejection of a guest.
+    /// Parses a guest's error, warning or rejection.
     pub fn from_guest(text: &str) -> Self {
         split(text, Author::Guest)
     }
 
-    /// Adapts the text of a `serve` that has sent no parts. `code` is that of the error, or empty.
+    /// Parses the text of a `serve` that sent no typed message. `code` is the error's code, or
+    /// empty.
     pub fn from_server(code: &str, text: &str) -> Self {
         match text.split_once("): ") {
             Some((call, rest))
@@ -69,6 +74,16 @@ impl Message {
     }
 }
 
+/// Prepares the text of a target or of Materialize for use in a message: returns it as a
+/// [`quotation`] if it could be mistaken for advice, and otherwise unchanged.
+pub fn foreign(text: &str) -> Cow<'_, str> {
+    if text.contains([OPEN_QUOTE, CLOSE_QUOTE]) || resembles_advice(text) {
+        quotation(text).into()
+    } else {
+        text.into()
+    }
+}
+
 /// Splits text into its problem and its remedy, and finds its settings and commands.
 fn split(text: &str, author: Author) -> Message {
     let text = commands::quote_refused(text, author);
@@ -80,8 +95,8 @@ fn split(text: &str, author: Author) -> Message {
     }
 }
 
-/// The offset of the remedy.
-pub(super) fn advice_start(text: &str) -> Option<usize> {
+/// Returns the offset at which the remedy in `text` begins, if there is one.
+pub fn advice_start(text: &str) -> Option<usize> {
     let own_words = own_words_start(text);
     let first_clause = clause_starts(text, SENTENCE).first().copied();
     clause_starts(text, CLAUSE)
@@ -94,8 +109,9 @@ pub(super) fn advice_start(text: &str) -> Option<usize> {
         .find(|&start| is_advice(&text[start..]))
 }
 
-/// Whether `text` could yield advice in any context. Its quotes and brackets therefore do not count.
-pub(super) fn resembles_advice(text: &str) -> bool {
+/// Returns whether `text` could be parsed as advice once it is embedded in a message. Quotes and
+/// brackets are ignored here, because the surrounding text could change how they pair up.
+pub fn resembles_advice(text: &str) -> bool {
     let separators = CLAUSE
         .iter()
         .flat_map(|separator| text.match_indices(separator));
@@ -109,18 +125,19 @@ pub(super) fn resembles_advice(text: &str) -> bool {
         || starts.next().is_some()
 }
 
-/// An earlier colon follows a location or the name of a setting.
+/// Returns whether at least five spaces precede `start`, which suggests a whole statement. A colon
+/// that comes earlier usually follows a location or a setting's name, and does not end a clause.
 pub(super) fn follows_statement(text: &str, start: usize) -> bool {
     text[..start].split(' ').nth(5).is_some()
 }
 
-/// The offsets of the characters that are outside quotes and brackets.
+/// Returns the offsets of the characters that are outside quotes and brackets.
 fn top_level(text: &str) -> impl Iterator<Item = usize> {
     let (mut quote, mut depth, mut is_escaped) = (None, 0_usize, false);
     text.char_indices().filter_map(move |(at, c)| {
         let was_escaped = std::mem::take(&mut is_escaped);
         match (quote, c) {
-            (_, OPEN) => quote = Some(CLOSE),
+            (_, OPEN_QUOTE) => quote = Some(CLOSE_QUOTE),
             _ if was_escaped => {}
             (Some('"'), '\\') => is_escaped = true,
             (Some(open), _) if open == c => quote = None,
@@ -135,17 +152,20 @@ fn top_level(text: &str) -> impl Iterator<Item = usize> {
     })
 }
 
-/// The offsets after each separator that is outside quotes and brackets.
+/// Returns the offset after each separator that is outside quotes and brackets.
 pub(super) fn clause_starts(text: &str, separators: &[&str]) -> Vec<usize> {
     let after_separator = |at: usize| {
-        let found = separators.iter().find(|it| text[at..].starts_with(**it));
+        let found = separators
+            .iter()
+            .find(|separator| text[at..].starts_with(**separator));
         found.map(|separator| at + separator.len())
     };
     top_level(text).filter_map(after_separator).collect()
 }
 
 fn is_advice(rest: &str) -> bool {
-    let end = top_level(rest).find(|&at| SENTENCE.iter().any(|it| rest[at..].starts_with(it)));
+    let is_end = |&at: &usize| SENTENCE.iter().any(|end| rest[at..].starts_with(end));
+    let end = top_level(rest).find(is_end);
     let clause = without_capital(&rest[..end.unwrap_or(rest.len())]);
     let (first, after) = clause.split_once([' ', ',']).unwrap_or((&clause, ""));
     let is_conditional = CONDITIONS.contains(&first)
@@ -153,14 +173,14 @@ fn is_advice(rest: &str) -> bool {
             || (first != "to" && is_imperative(after)));
     let is_marked = ["hint: ", "for example", "`mz-wasm-sink ", "`dlq "]
         .iter()
-        .any(|it| clause.starts_with(it));
+        .any(|marker| clause.starts_with(marker));
     is_marked || is_conditional || is_imperative(&clause)
 }
 
 fn is_imperative(clause: &str) -> bool {
     let (verb, object) = clause.split_once(' ').unwrap_or((clause, ""));
-    // A server may quote a request, as in `filter [...]`.
-    IMPERATIVES.split(' ').any(|it| it == verb)
+    // A verb followed by JSON is a request that a server has echoed, as in `filter ["And"]`.
+    IMPERATIVES.split(' ').any(|imperative| imperative == verb)
         && !object.starts_with("[\"")
         && !object.starts_with('{')
 }
@@ -196,10 +216,11 @@ fn parts(mut rest: &str, is_advice: bool, author: Author) -> Vec<Part> {
             rest = &rest[length..];
             continue;
         }
-        // Quotes hold values, and other code spans hold names of the target.
+        // Skip double-quoted text and unrecognized code spans whole. They hold values and the
+        // target's names, which must not be parsed as settings.
         let closed = rest.get(1..).filter(|_| "`\"".contains(first));
         let closed = closed.and_then(|after| after.find(first));
-        // A stray quote must not shift the code spans.
+        // An unpaired quote must not swallow a backtick, which would mispair the later backticks.
         let closed = closed.filter(|&end| !rest[1..=end].contains('`'));
         let (skipped, after) = rest.split_at(closed.map_or(first.len_utf8(), |end| end + 2));
         plain += skipped;
@@ -209,7 +230,7 @@ fn parts(mut rest: &str, is_advice: bool, author: Author) -> Vec<Part> {
     parts
 }
 
-/// Reads `KEY` or `KEY = VALUE`, and also returns its length.
+/// Parses a leading `KEY` or `KEY = VALUE`. Returns the key, the value and the bytes consumed.
 fn assignment(text: &str) -> Option<(&str, Option<&str>, usize)> {
     let key = text[..text.find(|c| !is_name(c)).unwrap_or(text.len())].trim_end_matches('.');
     if key.is_empty() {
@@ -224,13 +245,15 @@ fn assignment(text: &str) -> Option<(&str, Option<&str>, usize)> {
 }
 
 fn has_section(text: &str) -> bool {
-    let mut rests = SECTIONS.split(' ').filter_map(|it| text.strip_prefix(it));
+    let mut rests = SECTIONS
+        .split(' ')
+        .filter_map(|section| text.strip_prefix(section));
     rests.any(|rest| rest.starts_with(['.', ']']))
 }
 
 fn setting(name: &str, value: Option<&str>, text: &str) -> Option<Part> {
     let (section, key) = name.split_once('.')?;
-    // `materialize` is also the default database.
+    // `materialize` is also the default database, so `materialize.public.t` is an object's name.
     let is_object = section == "materialize" && key.contains('.');
     let is_setting = has_section(name) && !EXTENSIONS.contains(&key);
     (is_setting && !is_object).then(|| Part::Setting {
@@ -240,20 +263,23 @@ fn setting(name: &str, value: Option<&str>, text: &str) -> Option<Part> {
     })
 }
 
-/// Reads `[TABLE]`, and also returns its length.
+/// Parses a leading `[TABLE]`. Returns the name of the table and the bytes consumed.
 fn header(text: &str) -> Option<(&str, usize)> {
     let (name, _) = text.strip_prefix('[')?.split_once(']')?;
     Some((name, name.len() + 2))
 }
 
+/// Parses a leading code span as a command or a setting. Returns the part and the bytes consumed.
 fn code_span(whole: &str, is_advice: bool, author: Author) -> Option<(Part, usize)> {
     let (code, after) = whole[1..].split_once('`')?;
     let mut length = code.len() + 2;
-    // These are meant for another sink, or for other settings.
+    // A command followed by "for `NAME`" or "with ..." is meant for another sink or other settings,
+    // so it must not get the arguments that select this sink.
     let is_other = [" for `", " with "]
         .iter()
         .any(|word| after.starts_with(word));
-    // Without the program's name, these are more likely the names of columns.
+    // Without the program's name, a word is more likely a column's name than a command if it is
+    // outside the advice, or is as common as `status`.
     let is_name =
         !code.starts_with(PROGRAM) && (!is_advice || ["check", "logs", "status"].contains(&code));
     if let Some(command) = commands::accepted(code, author).filter(|_| !is_other && !is_name) {
@@ -271,7 +297,7 @@ fn code_span(whole: &str, is_advice: bool, author: Author) -> Option<(Part, usiz
     Some((setting(&name, value, &whole[..length])?, length))
 }
 
-/// Skips the further assignments of a list.
+/// Skips the remaining assignments of a list, such as `` and `b = 2` ``, to reach `in [TABLE]`.
 fn after_assignments(mut text: &str) -> &str {
     while let Some(next) = text.strip_prefix(", `").or(text.strip_prefix(" and `"))
         && let Some((code, after)) = next.split_once('`')

@@ -1,12 +1,13 @@
-//! Words a [`Message`] for its reader.
+//! Renders a [`Message`] in the terms of its reader, the [`Audience`].
 
+use super::commands::COMMANDS;
 use super::parse::{SENTENCE, clause_starts, follows_statement, without_capital};
 use super::{Message, Part};
 
 /// How the reader configures the sink.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Form {
-    /// With a file of their own.
+    /// With the reader's own configuration file.
     #[default]
     File,
     /// With `--from` and `--to`.
@@ -15,50 +16,25 @@ pub enum Form {
     Tenant,
     /// With Kubernetes resources.
     Resource,
-    /// There is no sink: they call `subscribe()` or run `tail`.
+    /// The reader has no sink, and calls `subscribe()` or runs `tail`.
     Library,
 }
 
-/// The reader of a message. Arguments are quoted for a shell, and each follows a space.
+/// The reader of a message. In the fields that hold arguments, each argument is quoted for a shell
+/// and preceded by a space.
 #[derive(Clone, Debug, Default)]
 pub struct Audience {
-    /// How they configure the sink.
+    /// How the reader configures the sink.
     pub form: Form,
     /// The arguments that select the sink in a command that reads its configuration.
     pub sink: String,
-    /// The same for a command that only finds the running sink.
+    /// The arguments that select the sink in a command that only contacts the running process.
     pub running: String,
     /// The options that select the server.
     pub server: String,
     /// Whether the sink restarts by itself.
     pub restarts: bool,
 }
-
-/// The commands that can be advised: the name, whether it reads the sink's configuration, and whether
-/// it can be sent to a server.
-pub(super) const COMMANDS: [(&str, bool, bool); 21] = [
-    ("check", true, false),
-    ("checkpoint accept-component", true, false),
-    ("checkpoint accept-endpoint", true, false),
-    ("checkpoint export", true, false),
-    ("checkpoint import", false, false),
-    ("checkpoint reset", true, false),
-    ("checkpoint show", true, false),
-    ("dlq discard", true, true),
-    ("dlq list", true, true),
-    ("dlq replay", true, true),
-    ("dlq show", true, true),
-    ("logs", false, true),
-    ("pause", false, true),
-    ("remove", false, true),
-    ("resnapshot", true, true),
-    ("restart", false, true),
-    ("resume", false, true),
-    ("retire", true, false),
-    ("rollback", false, true),
-    ("status", true, true),
-    ("verify", true, true),
-];
 
 /// The sections of a tenant's sink file. The operator sets the others.
 const TENANT_SECTIONS: [&str; 7] = [
@@ -71,7 +47,7 @@ const TENANT_SECTIONS: [&str; 7] = [
     "verify",
 ];
 
-/// The settings that have a flag of their own, or a name in the library.
+/// Settings that some readers know by another name, as `(setting, flag, name in the library)`.
 const ALIASES: [(&str, Option<&str>, Option<&str>); 9] = [
     ("capabilities.redis.main.url", Some("--to"), None),
     ("materialize.url", Some("MATERIALIZE_URL"), Some("the URL")),
@@ -84,15 +60,16 @@ const ALIASES: [(&str, Option<&str>, Option<&str>); 9] = [
     ("source.up_to", None, Some("the end")),
 ];
 
-/// A longer first clause is split after its subject.
+/// If the first clause is longer than this many bytes, the summary ends at a colon within the
+/// clause.
 const SUMMARY_WIDTH: usize = 80;
 
-fn is_operators(setting: &str) -> bool {
+fn is_operator_setting(setting: &str) -> bool {
     !TENANT_SECTIONS.contains(&setting.split('.').next().unwrap_or(setting))
 }
 
 impl Audience {
-    /// For the sink `TENANT/NAME` of a running process.
+    /// Returns the audience for the sink `TENANT/NAME` of a running process.
     pub fn of_named(form: Form, name: &str) -> Self {
         let name = format!(" {}", super::shell_word(name));
         Self {
@@ -103,7 +80,7 @@ impl Audience {
         }
     }
 
-    /// For `subscribe()` and `tail`.
+    /// Returns the audience for `subscribe()` and `tail`.
     pub fn library() -> Self {
         Self {
             form: Form::Library,
@@ -111,9 +88,9 @@ impl Audience {
         }
     }
 
-    /// What this reader calls a setting, if not by its name.
+    /// Returns the flag or the phrase by which this reader knows `setting`, if not by its name.
     pub fn alias(&self, setting: &str) -> Option<&'static str> {
-        let (_, flag, noun) = ALIASES.iter().find(|it| it.0 == setting)?;
+        let (_, flag, noun) = ALIASES.iter().find(|(name, ..)| *name == setting)?;
         match self.form {
             Form::Flags => *flag,
             Form::Library => *noun,
@@ -121,9 +98,9 @@ impl Audience {
         }
     }
 
-    /// A command that acts on this reader's sink.
+    /// Returns the command line that runs the command `name` on this reader's sink.
     pub fn command_line(&self, name: &str, arguments: &str) -> String {
-        let known = COMMANDS.iter().find(|it| it.0 == name);
+        let known = COMMANDS.iter().find(|(known, ..)| *known == name);
         let (sink, server) = known.map_or(("", ""), |&(_, is_configured, is_remote)| {
             let sink = if is_configured {
                 self.sink.as_str()
@@ -132,9 +109,10 @@ impl Audience {
             };
             (sink, if is_remote { self.server.as_str() } else { "" })
         });
-        // A server has already named the sink.
+        // A command that comes from a server already has the sink's name, which must not be
+        // repeated.
         let rest = arguments.strip_prefix(sink);
-        let rest = rest.filter(|it| it.is_empty() || it.starts_with(' '));
+        let rest = rest.filter(|rest| rest.is_empty() || rest.starts_with(' '));
         let arguments = rest.unwrap_or(arguments);
         if arguments.is_empty() || arguments.starts_with(" -") {
             format!("mz-wasm-sink {name}{sink}{arguments}{server}")
@@ -147,8 +125,8 @@ impl Audience {
         match (self.form, self.alias(name), value) {
             (_, Some(alias), None) => alias.into(),
             (Form::Resource, ..) if name.contains('.') => {
-                let value = value.map(|it| format!(" = {it}")).unwrap_or_default();
-                let owner = if is_operators(name) {
+                let value = value.map(|value| format!(" = {value}")).unwrap_or_default();
+                let owner = if is_operator_setting(name) {
                     " of the SinkTenant"
                 } else {
                     ""
@@ -177,10 +155,11 @@ impl Audience {
         rendered.collect()
     }
 
-    /// The sentence that tells a tenant which of the advised settings are not theirs.
+    /// Returns a sentence that tells a tenant which of the advised settings only the operator can
+    /// change.
     fn operator_note(&self, remedy: &[Part]) -> Option<String> {
         let reserved = remedy.iter().filter_map(|part| match part {
-            Part::Setting { name, .. } if is_operators(name) => Some(name.as_str()),
+            Part::Setting { name, .. } if is_operator_setting(name) => Some(name.as_str()),
             _ => None,
         });
         let reserved = Vec::from_iter(reserved).join(", ");
@@ -188,7 +167,7 @@ impl Audience {
             .then(|| format!(". Only the operator can change {reserved}"))
     }
 
-    /// The part of a remedy that this reader can follow.
+    /// Returns the part of a remedy that this reader can act on.
     fn applicable<'a>(&self, remedy: &'a [Part]) -> &'a [Part] {
         let needs_sink = |part: &Part| match part {
             Part::Setting { name, .. } => self.alias(name).is_none(),
@@ -198,13 +177,15 @@ impl Audience {
         if self.form == Form::Library && remedy.iter().any(needs_sink) {
             return &[];
         }
-        let restart = remedy.iter().position(|it| matches!(it, Part::Restart(_)));
+        let restart = remedy
+            .iter()
+            .position(|part| matches!(part, Part::Restart(_)));
         let restart = restart.filter(|_| self.restarts || self.form == Form::Library);
         &remedy[..restart.unwrap_or(remedy.len())]
     }
 }
 
-/// A message, split as rustc splits its errors.
+/// A message split into a summary, details and help, like rustc's errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// What is wrong, in one clause.
@@ -217,13 +198,13 @@ pub struct Layout {
 
 pub(super) fn without_separator(clause: &str) -> &str {
     let mut separators = ["; ", ". ", ": "].into_iter();
-    let stripped = separators.find_map(|it| clause.strip_suffix(it));
+    let stripped = separators.find_map(|separator| clause.strip_suffix(separator));
     stripped.unwrap_or(clause)
 }
 
 impl Message {
-    /// Words the settings for `audience`, and leaves the commands typed. A server knows how its sinks
-    /// are configured, but only its client knows the options that reach the server.
+    /// Renders the settings for `audience`, and leaves the commands typed. A server knows how its
+    /// sinks are configured, but only its client knows the options that reach the server.
     #[must_use]
     pub fn with_settings_for(&self, audience: &Audience) -> Self {
         let worded = |part: &Part| match part {
@@ -247,7 +228,7 @@ impl Message {
         message
     }
 
-    /// The problem and the remedy in one string.
+    /// Renders the problem and the remedy as one string.
     pub fn text(&self, audience: &Audience) -> String {
         let worded = self.with_settings_for(audience);
         let call = self.call.iter().flat_map(|call| [call.as_str(), ": "]);
@@ -256,7 +237,7 @@ impl Message {
             + &audience.render(&worded.remedy)
     }
 
-    /// The message for display. It is not escaped.
+    /// Splits the message for display. The caller must escape control characters.
     pub fn layout(&self, audience: &Audience) -> Layout {
         let problem = audience.render(&self.problem);
         let first_clause = clause_starts(&problem, SENTENCE).first().copied();
@@ -271,7 +252,7 @@ impl Message {
             without_separator(detail),
             self.call.as_deref().unwrap_or(""),
         ];
-        let details = details.into_iter().filter(|it| !it.is_empty());
+        let details = details.into_iter().filter(|detail| !detail.is_empty());
         let remedy = audience.render(&self.with_settings_for(audience).remedy);
         let remedy = without_separator(remedy.strip_prefix("hint: ").unwrap_or(&remedy));
         Layout {

@@ -6,7 +6,7 @@ use super::*;
 
 fn lines(message: &Message, audience: &Audience) -> String {
     let layout = message.layout(audience);
-    let help = layout.help.map(|it| format!("help: {it}"));
+    let help = layout.help.map(|help| format!("help: {help}"));
     let lines = [layout.summary].into_iter().chain(layout.details);
     Vec::from_iter(lines.chain(help)).join("\n")
 }
@@ -224,7 +224,7 @@ fn a_message_that_is_cut_keeps_its_remedy_and_gains_none() {
 }
 
 #[test]
-fn a_sink_that_restarts_by_itself_is_not_told_to() {
+fn a_sink_that_restarts_by_itself_is_not_advised_to_restart() {
     let message = Message::new("it failed").advise_restart("; ", "restart it");
     assert_eq!(message.to_string(), "it failed; restart it");
     let audience = Audience {

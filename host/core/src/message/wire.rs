@@ -8,8 +8,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::commands::shell_words;
-use super::render::COMMANDS;
+use super::commands::{COMMANDS, shell_words};
 use super::{Message, Part, command_with, quotation};
 
 #[derive(Serialize, Deserialize)]

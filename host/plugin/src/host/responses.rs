@@ -5,8 +5,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_core::batch::Failure;
-use mz_sink_core::message::quote_responses;
 
+use super::copied_passages::quote_responses;
 use crate::text::clean;
 
 /// The most bytes that are kept of a response.
