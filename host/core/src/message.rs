@@ -217,7 +217,10 @@ impl Message {
     #[must_use]
     pub fn advise_with(self, remedy: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
         let remedy = fill(remedy, parts);
-        let is_sentence = matches!(remedy.first(), Some(Part::Text(first)) if first.starts_with(char::is_uppercase));
+        let is_sentence = match remedy.first() {
+            Some(Part::Text(first)) => first.starts_with(char::is_uppercase),
+            _ => false,
+        };
         let mut message = self.append(if is_sentence { ". " } else { "; " });
         message.remedy.extend(remedy);
         message
