@@ -1,4 +1,4 @@
-//! What goes into the session and what comes out of it.
+//! The session's inputs (events) and outputs (commands and notices).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,76 +16,81 @@ use crate::release::{Segment, SegmentId, Start};
 use crate::server_error::ServerError;
 use crate::types::{Frontier, Timestamp, View};
 
-/// What happened.
+/// An input to the session: the result of a command, a timeout or a request.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// Answers [`Command::Source`].
+    /// The response to [`Command::Source`].
     Source {
-        /// Which connection.
+        /// The index of the connection that ran the command.
         connection: usize,
-        /// The result.
+        /// The result of the command.
         event: SourceEvent,
     },
     /// The response to [`Command::Catalog`].
     Catalog {
         /// The id of the request.
         id: u64,
-        /// The result.
+        /// The result of the lookup or poll.
         response: CatalogResponse,
     },
-    /// The response to [`Command::HoldHistory`], repeated when a lost hold is replaced: the time from
-    /// which all objects are held, or `None` if they could not be.
+    /// The response to [`Command::HoldHistory`], sent again whenever a lost hold is replaced.
+    /// Contains the time from which all objects are held, or `None` if holding them failed.
     HistoryHeld(Option<Timestamp>),
-    /// Answers [`Command::OpenSink`].
+    /// The response to [`Command::OpenSink`], with the stored checkpoint text if there is any.
     SinkOpened(Result<Option<String>, SinkError>),
-    /// Answers [`Command::Write`].
+    /// The response to [`Command::Write`].
     Written(Result<(), SinkError>),
-    /// Answers [`Command::ReadCheckpoint`].
+    /// The response to [`Command::ReadCheckpoint`], with the stored checkpoint text if there is
+    /// any.
     CheckpointRead(Result<Option<String>, SinkError>),
-    /// Answers [`Command::Maintain`].
+    /// The response to [`Command::Maintain`].
     Maintained(Result<(), SinkError>),
     /// The sink needs rows of a streamed snapshot. This replaces any earlier request.
     RowsWanted {
-        /// The position of the first, counted over the write's streamed segments.
+        /// The position of the first requested row, counted across the write's streamed segments.
         row: u64,
-        /// About how many bytes.
+        /// The approximate size limit of the response, in bytes.
         max_bytes: usize,
     },
-    /// [`Command::Spill`] failed: the disk is full or gone.
+    /// [`Command::Spill`] failed, for example because the disk is full.
     SpillFailed(String),
-    /// Answers [`Command::DeadLetter`]. After an error, no later frontier may be committed.
+    /// The response to [`Command::DeadLetter`]. After an error, no later frontier may be committed.
     DeadLettered(Result<(), String>),
-    /// The first release's form of [`Self::DeadLettered`] with an error.
+    /// Equivalent to [`Self::DeadLettered`] with an error. Kept for compatibility with the first
+    /// release.
     DeadLetterFailed(String),
-    /// What the driver has found in the ledger. Internal.
+    /// A report from the driver about the state of the ledger. Internal.
     #[doc(hidden)]
     Ledger(ledger::Report),
-    /// The response to [`Command::SumLedger`] with this id, or why the ledger has no sums. Internal.
+    /// The response to the [`Command::SumLedger`] with this id: the sums, or the reason why they
+    /// are unavailable. Internal.
     #[doc(hidden)]
     LedgerSummed(u64, Result<ledger::BucketSums, String>),
-    /// Precedes a successful [`Self::SinkOpened`]: what the next claim records. An error
-    /// replaces the result of any call to the sink, and ends the session. Internal.
+    /// The owner and binding that the next claim records in the checkpoint, sent just before a
+    /// successful [`Self::SinkOpened`]. An `Err` can be sent instead of the result of any sink
+    /// call, and ends the session. Internal.
     #[doc(hidden)]
     State(Result<crate::owner::Claim, SessionError>),
-    /// The response to [`Command::WatchNames`], repeated after each change: the objects that have the
-    /// names now, except for tables that have gained a column. Internal.
+    /// The response to [`Command::WatchNames`], sent again after each change. Lists the objects
+    /// that currently have the watched names, omitting tables that have gained a column. Internal.
     #[doc(hidden)]
     Names(Arc<Names>),
-    /// The time given by `Session::poll_timeout` has come.
+    /// The time returned by `Session::poll_timeout` has been reached.
     Timeout,
-    /// An operator asks for a clean end.
+    /// An operator has requested a graceful shutdown.
     Shutdown,
 }
 
 /// The result of a [`SourceCommand`].
 #[derive(Debug)]
 pub enum SourceEvent {
-    /// Answers [`SourceCommand::Connect`].
+    /// The response to [`SourceCommand::Connect`].
     Connected(Result<(), ServerError>),
-    /// Answers [`SourceCommand::Run`].
+    /// The response to [`SourceCommand::Run`].
     Ran(Result<Table, ServerError>),
-    /// Answers [`SourceCommand::Fetch`], after its rows went to `Session::handle_rows`.
+    /// The response to [`SourceCommand::Fetch`], sent after all its rows were passed to
+    /// `Session::handle_rows`.
     Fetched(Result<(), ServerError>),
 }
 
@@ -99,42 +104,45 @@ impl SourceEvent {
     }
 }
 
-/// A command for the driver. Each connection, the sink and the disk run their own commands one at a
-/// time and in order, and all of them run concurrently. A [`Command::Write`] is returned only when
-/// all earlier dead letters are durable.
+/// A command for the driver. Each connection, the sink and the disk have a queue of their own:
+/// commands within a queue run one at a time and in order, and the queues run concurrently. A
+/// [`Command::Write`] is returned only when all earlier dead letters are durable.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Command {
-    /// For a connection to Materialize.
+    /// Run a command on a connection to Materialize.
     Source {
-        /// Which one: the index of the view, or the number of views for the side connection.
+        /// The index of the connection. Each view uses its own index, and the side connection (for
+        /// holds and catalog polls) comes right after the last view.
         connection: usize,
-        /// What.
+        /// The command to run on the connection.
         command: SourceCommand,
     },
-    /// Read the catalog together with other sessions. This replaces any earlier request.
+    /// Read the catalog, in a batch with other sessions. This replaces any earlier request.
     Catalog {
-        /// Comes back in the response.
+        /// The request id, which [`Event::Catalog`] echoes.
         id: u64,
-        /// What to read.
+        /// The lookup or poll to perform.
         request: CatalogRequest,
     },
-    /// Hold the history of exactly these objects from `Session::resume_point` on.
+    /// Keep the history of exactly these objects readable, starting at `Session::resume_point`.
     HoldHistory(Vec<HoldTarget>),
-    /// Sink: (re-)open it for these views.
+    /// Open or reopen the sink for these views.
     OpenSink {
-        /// Columns and keys.
+        /// The views, with their columns and keys.
         views: Arc<[View]>,
     },
-    /// Sink: write a batch and replace the checkpoint.
+    /// Have the sink write a batch and replace the checkpoint.
     Write(Box<Write>),
-    /// [`Command::Write`] of a batch that the ledger records. Internal.
+    /// Like [`Command::Write`], but also record the batch in the ledger. Internal.
     #[doc(hidden)]
     WriteWithLedger(Box<Write>, ledger::Plan),
-    /// Add up the ledger's digests. This may be queued with a call to the sink. Internal.
+    /// Sum the ledger's row digests per hash bucket, for comparison with the server's sums. The
+    /// driver may run this in the same queue as the sink's calls. Internal.
     #[doc(hidden)]
     SumLedger(ledger::SumRequest),
-    /// Watch exactly these names. Internal.
+    /// Watch exactly these object names for changes, and report them with [`Event::Names`].
+    /// Internal.
     #[doc(hidden)]
     WatchNames(WatchedNames),
     /// Reserve a part of the memory budget for a connection, and then call
@@ -146,34 +154,35 @@ pub enum Command {
     Release(usize),
     /// The response to [`Event::RowsWanted`].
     Rows(StreamedRows),
-    /// Sink: read the checkpoint back.
+    /// Have the sink read the stored checkpoint, to learn the outcome of a write.
     ReadCheckpoint,
-    /// Sink: run its maintenance.
+    /// Have the sink run its periodic maintenance.
     Maintain {
         /// The committed frontier.
         committed: Frontier,
     },
-    /// Disk: store these rows until [`Command::Forget`].
+    /// Store these rows on disk until [`Command::Forget`] names them.
     Spill {
-        /// Their id.
+        /// The id of the segment that the rows belong to.
         id: SegmentId,
-        /// The rows.
+        /// The rows to store.
         chunk: Arc<Chunk>,
     },
-    /// Disk: these rows are no longer needed.
+    /// Delete spilled rows from disk.
     Forget {
-        /// Ids of spilled rows.
+        /// The ids of the spilled segments to delete.
         ids: Vec<SegmentId>,
     },
-    /// Disk: write rows durably to the dead-letter log. This must finish before the next disk
-    /// command, which may delete those of the rows that were spilled.
+    /// Write rows durably to the dead-letter log. This must finish before the next disk command,
+    /// which may delete the spilled segments that contain the rows.
     DeadLetter(Box<DeadLetter>),
-    /// Disk: remove these dead letters, and respond with [`Event::DeadLettered`]. Internal.
+    /// Remove the dead letters of these resolved key violations, and respond with
+    /// [`Event::DeadLettered`]. Runs in the disk's queue. Internal.
     #[doc(hidden)]
     ClearViolations(ResolvedViolations),
-    /// Report something to people and metrics.
+    /// Report a notice in logs and metrics.
     Tell(Notice),
-    /// The end: close the sink if it is open. Nothing follows.
+    /// End the session, and close the sink if it is open. This is always the last command.
     Stop(Outcome),
 }
 
@@ -183,8 +192,8 @@ impl Command {
     }
 }
 
-/// Consecutive segments, each with the position of its first row, or why they cannot be read.
-/// Spilled ones stay readable until the next request.
+/// Consecutive segments of a streamed snapshot, each with the position of its first row, or the
+/// reason why they cannot be read. Spilled segments stay readable until the next request.
 pub type StreamedRows = Result<Vec<(u64, Segment)>, String>;
 
 /// A catalog read that can be batched with those of other sessions.
@@ -199,13 +208,14 @@ pub enum CatalogRequest {
 /// The result of a [`CatalogRequest`].
 #[derive(Debug)]
 pub enum CatalogResponse {
-    /// A result for each name, in order.
+    /// One lookup result for each requested name, in order.
     LookedUp(Result<Vec<LookUpResult>, ServerError>),
-    /// Frontiers and names by catalog id. An id without a name was dropped.
+    /// The objects' frontiers and names, by catalog id. An id that has no name belongs to a dropped
+    /// object.
     Polled(Arc<BTreeMap<String, Frontiers>>, Arc<Names>),
 }
 
-/// What a session needs to notice in the catalog. Internal.
+/// The catalog entries whose changes the driver reports to a session. Internal.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchedNames {
@@ -214,54 +224,57 @@ pub struct WatchedNames {
     pub tables: BTreeMap<String, usize>,
 }
 
-/// What is to be done with a connection.
+/// An operation on one connection to Materialize.
 #[derive(Debug)]
 pub enum SourceCommand {
-    /// Open it.
+    /// Open the connection.
     Connect,
     /// Run one statement and collect its rows.
     Run {
         /// The SQL text.
         sql: String,
     },
-    /// Run a FETCH, handing rows on as they come.
+    /// Run a FETCH, and pass its rows to `Session::handle_rows` as they arrive.
     Fetch {
         /// The SQL text.
         sql: String,
-        /// The server counts as dead if it sends neither a row nor an end for this long.
+        /// The read timeout: the connection counts as dead if the server neither sends a row nor
+        /// completes the statement for this long.
         silence: Duration,
     },
-    /// Close it, and ignore what it still sends.
+    /// Close the connection, and discard any responses that are still outstanding.
     Disconnect,
 }
 
-/// Rows that never reach the target.
+/// Rows that go to the dead-letter log instead of the target.
 #[derive(Debug)]
 pub struct DeadLetter {
-    /// The views that the rows are of.
+    /// The views that the segments' view indexes refer to.
     pub views: Arc<[View]>,
-    /// The rows.
+    /// The rows to store in the dead-letter log.
     pub segments: Vec<Segment>,
-    /// Why, in a word: `key-violation`, or the code of the failure.
+    /// A short code for the reason: `key-violation`, or the code of the write failure.
     pub category: String,
-    /// Why, in a sentence. Never contains values.
+    /// The reason as a sentence. Never contains row values.
     pub message: String,
 }
 
-/// One write.
+/// One attempt to write a batch and to compare-and-set the checkpoint.
 #[derive(Debug)]
 pub struct Write {
-    /// What the sink gets to know about the batch. `rows` is counted before netting.
+    /// The batch metadata that the sink receives. `rows` is counted before [`Self::net`] removes
+    /// superseded changes.
     pub info: BatchInfo,
-    /// The views that the rows are of.
+    /// The views that the segments' view indexes refer to.
     pub views: Arc<[View]>,
-    /// The rows: view by view, each in time order.
+    /// The rows, grouped by view and in timestamp order within each view.
     pub segments: Vec<Segment>,
     /// Whether to keep only the last change per key.
     pub net: bool,
-    /// The text that must be stored.
+    /// The checkpoint text that the target must currently hold for the write to apply. `None` means
+    /// that it must have no checkpoint.
     pub expected: Option<String>,
-    /// The text to store.
+    /// The checkpoint text to store with the batch.
     pub next: String,
 }
 
@@ -270,210 +283,221 @@ pub struct Write {
 pub enum Outcome {
     /// The stream ended and everything is committed.
     Finished,
-    /// On request; what was in flight is committed.
+    /// The session stopped because of [`Event::Shutdown`].
     ShutDown,
     /// An error that the session cannot handle itself.
     Failed(SessionError),
 }
 
-/// A report to people and metrics. Never contains values.
+/// A report for logs and metrics. Never contains row values.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// The object was found.
+    /// A configured object was found in the catalog.
     Resolved {
-        /// Its full name.
+        /// The object's fully qualified name.
         object: String,
-        /// Its catalog id.
+        /// The object's catalog id.
         id: String,
     },
-    /// No key is configured, so the one that Materialize has proved is used.
+    /// No key is configured, so the session uses a key that Materialize has proved unique.
     KeyInferred {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// The columns.
+        /// The names of the inferred key columns.
         key: Vec<String>,
     },
-    /// Materialize has not proved the configured key unique, and it is not watched.
+    /// Materialize has not proved the configured key unique, and the session does not check it for
+    /// duplicates.
     KeyNotProved {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// The columns.
+        /// The names of the configured key columns.
         key: Vec<String>,
     },
-    /// Materialize has not proved the configured key unique, so it is watched. Internal.
+    /// Materialize has not proved the configured key unique, so the session watches it for
+    /// duplicates. Internal.
     #[doc(hidden)]
     KeyWatched { object: String, key: Vec<String> },
-    /// Some columns stay in text form, or might be NULL although the sink declares otherwise. Internal.
+    /// A warning that some columns are delivered as text, or might be NULL although the sink
+    /// declares them non-null. Internal.
     #[doc(hidden)]
     TextValues { object: String, warning: String },
-    /// The object retains too little history, so the host holds it while it runs.
+    /// The object retains too little history, so the host keeps its history readable with an open
+    /// transaction (a hold) while it runs.
     HoldingHistory {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// What happens after a stop.
+        /// The recovery that applies if the history expires while the host is stopped.
         policy: OnHistoryLoss,
     },
     /// The subscription is alive, and nothing can change before the next scheduled refresh.
     AwaitingRefresh {
-        /// The time of that refresh.
+        /// The time of the next refresh.
         frontier: Frontier,
     },
     /// Everything is committed and the objects can never change, so only their names are watched.
     #[doc(hidden)]
     AwaitingReplacement,
-    /// Keys are duplicated, and get no dead letters because too many others have one. Internal.
+    /// Some duplicated keys got no dead letter, because the limit on such dead letters was reached.
+    /// Internal.
     #[doc(hidden)]
     UnlistedDuplicates { object: String, keys: u64 },
-    /// The object computes an error. It is read again once it is healthy.
+    /// Evaluating the object produced an error. The object is read again once it is healthy.
     ViewFailed {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
     },
-    /// Something about the object is not as it was in the checkpoint, within what is allowed.
+    /// The object differs from its description in the checkpoint, in a way that the settings allow.
     ObjectChanged {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// What.
+        /// The difference from the checkpoint.
         change: Change,
     },
     /// The history since the last commit is gone, and the policy says how to continue.
     HistoryLost {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// What is done about it.
+        /// The recovery that the session applies.
         policy: OnHistoryLoss,
     },
-    /// The history since the last commit is gone, and the sink gets the difference. Internal.
+    /// The history since the last commit is gone, so the sink gets a resync: the difference between
+    /// the view and the ledger. Internal.
     #[doc(hidden)]
     Resyncing {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
     },
     /// A resync is impossible, so the object gets a snapshot. Internal.
     #[doc(hidden)]
     SnapshotInstead {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
     },
-    /// The predicates for a large view were chosen. Internal.
+    /// The session has chosen how to split or filter the read of a large view. Internal.
     #[doc(hidden)]
     ReadPlanned { object: String, plan: ReadPlan },
-    /// A gap was closed. Internal.
+    /// A resync or snapshot has closed a gap in the delivered changes. Internal.
     #[doc(hidden)]
     GapClosed(Gap),
-    /// The last gap, as the claimed checkpoint records it. Internal.
+    /// The most recent gap that was recorded in the checkpoint before this worker claimed it.
+    /// Internal.
     #[doc(hidden)]
     EarlierGap(Gap),
-    /// The ledger does not describe the target. Internal.
+    /// The ledger is missing, unavailable or out of step with the target. Internal.
     #[doc(hidden)]
     LedgerInvalid(ledger::Status),
     /// All views are read to rebuild the ledger. Internal.
     #[doc(hidden)]
     RebuildingLedger,
-    /// The ledger describes the target again. Internal.
+    /// The ledger was rebuilt and matches the target again. Internal.
     #[doc(hidden)]
     LedgerRebuilt,
     /// An event sink has found no checkpoint. Internal.
     #[doc(hidden)]
     StartingAfresh,
-    /// A read starts although the memory budget has no room, before its history expires. Internal.
+    /// A read starts without a memory reservation, because its history could expire while it waits
+    /// in the queue. Internal.
     #[doc(hidden)]
     QueueSkipped,
-    /// A read is so slow that it no longer counts against the memory budget. Internal.
+    /// A read has exceeded its lease and no longer counts against the memory budget. Internal.
     #[doc(hidden)]
     ReservationExpired,
-    /// How long the sink could stop now and still go on from its last commit.
+    /// How long the sink could be stopped and still resume from its last commit.
     Margin {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// In milliseconds; a resume is not possible once it is negative.
+        /// The remaining time in milliseconds. A negative value means that resuming is impossible.
         margin_ms: i64,
-        /// Whether a failure may last longer than this.
+        /// Whether the margin is too short to cover all retries and a restart.
         is_low: bool,
     },
-    /// It was not possible to find out how far the history reaches back.
+    /// The query for the extent of the retained history failed.
     MarginUnknown {
-        /// Why.
+        /// The error of the query.
         error: ServerError,
     },
-    /// A batch was given up and is in the dead-letter log.
+    /// A batch failed after all retries, and was moved to the dead-letter log.
     Skipped {
-        /// Its rows.
+        /// The number of rows in the batch.
         rows: u64,
-        /// Everything below it was committed before.
+        /// The batch's lower frontier. All changes below it were already committed.
         lower: Frontier,
-        /// The frontier after it.
+        /// The batch's upper frontier, from which the session continues.
         upper: Frontier,
-        /// Why.
+        /// The error of the last attempt.
         error: SessionError,
     },
-    /// The component is not the one that wrote the checkpoint.
+    /// The sink component differs from the component that wrote the checkpoint.
     ComponentChanged {
-        /// Digest in the checkpoint.
+        /// The component digest in the checkpoint.
         from: String,
-        /// Digest now.
+        /// The digest of the running component.
         to: String,
     },
-    /// This worker has its epoch.
+    /// This worker has stored a new epoch in the checkpoint, which fences earlier workers.
     Claimed {
-        /// The epoch.
+        /// The epoch that this worker has claimed.
         epoch: u64,
-        /// Committed so far.
+        /// The committed frontier, or `None` before the first commit.
         frontier: Option<Frontier>,
     },
     /// A SUBSCRIBE was declared.
     Subscribing {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// From where.
+        /// The point at which the subscription starts.
         start: Start,
     },
     /// A batch is committed.
     Committed {
-        /// Rows before netting.
+        /// The number of rows, counted before superseded changes of a key are removed.
         rows: u64,
-        /// Their size in memory.
+        /// The size of the rows in memory, in bytes.
         bytes: u64,
         /// The committed frontier.
         frontier: Frontier,
     },
-    /// Something failed and is tried again.
+    /// An operation failed and will be retried.
     Retrying {
-        /// What went wrong, with the next step.
+        /// The error that caused the retry.
         error: SessionError,
-        /// After how long.
+        /// The delay before the retry.
         wait: Duration,
-        /// Failures in a row so far.
+        /// The number of consecutive failures so far.
         failures: u32,
-        /// Whether this worker has not committed anything yet: the same batch may have failed
-        /// before it started.
+        /// Whether a sink call failed before this worker's first commit, in which case the same
+        /// batch may also have failed for an earlier worker.
         is_first: bool,
     },
-    /// The sink's maintenance failed. It runs again after the usual interval.
+    /// The sink's maintenance failed, and will run again after the usual interval.
     MaintenanceFailed {
-        /// Why.
+        /// The error that the maintenance call returned.
         error: SessionError,
     },
-    /// The sink did not answer within the time limit for a request to stop.
+    /// The sink did not respond before the shutdown deadline, so the session stops without its
+    /// result.
     NotAwaited,
-    /// Another worker writes to the target, so this one waits.
+    /// Another worker is writing to the target, so this worker waits as a standby.
     StandingBy {
         /// The epoch of the other worker.
         epoch: u64,
-        /// This worker takes over when the other one has committed nothing for so long.
+        /// How long the other worker must go without a commit before this worker takes over.
         patience: Duration,
     },
-    /// A command has taken the sink. The worker goes on after it.
+    /// An operator command, such as `resnapshot`, has claimed the sink. The worker resumes when the
+    /// command has finished.
     TakenByCommand {
         /// The epoch of the command.
         epoch: u64,
     },
-    /// A volatile target has lost commits. The worker continues from what it holds now.
+    /// A volatile target has lost commits. The worker continues from the target's current
+    /// checkpoint.
     TargetLostData,
-    /// Another worker has written between our look at the checkpoint and our claim.
+    /// This worker's claim failed, because another worker changed the checkpoint after it was read.
     ClaimLost {
-        /// The epoch of that worker.
+        /// The epoch of the other worker.
         epoch: u64,
     },
 }
@@ -482,12 +506,13 @@ pub enum Notice {
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadPlan {
-    /// Only the buckets that differ from the ledger, which have this many rows.
+    /// A resync reads only the `differing` hash buckets that do not match the ledger, which contain
+    /// `rows` rows.
     Buckets { differing: usize, rows: u64 },
-    /// All rows although it is a resync, for this reason.
+    /// A resync reads all rows, for the given reason.
     Whole(String),
-    /// In this many slices by range.
+    /// The view is split into this many slices by key range.
     Ranges(u64),
-    /// In slices by hash although the key allows ranges, for this reason.
+    /// The view is split by key hash although its key allows ranges, for the given reason.
     Hash(String),
 }

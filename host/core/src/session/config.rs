@@ -1,4 +1,4 @@
-//! What does not change while a session runs.
+//! The configuration of a session.
 
 use std::time::Duration;
 
@@ -8,34 +8,36 @@ use crate::catalog::{CatalogError, IdentityPolicy, ObjectName};
 use crate::retry::RetryPolicy;
 use crate::types::{CLOSED, Envelope, Frontier, Guarantee};
 
-/// The time that a restart takes: a supervisor's delay, the connections, the look-up, the epoch.
+/// The time that is allowed for a restart: the supervisor's delay, connecting, the catalog lookup
+/// and claiming an epoch.
 const RESTART: Duration = Duration::from_secs(10);
 
-/// Time since some fixed start.
+/// The current time, as the duration since an arbitrary fixed start.
 pub type Now = Duration;
 
-/// What does not change while a session runs.
+/// The settings of a session, which are fixed while it runs.
 #[derive(Clone, Debug)]
 pub struct SessionConfig {
-    /// Identity of the deployment.
+    /// The id under which the sink's checkpoint is stored.
     pub sink_id: String,
-    /// Digest of the component.
+    /// The digest of the sink's WebAssembly component, which is recorded in the checkpoint.
     pub component_digest: String,
-    /// What to subscribe to; at least one. Several are read at one time.
+    /// The objects to subscribe to; at least one. All views are committed at the same frontier.
     pub views: Vec<ViewConfig>,
-    /// How changes are asked for.
+    /// The form in which changes are requested from Materialize.
     pub envelope: Envelope,
-    /// What the sink promises about its target.
+    /// The delivery guarantee that the sink declares.
     pub guarantee: Guarantee,
     /// Whether the sink wants only the last change per key of a batch.
     pub netted: bool,
     /// The cluster to subscribe on; the role's default when absent.
     pub cluster: Option<String>,
-    /// Read up to here and end; exclusive.
+    /// The exclusive frontier at which the session finishes. `None` reads indefinitely.
     pub up_to: Option<Frontier>,
-    /// Start even if a failure may last longer than the object's history.
+    /// Whether to start even if the object retains too little history to cover all retries and a
+    /// restart.
     pub allow_short_retention: bool,
-    /// What may change about an object.
+    /// The changes to an object that the session accepts.
     pub identity: IdentityPolicy,
     /// What to do when the history since the last commit is gone.
     pub on_history_loss: OnHistoryLoss,
@@ -47,20 +49,21 @@ pub struct SessionConfig {
     pub commit_interval: Duration,
     /// Minimum time between commits that only move the frontier.
     pub idle_commit_interval: Duration,
-    /// A batch is split at timestamps when it is larger, in bytes of memory.
+    /// The in-memory size in bytes above which a batch is split between timestamps.
     pub max_commit_bytes: usize,
-    /// Changes held in memory, in bytes, before they are spilled.
+    /// The bytes of changes that are buffered in memory before further changes spill to disk.
     pub memory_bytes: usize,
-    /// Changes held on disk, in bytes, before reading pauses; each view has an equal part.
+    /// The bytes of changes that may spill to disk before reading pauses, divided equally between
+    /// the views.
     pub spill_bytes: u64,
     /// Minimum time between calls of the sink's maintenance; `None` when it has none.
     pub maintenance_interval: Option<Duration>,
-    /// For all retries.
+    /// The retry policy for both Materialize and the sink.
     pub retry: RetryPolicy,
     /// How long the session waits for the sink after a request to stop.
     pub stop_within: Duration,
-    /// While another worker writes to the target, wait until it has committed nothing for this long.
-    /// `None` takes over at once.
+    /// Makes this worker a standby, which takes over only after the active worker has committed
+    /// nothing for this long. With `None`, it takes over immediately.
     pub take_over_after: Option<Duration>,
 }
 
@@ -69,7 +72,7 @@ pub struct SessionConfig {
 pub struct ViewConfig {
     /// `object`, `schema.object` or `database.schema.object`.
     pub object: String,
-    /// The view's name for the sink; the object's last part when absent.
+    /// The name under which the sink sees the view. Defaults to the object's unqualified name.
     pub name: Option<String>,
     /// Key columns, in order.
     pub key: Vec<String>,
@@ -80,25 +83,25 @@ pub struct ViewConfig {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum KeyCheck {
-    /// Report it at the start.
+    /// Log a warning at startup.
     #[default]
     Warn,
     /// Detect duplicates with a second subscription, and restore a row whose key is unique again.
     Watch,
-    /// Nothing.
+    /// Assume that the key is unique, without a warning or a check.
     Trust,
 }
 
-/// What to do when a view computes an error.
+/// What to do when evaluating a view produces an error.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum OnViewError {
-    /// Stop.
+    /// Stop the session with an error.
     #[default]
     #[serde(rename = "stop", alias = "stall")]
     Stall,
-    /// Wait until the view is healthy, and read it again.
+    /// Wait until the view is healthy, and then read it again.
     Wait,
 }
 
@@ -120,7 +123,7 @@ pub enum OnKeyViolation {
     /// Put the key into the dead-letter log and leave it out of the target.
     #[default]
     Reject,
-    /// Stop.
+    /// Stop the session with an error.
     Stall,
 }
 
@@ -136,7 +139,7 @@ pub enum OnFailure {
 }
 
 impl SessionConfig {
-    /// A configuration with the default of everything that has one.
+    /// Creates a configuration with default values for all other settings.
     pub fn new(
         sink_id: String,
         component_digest: String,
@@ -169,16 +172,16 @@ impl SessionConfig {
         }
     }
 
-    /// The number of connections to Materialize: one for each view, and after those the side
-    /// connection.
+    /// Returns the number of connections to Materialize: one for each view, plus the side
+    /// connection for holds and catalog polls.
     pub fn connections(&self) -> usize {
         self.views.len() + 1
     }
 
-    /// The names of the configured objects.
+    /// Parses the names of the configured objects.
     ///
     /// # Errors
-    /// [`CatalogError::BadName`].
+    /// Returns [`CatalogError::BadName`] if a name is malformed.
     pub fn object_names(&self) -> Result<Vec<ObjectName>, CatalogError> {
         self.views
             .iter()
@@ -186,13 +189,12 @@ impl SessionConfig {
             .collect()
     }
 
-    /// The time between two commits while nothing changes.
+    /// Returns the time between two commits while nothing changes.
     pub fn idle_interval(&self) -> Duration {
         self.commit_interval.max(self.idle_commit_interval)
     }
 
-    /// How old the last commit can be when all retries were needed and the process was started
-    /// again.
+    /// Returns the worst-case age of the last commit: an idle interval, all retries and a restart.
     pub fn commit_lag(&self) -> Duration {
         let interval = self.idle_interval();
         interval
@@ -200,20 +202,21 @@ impl SessionConfig {
             .saturating_add(RESTART)
     }
 
-    /// How long the checkpoint of another worker must stay the same before this one takes over. A
-    /// worker that has nothing to write still commits now and then.
+    /// Returns how long another worker's checkpoint must stay unchanged before this worker takes
+    /// over. The minimum is three idle intervals, because a healthy idle worker commits once per
+    /// interval.
     pub(super) fn patience(&self) -> Option<Duration> {
         let interval = self.idle_interval();
         let least = interval.saturating_mul(3);
         self.take_over_after.map(|after| after.max(least))
     }
 
-    /// Where everything ends.
+    /// Returns the frontier at which the session is complete.
     pub(super) fn end(&self) -> Frontier {
         self.up_to.unwrap_or(CLOSED)
     }
 
-    /// Bytes that one view may spill.
+    /// Returns the number of bytes that one view may spill.
     pub(super) fn spill_quota(&self) -> u64 {
         self.spill_bytes / self.views.len().max(1) as u64
     }

@@ -1,4 +1,5 @@
-//! One connection to Materialize. It runs queued statements in order, and then fetches a cursor.
+//! The state of one connection to Materialize, which runs queued statements in order and then
+//! fetches from a cursor.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,10 +14,10 @@ use crate::server_error::ServerError;
 use crate::slice::Size;
 use crate::statements;
 
-/// How long one FETCH stays open. Rows arrive while it is open, so this adds no latency.
+/// How long one FETCH stays open. Rows are streamed during the FETCH, so this adds no latency.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// If the server sends nothing for this long after the timeout of a FETCH, it counts as dead.
+/// The connection counts as dead if the server stays silent for this long beyond a FETCH's timeout.
 const SILENCE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
@@ -30,33 +31,34 @@ enum State {
     Fetching {
         since: Now,
         has_rows: bool,
-        /// Whether an empty response proves the end.
+        /// Whether this FETCH has no timeout, so that an empty response proves that the stream has
+        /// ended.
         proves_end: bool,
     },
     Ended,
 }
 
-/// What follows a statement.
+/// The action to take with a queued statement's result.
 #[derive(Clone, Copy, Debug)]
 enum Then {
     Continue,
     Respond,
     Fetch,
-    /// Its own rows are streamed.
+    /// Stream the statement's rows like the rows of a FETCH.
     Stream,
 }
 
-/// The result of an event.
+/// The state change that results from an event on the connection.
 #[derive(Debug)]
 pub(super) enum Step {
     Pending,
-    /// The queue is empty.
+    /// All queued statements have finished.
     Idle,
     /// The response to [`Connection::query`].
     Response(Table),
     /// The response to [`Connection::size`].
     Sized(Size),
-    /// The end of the rows of [`Connection::select`].
+    /// The query from [`Connection::select`] has delivered its last row.
     Selected,
     /// A FETCH reached its timeout without a row.
     Quiet,
@@ -69,7 +71,7 @@ pub(super) enum Step {
 pub(super) enum SourceError {
     /// An error of the server or the network that is not classified yet.
     Server(Phase, ServerError),
-    /// An error that a later attempt may not meet.
+    /// An error that may not recur when the read is retried.
     Temporary(SessionError),
     /// An error that ends the session.
     Final(SessionError),
@@ -109,7 +111,7 @@ impl Connection {
         matches!(self.state, State::Ended)
     }
 
-    /// The queued statements that will follow the running one as [`SourceCommand::Run`].
+    /// Returns the queued statements that will be sent next as [`SourceCommand::Run`].
     pub(super) fn next_statements(&self) -> Vec<String> {
         let queued = self.queue.iter();
         let run = queued.take_while(|(_, _, then)| !matches!(then, Then::Stream));
@@ -149,15 +151,15 @@ impl Connection {
         self.enqueue(sql, phase, Then::Respond, out);
     }
 
-    /// Runs [`statements::size`] on an idle connection. Like a FETCH, it may take long and can be
-    /// interrupted.
+    /// Runs a [`statements::size`] query on an idle connection. The query is sent as a FETCH,
+    /// because it may take long and must be interruptible.
     pub(super) fn size(&mut self, sql: String, out: &mut VecDeque<Command>) {
         let silence = statements::SIZE_TIMEOUT;
         self.send(SourceCommand::Fetch { sql, silence }, out);
         self.state = State::Sizing(None);
     }
 
-    /// Runs a query that may take as long as [`Self::size`], and whose rows arrive like those of a FETCH.
+    /// Runs a query whose rows are streamed as in a FETCH, with the same timeout as [`Self::size`].
     pub(super) fn select(&mut self, sql: String, out: &mut VecDeque<Command>) {
         self.enqueue(sql, Phase::Declare, Then::Stream, out);
     }
@@ -192,7 +194,8 @@ impl Connection {
         Step::Pending
     }
 
-    /// Notes a row. Returns false if no FETCH is running, so that the row must be ignored.
+    /// Records that a row has arrived. Returns whether the caller should process the row, which is
+    /// the case only during a FETCH or a [`Self::select`].
     pub(super) fn accepts_row(&mut self, row: &(impl Fields + ?Sized)) -> bool {
         if let State::Sizing(size) = &mut self.state {
             *size = Size::parse(row);

@@ -1,24 +1,26 @@
-//! What a session knows about the process around it.
+//! The facts that a session needs about its driver and about earlier workers.
 
 /// How far an earlier worker of the sink got. Each level includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PriorRun {
-    /// It read the same objects, so a missing one is not a typo.
+    /// The earlier worker read the same objects, so a missing object is not a typo.
     ReadObjects,
-    /// It ran in this process, so a failure to connect is retried.
+    /// The earlier worker connected from this process, so a failure to connect is retried.
     Connected,
-    /// It left a checkpoint and this restart is automatic, so a missing one means retirement.
+    /// The earlier worker stored a checkpoint and this restart is automatic, so a missing
+    /// checkpoint means that the sink was retired.
     Checkpointed,
 }
 
-/// What the driver can do, and what it remembers.
+/// The driver's optional features, and how far an earlier worker got.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RunContext {
-    /// Whether it executes `Command::Catalog`.
+    /// Whether the driver executes `Command::Catalog`.
     pub shares_catalog: bool,
-    /// Whether it executes `Command::WatchNames`.
+    /// Whether the driver executes `Command::WatchNames`.
     pub watches_names: bool,
-    /// Whether the session ends once it has caught up, and waits for no view or target to recover.
+    /// Whether this is a run-once session, which ends when it has caught up and does not wait for a
+    /// view or target to recover.
     pub is_once: bool,
     pub prior: Option<PriorRun>,
 }

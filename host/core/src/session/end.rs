@@ -1,5 +1,6 @@
-//! Handles a committed frontier that lies in the future: that of a view with a refresh schedule, or of
-//! one that can never change. Another object under the same name does not reach it.
+//! Handles the end of the stream, and a committed frontier that lies in the future. A view with a
+//! refresh schedule commits up to its next refresh, and a constant view up to the end of time. An
+//! object that replaces such a view is behind that frontier, so the frontier has to be rewound.
 
 use super::command::Outcome;
 use super::{Session, SessionError};
@@ -8,20 +9,21 @@ use crate::ledger::GapCause;
 use crate::recovery::{Cause, Recovery};
 
 impl Session {
-    /// Everything up to the end is committed.
+    /// Ends the session, or waits for a replacement object, once all changes are committed.
     pub(super) fn finish(&mut self) {
         if self.reader.awaits_replacement() {
             self.reader.await_replacement(&mut self.commands);
             return;
         }
-        // No later interval will come. The end waits for this call.
+        // A run-once session will not reach the next maintenance interval, so run maintenance now.
+        // The session stops only after this call has returned.
         if self.reader.context.is_once && self.writer.next_maintenance().is_some() {
             self.writer.maintain(&mut self.commands);
         }
         self.end(Outcome::Finished);
     }
 
-    /// Whether a sink whose checkpoint has reached the end has anything left to do.
+    /// Returns whether the session has work left although its checkpoint has reached the end.
     pub(super) fn continues_after_end(
         &self,
         found: Option<&Checkpoint>,
@@ -38,8 +40,9 @@ impl Session {
     }
 
     /// Moves the frontier of the checkpoint that is about to be claimed back to the present, if the
-    /// objects that will be read are behind it. All views are then read again, because the others would
-    /// repeat changes. The claim records both together.
+    /// objects that will be read are behind it. Every view is then reloaded, because a view that
+    /// resumed from the earlier frontier would repeat changes. The claim stores the new frontier
+    /// and the pending reloads atomically.
     pub(super) fn rewind_if_ahead(&mut self, found: &mut Checkpoint) {
         let Some(frontier) = found.frontier.filter(|it| self.reader.must_rewind(*it)) else {
             return;

@@ -1,4 +1,4 @@
-//! Why a session stops, or tries again, each with a stable code.
+//! The errors that make a session stop or retry, each with a stable code.
 
 use crate::batch::{Failure, SinkError};
 use crate::catalog::CatalogError;
@@ -9,12 +9,12 @@ use crate::release::StreamError;
 use crate::server_error::ServerError;
 use crate::types::Frontier;
 
-/// A call of the sink that failed.
+/// A failed call to the sink.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FailedCall {
-    /// `open`, `checkpoint`, `write` or `maintenance`.
+    /// The name of the call: `open`, `checkpoint`, `write` or `maintenance`.
     pub call: &'static str,
-    /// What the sink, or the host for it, says.
+    /// The failure that the sink reported, or that the host reported on its behalf.
     pub failure: Failure,
 }
 
@@ -25,120 +25,124 @@ impl std::fmt::Display for FailedCall {
     }
 }
 
-/// Why a session stops, or tries again.
+/// An error that makes a session stop or retry.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{}", self.message())]
 #[non_exhaustive]
 pub enum SessionError {
     /// Materialize has reported an error, or the connection has failed.
     Server {
-        /// What it means.
+        /// The classification of the error, which determines whether it is retried.
         class: ErrorClass,
-        /// What was reported.
+        /// The error as the server or the connection reported it.
         error: ServerError,
     },
-    /// Materialize did not answer at the first attempt.
+    /// The first attempt to connect to Materialize failed.
     Unreachable(ServerError),
-    /// A session that runs once has met an error that another would wait out. Internal.
+    /// A view produced an evaluation error in a run-once session, which does not wait for the view
+    /// to recover. Internal.
     #[doc(hidden)]
     ViewBroken(ServerError),
-    /// The object cannot be subscribed to, or is not the same any more.
+    /// The object cannot be subscribed to, or has changed in a way that is not allowed.
     #[error(transparent)]
     Catalog(#[from] CatalogError),
-    /// The stream broke a rule.
+    /// The rows of a subscription violated the SUBSCRIBE protocol.
     Stream {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// Which rule.
+        /// The protocol violation.
         error: StreamError,
     },
     /// The stored checkpoint cannot be used.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// The place where the host keeps the checkpoint cannot be used.
+    /// The host's checkpoint store cannot be used.
     CheckpointStore(String),
     /// The checkpoint has disappeared while a worker was running.
     CheckpointLost,
-    /// The checkpoint is from the past.
+    /// The stored checkpoint is older than a checkpoint that this worker has already seen.
     CheckpointWentBack {
-        /// In the target.
+        /// The epoch in the stored checkpoint.
         found: u64,
-        /// Ours.
+        /// The epoch of this worker.
         epoch: u64,
     },
     /// Another worker of the same deployment has taken over.
     Fenced {
-        /// In the target.
+        /// The epoch in the stored checkpoint.
         found: u64,
-        /// Ours.
+        /// The epoch of this worker.
         epoch: u64,
     },
-    /// The sink says that trying again may help.
+    /// The sink reported a retryable failure.
     SinkRetryable(FailedCall),
-    /// The sink says that trying again cannot help.
+    /// The sink reported a permanent failure.
     SinkPermanent(FailedCall),
-    /// It is not known what the sink did.
+    /// The outcome of a sink call is unknown: it may or may not have taken effect.
     SinkUnknown(FailedCall),
     /// The component trapped or broke the contract.
     SinkTrapped(FailedCall),
-    /// The component met a limit that the operator set.
+    /// The component exceeded a limit that the operator set.
     SinkLimit(FailedCall),
     /// All retries have failed.
     RetriesSpent {
         /// The last failure.
         last: Box<SessionError>,
-        /// How often it was tried again.
+        /// The number of retries.
         tries: u32,
         /// The committed frontier, if there is one.
         committed: Option<Frontier>,
     },
-    /// `open` or `checkpoint` answered `conflict`, which only `write` may.
+    /// The named call returned `conflict`, which only `write` is allowed to return.
     SinkConfused(&'static str),
-    /// One timestamp, or one range between two progress rows, is larger than what may be held.
+    /// The changes of one timestamp, or between two progress rows, exceed the spill limit.
     TimestampTooLarge {
         /// The limit in bytes.
         limit: u64,
     },
-    /// Changes could not be kept on disk.
+    /// Spilling changes to disk failed.
     Spill(String),
-    /// Rows that must not be lost could not be kept.
+    /// Storing dead letters failed.
     DeadLetter(String),
-    /// Several rows have one key, and the operator wants to decide.
+    /// Several rows have the same key, and the policy is to stop.
     KeyViolation {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// When.
+        /// The timestamp at which the key was duplicated.
         time: u64,
     },
-    /// The key watch cannot track so many duplicates.
+    /// The named object has more duplicated keys than the session can track.
     TooManyDuplicates(String),
-    /// The same for a sink that recovers by itself.
+    /// Like [`Self::TooManyDuplicates`], but the session rereads the object until enough duplicates
+    /// are gone.
     #[doc(hidden)]
     AwaitingUniqueKeys(String),
-    /// The rows of a duplicated key contradict the subscriptions.
+    /// A query did not find the rows of a key that the subscriptions reported as duplicated.
     #[doc(hidden)]
     DuplicateNotFound(String),
-    /// A snapshot has to start again.
+    /// The named object was refreshed while its snapshot started, so the snapshot must restart.
     Refreshed(String),
-    /// A streamed snapshot has fewer rows than were announced to the sink.
+    /// Duplicate keys left a streamed snapshot with fewer rows than were announced to the sink. The
+    /// snapshot restarts and counts its rows first.
     Recount(String),
-    /// An event sink has a gap, and nothing to compute the difference from.
+    /// An event sink has missed changes, and has no valid ledger from which to compute them.
     #[doc(hidden)]
     NoLedger {
-        /// The object.
+        /// The name of the Materialize object.
         object: String,
-        /// Why there is a gap.
+        /// The reason why the changes were missed.
         cause: GapCause,
     },
-    /// The ledger cannot be used. The message says what to do.
+    /// The ledger cannot be used. The message includes the remedy.
     #[doc(hidden)]
     Ledger(String),
     /// An event sink has no checkpoint, although its ledger shows that it has sent events.
     #[doc(hidden)]
     CheckpointMissing,
-    /// The ledger at this location is stamped by another sink.
+    /// The ledger at the given location belongs to another sink.
     ForeignState(String),
-    /// A flag would send the changes that the configured receiver has yet to get to another one.
+    /// A command-line flag would redirect changes that the configured receiver has not yet received
+    /// to a different receiver.
     #[doc(hidden)]
     ReceiverOverridden(String),
     /// The store of dead letters cannot be used, and a retry would not help.
@@ -147,17 +151,17 @@ pub enum SessionError {
     /// A first snapshot could delete the rows of other writers.
     #[doc(hidden)]
     OtherRows(Box<crate::message::Message>),
-    /// The driver broke the rules of this crate.
+    /// The driver sent an event that is invalid in the session's current state.
     Unexpected {
-        /// What came.
+        /// The name of the unexpected event.
         event: &'static str,
-        /// What was going on.
+        /// A description of the state in which the event arrived.
         state: &'static str,
     },
 }
 
 impl SessionError {
-    /// A stable code, lower-case with dashes, for scripts.
+    /// Returns a stable, kebab-case error code for use in scripts.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Server { class, .. } => match class {
@@ -240,7 +244,7 @@ impl SessionError {
         }
     }
 
-    /// What a failed call of the sink means.
+    /// Converts the error that the sink call named `call` returned.
     pub fn of_sink(call: &'static str, error: SinkError) -> Self {
         let failed = |failure| FailedCall { call, failure };
         match error {
@@ -254,7 +258,8 @@ impl SessionError {
         }
     }
 
-    /// Names the relation that was being read, in SQL, if it has computed this error. Internal.
+    /// Adds a hint that names `relation` (in SQL syntax) if this is an evaluation error from
+    /// reading it. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn in_relation(mut self, relation: &str) -> Self {
@@ -264,8 +269,8 @@ impl SessionError {
         self
     }
 
-    /// Whether an operator is needed before the same command can work again: fenced, or the
-    /// retry budget was spent.
+    /// Returns whether an operator must intervene before the sink can run again, for example
+    /// because the worker was fenced or has exhausted its retries.
     pub fn needs_operator(&self) -> bool {
         matches!(
             self,

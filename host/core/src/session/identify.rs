@@ -1,6 +1,6 @@
-//! Checks whether the target's contents and its checkpoint belong to the objects. This happens
-//! before the worker takes an epoch, because a worker that cannot continue must not stop another
-//! one.
+//! Checks that the stored checkpoint and the target's contents belong to the configured objects.
+//! The check precedes claiming an epoch, because a worker that cannot continue must not fence
+//! another worker.
 
 use super::command::{Command, Notice, Outcome};
 use super::context::PriorRun;
@@ -14,8 +14,8 @@ use crate::spelling;
 use crate::types::Frontier;
 
 impl Session {
-    /// The objects were looked up. An unopened sink is opened for them. An open one continues if its
-    /// views are the same, and is otherwise opened again.
+    /// Handles the result of a catalog lookup. If the sink is not open yet, sets the views to open
+    /// it with. An open sink continues if its views are unchanged, and is otherwise reopened.
     pub(super) fn identify(&mut self) -> Result<(), CatalogError> {
         let seen = self.first_sight()?;
         let Some(views) = self.writer.views().filter(|_| !self.writer.is_unopened()) else {
@@ -52,13 +52,13 @@ impl Session {
             {
                 return Err(error);
             }
-            // The stored checkpoint decides, as after a restart.
+            // Reopen the sink and compare with the stored checkpoint, as after a restart.
             _ => self.must_reopen = true,
         }
         Ok(())
     }
 
-    /// The views as the catalog and the configuration have them.
+    /// Builds the views from the catalog and the configuration alone, ignoring any checkpoint.
     fn first_sight(&self) -> Result<Vec<Reconciled>, CatalogError> {
         let mut seen: Vec<Reconciled> = Vec::new();
         for (found, config) in self.reader.objects().iter().zip(&self.config.views) {
@@ -75,7 +75,8 @@ impl Session {
         Ok(seen)
     }
 
-    /// The views from now on, after a comparison with what the target holds.
+    /// Compares the configured views with the stored checkpoint, schedules the snapshots and
+    /// resyncs that the differences require, and returns the views to use from now on.
     fn reconcile(&mut self, stored: &Checkpoint) -> Result<Vec<Reconciled>, CatalogError> {
         let seen = self.first_sight()?;
         let objects = self.reader.objects().iter().zip(seen);
@@ -89,7 +90,9 @@ impl Session {
         let mut now = admission.views;
         let is_superseded = self.writer.claim.is_some_and(|it| it.needs_snapshot);
         let recorded = stored.annotations().binding.and_then(|it| it.release);
-        // A leased sink may be unable to clear its target, so a mere suspicion must not stop it.
+        // A checkpoint without a server release only suggests that keys may be formatted
+        // differently. A leased sink is exempt from the resulting snapshot, because it may be
+        // unable to clear its target and would then stop.
         let component = &self.spec.settings.schema.settings.component;
         let is_exempt = recorded.is_none() && component.iter().any(|component| component.leased);
         let release = Origin::of(self.reader.objects()).release;
@@ -100,7 +103,7 @@ impl Session {
                 |now| spelling::respells(&view.view, self.config.envelope, recorded, now);
             let is_stale = is_superseded || release.is_some_and(respells);
             if is_stale && stored.frontier.is_some() && !view.needs_snapshot() {
-                // A resync would trust the ledger.
+                // Force a snapshot, because a resync would trust a ledger that is stale.
                 view.changes
                     .retain(|it| !matches!(it, Change::Swapped { .. }));
                 view.changes.push(if is_superseded {
@@ -123,7 +126,7 @@ impl Session {
         Ok(now)
     }
 
-    /// Schedules the snapshots that changes need, and reports the changes.
+    /// Reports the views' changes, and schedules the snapshots and resyncs that they require.
     fn apply(&mut self, then: &[ViewIdentity], now: &[Reconciled]) {
         for (index, now) in now.iter().enumerate() {
             let is_swap = |change: &Change| matches!(change, Change::Swapped { .. });
@@ -154,8 +157,8 @@ impl Session {
         }
     }
 
-    /// Whether the checkpoint may be newer than the last lookup. A standby must not follow a change
-    /// backwards.
+    /// Returns whether the checkpoint may be newer than the last catalog lookup. With a stale
+    /// lookup, a standby would undo a schema change that the active worker has already followed.
     fn is_lookup_stale(&mut self, stored: &Checkpoint) -> bool {
         let ids: Vec<_> = stored.views.iter().map(|view| view.id.clone()).collect();
         let is_known = |id: &String| {
@@ -171,15 +174,17 @@ impl Session {
         self.read_before_lookup.replace(read.clone()) != Some(read)
     }
 
-    /// The sink is open: takes over what the target holds, and claims the next epoch.
+    /// Validates the checkpoint that the opened sink returned, and claims the next epoch unless the
+    /// session must first wait or repeat the lookup.
     pub(super) fn adopt(&mut self, mut found: Option<Checkpoint>) -> Result<(), SessionError> {
         let is_expected =
             self.reader.context.prior == Some(PriorRun::Checkpointed) && !self.writer.has_epoch();
         if found.is_none() && (is_expected || self.writer.is_watching()) {
-            // Somebody has retired the sink. A new snapshot would bring it back.
+            // The checkpoint was removed to retire the sink. A new snapshot would revive it.
             return Err(SessionError::CheckpointLost);
         }
-        // The checkpoint does not show the gap that the rewind is for.
+        // Keep the pending gaps during a rewind, because the checkpoint does not record the gap
+        // that caused the rewind.
         if !self.reopens_to_rewind {
             self.reader.expired = Default::default();
         }
@@ -237,8 +242,9 @@ impl Session {
         self.writer.claim(found, snapshots, &mut self.commands)
     }
 
-    /// Reads the catalog again before a rewind. After a slow start, the last lookup can be older than
-    /// the checkpoint, which then only seems to be ahead.
+    /// Starts a fresh catalog lookup if `from` appears to need a rewind, and returns whether it
+    /// did. After a slow start, the last lookup can be older than the checkpoint, which then only
+    /// seems to be ahead of the objects.
     fn looks_before_rewind(&mut self, from: Frontier) -> bool {
         let mut objects = self.reader.objects().iter();
         let looks = objects.any(|found| found.object.check_reached(from).is_err())
@@ -249,8 +255,9 @@ impl Session {
         looks
     }
 
-    /// Whether the objects have reached a frontier that was committed. Another worker may have
-    /// committed more while this one waited, so the catalog is read again before this is an error.
+    /// Returns whether the objects have reached the committed frontier `from`. If not, starts a
+    /// fresh lookup, because another worker may have committed since the last lookup. Fails if the
+    /// same frontier is still ahead after that.
     pub(super) fn has_reached(
         &mut self,
         from: Frontier,
@@ -262,7 +269,7 @@ impl Session {
                 self.ahead = None;
                 Ok(true)
             }
-            // A frontier that has moved since is that of a worker that goes on.
+            // If the frontier differs from the last check, another worker is still committing.
             Err(_) if self.ahead.replace(from) != Some(from) => {
                 self.reader.look_up_again(&mut self.commands);
                 Ok(false)

@@ -6,10 +6,10 @@
 //!   SUBSCRIBE duplicated keys ─────┘           └── SELECT their rows AS OF t
 //! ```
 //!
-//! The server's envelope sees one timestamp at a time: it reports a second row of a key as an
-//! update, and that row's removal as a delete. So a row waits until the duplicates are known for its
-//! time. The changes of a key that has or had several rows are withheld. Once their timestamp is
-//! complete, one [`lookup`] finds what replaces all of them.
+//! The server's upsert envelope sees one timestamp at a time: it reports a key's second row as an
+//! update, and that row's removal as a delete. Each row therefore waits until the duplicated keys
+//! at its timestamp are known. The changes of a key that has or had several rows are withheld. Once
+//! their timestamp is complete, a single [`lookup`] finds the rows that replace them.
 //!
 //! ```text
 //!   the view     rows of key 1    Withhold    Replace     FirstRow
@@ -19,9 +19,10 @@
 //!   -(1, b)      c                put c       put c       -(1, b) +(1, c)
 //! ```
 //!
-//! A restart loses which row was delivered. The first row by text depends only on the view, so snapshots,
-//! resyncs and repeated events all agree on it. The subscription could deliver that row too, but a minimum
-//! would keep every row in the cluster's memory, where a count keeps only the keys.
+//! The host does not remember across a restart which row it delivered. It always picks the row that
+//! sorts first by text, which depends only on the view, so that snapshots, resyncs and repeated
+//! events all agree. The subscription could compute that row too, but a minimum would keep every
+//! row in the cluster's memory, whereas a count keeps only the keys.
 
 mod correct;
 mod duplicates;
@@ -47,29 +48,33 @@ use duplicates::{Duplicates, Overflow};
 use lookup::{Lookup, Wanted};
 use row::{KeyColumns, KeyId, OwnedRow, values};
 
-/// Positions in both streams. The data columns follow the protocol's.
+/// The column positions in both the view's subscription and the duplicates subscription. The data
+/// columns start at [`DATA`].
 const TIMESTAMP: usize = 0;
 const PROGRESSED: usize = 1;
 const CHANGE: usize = 2;
 const DATA: usize = 3;
 
-/// The lookup connection is closed once the stream is this far past its last query.
+/// The lookup connection is closed once the frontier has advanced this many milliseconds since the
+/// last lookup.
 const LOOKUP_IDLE_MS: u64 = 10_000;
 
 /// What the sink gets while a key has several rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WatchMode {
     Delete,
-    /// Nothing.
+    /// The sink gets no changes for the key, and keeps the row that it has.
     Withhold,
-    /// Its first row, at every change that may have removed the row in the target.
+    /// The sink gets the key's first row (in text order) at every change that may have removed the
+    /// row that the target has.
     Replace,
-    /// The changes of its first row, under the diff envelope.
+    /// The sink gets the changes of the key's first row (in text order). Used with the diff
+    /// envelope.
     FirstRow,
 }
 
 impl WatchMode {
-    /// Whether a snapshot gets the rows of duplicated keys from the watch.
+    /// Returns whether a snapshot gets the rows of duplicated keys from the key watch.
     pub(super) fn supplies_rows(self) -> bool {
         matches!(self, Self::Replace | Self::FirstRow)
     }
@@ -77,19 +82,20 @@ impl WatchMode {
 
 pub(super) enum Output {
     Row(OwnedRow, Role),
-    /// A withheld row whose substitute needs its ordinal. Pass that to [`KeyWatch::set_ordinal`].
+    /// A withheld row whose substitute inherits its ordinal. The caller must pass the ordinal to
+    /// [`KeyWatch::set_ordinal`].
     Replaced(OwnedRow),
-    /// A key needs a dead letter, and has no row that says so.
+    /// A duplicated key that needs a dead letter, but has no `key_violation` row in the stream.
     Violation(Timestamp, Key),
 }
 
-/// Where and how a key is watched.
+/// The parameters for starting a [`KeyWatch`].
 pub(super) struct WatchPlan<'a> {
     pub(super) object: &'a Object,
     pub(super) view: &'a View,
     pub(super) mode: WatchMode,
     pub(super) as_of: Timestamp,
-    /// The first of two connections.
+    /// The index of the first of the watch's two consecutive connections.
     pub(super) connection: usize,
     pub(super) memory_bytes: usize,
 }
@@ -100,23 +106,25 @@ pub(super) struct KeyWatch {
     mode: WatchMode,
     as_of: Timestamp,
     subscription: Connection,
-    /// The key in the subscription's rows, and in those of the view's stream.
+    /// The positions of the key columns in the rows of the duplicates subscription.
     watched_key: KeyColumns,
+    /// The positions of the key columns in the rows of the view's stream.
     stream_key: KeyColumns,
     duplicates: Duplicates,
     lookup: Lookup,
     queried_at: Frontier,
-    /// The keys with a put at the current time, if different keys may have the same text.
+    /// The keys that were upserted at the current timestamp. Tracked only if distinct keys can
+    /// print as the same text.
     puts: Option<HashSet<KeyId>>,
     /// For each data column of the stream, its position in the object. Empty until a lookup needs it.
     sources: Vec<Option<usize>>,
     queue: VecDeque<(Timestamp, OwnedRow)>,
     ready: VecDeque<Output>,
-    /// Whether the view's stream waits for the first duplicates.
+    /// Whether the view's subscription waits to start until the initial duplicates are known.
     is_deferred: bool,
 }
 
-/// Leaves out row values.
+/// Omits row values, which must not appear in logs.
 impl std::fmt::Debug for KeyWatch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("KeyWatch")
@@ -180,8 +188,8 @@ impl KeyWatch {
         [&self.subscription, &self.lookup.connection]
     }
 
-    /// Delays a snapshot until the watch has hydrated. Otherwise the server would have to buffer all of
-    /// it meanwhile.
+    /// Delays the view's snapshot until the watch knows the initial duplicates. Otherwise the
+    /// server would have to buffer the whole snapshot in the meantime.
     pub(super) fn defer(&mut self) {
         self.is_deferred = true;
     }
@@ -190,7 +198,8 @@ impl KeyWatch {
     pub(super) fn take_deferred(&mut self) -> bool {
         let may_start =
             self.duplicates.frontier > self.as_of && std::mem::take(&mut self.is_deferred);
-        // The rows of a streamed snapshot do not pass through the watch.
+        // The rows of a streamed snapshot bypass the watch, so look up the rows of all duplicated
+        // keys up front.
         if may_start && self.mode.supplies_rows() {
             let keys = self.duplicates.keys().map(|(key, id)| (key.clone(), id));
             for (key, id) in keys.collect::<BTreeMap<_, _>>() {
@@ -206,36 +215,38 @@ impl KeyWatch {
         may_start
     }
 
-    /// The duplicated keys, unless they are deleted from the target.
+    /// Returns the currently duplicated keys, or `None` if the mode deletes them from the target.
     pub(super) fn duplicates(&self) -> Option<DuplicateKeys> {
         let keys = self.duplicates.keys();
         let keys = keys.map(|(key, _)| decoded(&self.view, key.clone()));
         (self.mode != WatchMode::Delete).then(|| DuplicateKeys(Arc::new(keys.collect())))
     }
 
-    /// The keys with dead letters that have become unique since the last call, and when.
+    /// Returns the keys with dead letters that have become unique since the last call, each with
+    /// the timestamp at which it did.
     pub(super) fn take_resolved(&mut self) -> BTreeMap<Key, Timestamp> {
         let keys = std::mem::take(&mut self.duplicates.resolved).into_iter();
         keys.map(|(key, time)| (decoded(&self.view, key), time))
             .collect()
     }
 
-    /// How many changes of duplicated keys have got no dead letter since the last call.
+    /// Returns how many changes of duplicated keys got no dead letter since the last call.
     pub(super) fn take_unlisted(&mut self) -> u64 {
         std::mem::take(&mut self.duplicates.unlisted)
     }
 
-    /// Whether rows are waiting, so that the view's stream must pause.
+    /// Returns whether rows are waiting in the watch, so that the view's stream must pause.
     pub(super) fn is_blocked(&self) -> bool {
         !self.queue.is_empty() || self.lookup.is_scanning()
     }
 
-    /// Whether this is a connection of the watch that must pause.
+    /// Returns whether `connection` is the duplicates subscription and must pause, because it is
+    /// too far ahead of the view's stream.
     pub(super) fn pauses(&self, connection: usize) -> bool {
         connection == self.subscription.index() && self.duplicates.is_far_ahead()
     }
 
-    /// Takes an event of one of the two connections.
+    /// Handles an event on the duplicates subscription or the lookup connection.
     pub(super) fn handle(
         &mut self,
         now: Now,
@@ -263,7 +274,7 @@ impl KeyWatch {
         Ok(())
     }
 
-    /// Takes a row of one of the two connections.
+    /// Handles a row from the duplicates subscription or the lookup connection.
     pub(super) fn handle_row(
         &mut self,
         connection: usize,
@@ -288,8 +299,8 @@ impl KeyWatch {
         accepted.map_err(|Overflow| self.overflow())
     }
 
-    /// Takes a row of the view's stream. Returns true if it can be used as it is. Otherwise
-    /// [`Self::pop`] returns it.
+    /// Checks a row of the view's stream, and returns true if the caller can use it unchanged.
+    /// Otherwise queues the row, and [`Self::pop`] returns it later.
     pub(super) fn passes(&mut self, row: &(impl Fields + ?Sized)) -> Result<bool, SessionError> {
         let time = self.time_of(row, &self.stream_key)?;
         let is_clean = time < self.duplicates.frontier
@@ -304,7 +315,8 @@ impl KeyWatch {
         Ok(false)
     }
 
-    /// The next corrected row, if it is known. `names` are the columns of the stream.
+    /// Returns the next corrected row, if it is ready. `names` are the column names of the view's
+    /// stream.
     pub(super) fn pop(
         &mut self,
         names: &[String],
@@ -347,14 +359,14 @@ impl KeyWatch {
         })
     }
 
-    /// Completes an [`Output::Replaced`].
+    /// Sets the ordinal for the substitute of the last [`Output::Replaced`] row.
     pub(super) fn set_ordinal(&mut self, ordinal: u32) {
         if let Some(wanted) = self.lookup.last_mut() {
             wanted.ordinal = Some(ordinal);
         }
     }
 
-    /// Also checks that the row has all key columns.
+    /// Parses a row's timestamp, and checks that the row has all key columns.
     fn time_of(
         &self,
         row: &(impl Fields + ?Sized),
@@ -362,7 +374,7 @@ impl KeyWatch {
     ) -> Result<Timestamp, SessionError> {
         let parse = || std::str::from_utf8(row.get(TIMESTAMP)?).ok()?.parse().ok();
         let time = (row.len() >= DATA && key.fit(row)).then(parse).flatten();
-        // A plain view of constants ignores AS OF.
+        // A non-materialized view of constants ignores `AS OF` and reports the maximum timestamp.
         let time = time.map(|time| if time == CLOSED { self.as_of } else { time });
         time.ok_or_else(|| self.invalid("mz_timestamp", "time in milliseconds"))
     }

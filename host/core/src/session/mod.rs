@@ -8,16 +8,16 @@
 //!   and a Side connection      read back, decide
 //! ```
 //!
-//! How to drive it, in this order: [`Session::start`]; then, until [`Command::Stop`] comes,
-//! carry out everything that [`Session::poll_command`] gives, and call [`Session::handle`] with its
-//! result, [`Session::handle_rows`] with rows as they arrive (only while [`Session::wants_rows`]),
-//! and [`Event::Timeout`] when [`Session::poll_timeout`] has passed. Time is an argument: the time
-//! since some fixed start.
+//! To drive a session, call [`Session::start`]. Then, until [`Command::Stop`] is returned, execute
+//! every command from [`Session::poll_command`] and pass its result to [`Session::handle`]. Pass
+//! rows to [`Session::handle_rows`] as they arrive, but only while [`Session::wants_rows`] is true.
+//! Send [`Event::Timeout`] once the time from [`Session::poll_timeout`] has passed. The session has
+//! no clock: the caller passes in the time since an arbitrary fixed start.
 //!
-//! Errors are sticky: after a failure the only command left is [`Command::Stop`], once a write
-//! in flight has settled; a request to stop waits for it too, but not for ever. Reading goes on
-//! during a write, so that the server never buffers for a slow target; the two halves meet in
-//! `Session::pump` alone.
+//! Errors are sticky: after a failure, the session waits for the outcome of any write in flight and
+//! then returns [`Command::Stop`]. A shutdown also waits for that write, but only up to a deadline.
+//! Reading continues during a write, so that the server never buffers for a slow target. Batches
+//! pass from the reader to the writer only through `Session::pump`.
 
 mod command;
 pub(crate) mod config;
@@ -70,7 +70,8 @@ use context::{PriorRun, RunContext};
 use reader::Reader;
 use writer::Writer;
 
-/// One sink on its views. See the module's documentation for how to drive it.
+/// The state machine that delivers the changes of one or more views to one sink. The module
+/// documentation explains how to drive it.
 #[derive(Debug)]
 pub struct Session {
     config: Arc<SessionConfig>,
@@ -80,47 +81,53 @@ pub struct Session {
     commands: VecDeque<Command>,
     /// The number of dead letters that are not durable yet.
     letters: usize,
-    /// Whether one could not be stored. No write may follow, because it could commit past the row.
+    /// Whether storing a dead letter has failed. No write may follow, because it could commit past
+    /// the lost row.
     has_lost_letter: bool,
-    /// What was told about views, so that a look-up does not say it again.
+    /// The object changes that were already reported, by catalog id, so that a later lookup does
+    /// not report them again.
     told: Vec<(String, Change)>,
-    /// Whether the views have changed, so that the sink is opened again once its write has settled.
+    /// Whether the sink must be reopened once the write in flight has finished, for example because
+    /// the views have changed.
     must_reopen: bool,
-    /// Whether that is to move the frontier back.
+    /// Whether the sink is being reopened in order to move the committed frontier back (a rewind).
     reopens_to_rewind: bool,
-    /// The frontier that it was last moved back to.
+    /// The frontier after the last rewind.
     rewound_to: Option<Frontier>,
-    /// The frontier that was read before the last lookup, and that would be moved back.
+    /// The stored frontier that last appeared to need a rewind. The rewind happens only if the
+    /// frontier is unchanged after a fresh catalog lookup.
     rewinds_from: Option<Frontier>,
-    /// The generation and the catalog ids of a checkpoint that is older than the last lookup.
+    /// The generation and catalog ids of the last checkpoint that caused a fresh catalog lookup. If
+    /// the same checkpoint is read again, the lookup is known to be newer than it.
     read_before_lookup: Option<(u64, Vec<String>)>,
-    /// A committed frontier that was found ahead of the objects.
+    /// A committed frontier that was found to be ahead of the objects. Finding the same frontier
+    /// ahead again after a fresh lookup is an error.
     ahead: Option<Frontier>,
     /// The frontier in the checkpoint that was last read, which a standby would resume from.
     stored: Option<Frontier>,
-    /// The time from which history is held.
+    /// The timestamp from which the driver's holds keep the objects' history readable.
     held_from: Option<Timestamp>,
     has_flushed_progress: bool,
-    /// See [`Self::finish_within_hold`].
+    /// Whether a run-once session waits for its hold. See [`Self::finish_within_hold`].
     finishes_within_hold: bool,
-    /// See [`Self::spread_idle_commits`].
+    /// The schedule for commits without rows, if [`Self::spread_idle_commits`] was called.
     idle_slots: Option<schedule::IdleSlots>,
     now: Now,
-    /// How the session ends, once this is known.
+    /// The outcome that the session will stop with, once it has begun to stop.
     ending: Option<Outcome>,
-    /// After a request to stop: when to end without the sink's answer.
+    /// The shutdown deadline, after which the session stops without waiting for the sink.
     ends_by: Option<Now>,
     stopped: bool,
 }
 
 impl Session {
-    /// A session that has not started. `seed` must differ between workers: nonces and jitter
-    /// come from it.
+    /// Creates a session that has not started. `seed` must differ between workers, because
+    /// checkpoint nonces and retry jitter are derived from it.
     pub fn new(config: SessionConfig, seed: u64) -> Self {
         Self::with_policy(config, SourcePolicy::default(), seed)
     }
 
-    /// The same with source-side settings.
+    /// Creates a session like [`Self::new`], with the source-side settings in `policy`.
     pub fn with_policy(config: SessionConfig, policy: SourcePolicy, seed: u64) -> Self {
         let context = RunContext {
             shares_catalog: policy.shares_catalog,
@@ -131,7 +138,8 @@ impl Session {
         Self::with_spec(policy.to_spec(&config), config, context, seed)
     }
 
-    /// The constructor that the others adapt to. Internal.
+    /// Creates a session from a full [`SinkSpec`]. The other constructors delegate to this one.
+    /// Internal.
     #[doc(hidden)]
     pub fn with_spec(
         spec: SinkSpec,
@@ -139,7 +147,7 @@ impl Session {
         context: RunContext,
         seed: u64,
     ) -> Self {
-        // Lookups use the spec, so these are only for messages.
+        // Catalog lookups use the spec, so the object names in `config` only appear in messages.
         for (view, object) in config.views.iter_mut().zip(&spec.settings.objects) {
             view.object = object.label().into();
         }
@@ -171,14 +179,14 @@ impl Session {
         }
     }
 
-    /// Starts. To be called once, first.
+    /// Starts connecting to Materialize. Call this once, before passing in any event.
     pub fn start(&mut self, now: Now) {
         self.now = now;
         self.reader.connect(&mut self.commands);
     }
 
-    /// The next command. A write waits until earlier dead letters are durable, because its commit
-    /// also covers their rows.
+    /// Returns the next command to execute. A write is held back until earlier dead letters are
+    /// durable, because its commit advances the frontier past their rows.
     pub fn poll_command(&mut self) -> Option<Command> {
         let is_ready = |c: &Command| self.letters == 0 || !c.is_write();
         let next = self.commands.iter().position(is_ready)?;
@@ -190,13 +198,15 @@ impl Session {
         Some(command)
     }
 
-    /// The statements that are expected after a connection's [`SourceCommand::Run`], for pipelining. Internal.
+    /// Returns the statements that are expected to follow a connection's current
+    /// [`SourceCommand::Run`], so that the driver can pipeline them. Internal.
     #[doc(hidden)]
     pub fn next_statements(&self, connection: usize) -> Vec<String> {
         self.reader.next_statements(connection)
     }
 
-    /// When to call [`Self::handle`] with [`Event::Timeout`], if nothing else comes first.
+    /// Returns when to call [`Self::handle`] with [`Event::Timeout`], unless another event arrives
+    /// first.
     pub fn poll_timeout(&self) -> Option<Now> {
         let commit = self.next_commit().filter(|at| *at > self.now);
         let maintenance = self.writer.next_maintenance();
@@ -214,17 +224,19 @@ impl Session {
         .min()
     }
 
-    /// Whether rows of this connection may be handed over now; when not, leave them in the socket.
+    /// Returns whether the session accepts rows from this connection now. If not, the driver should
+    /// leave them in the socket, which applies backpressure.
     pub fn wants_rows(&self, connection: usize) -> bool {
         self.reader.wants_rows(connection)
     }
 
-    /// The committed frontier.
+    /// Returns the frontier below which the target has every change, or `None` if no commit is
+    /// known yet.
     pub fn committed(&self) -> Option<Frontier> {
         self.writer.committed()
     }
 
-    /// From where history must be held.
+    /// Returns the point from which the driver must hold history so that the sink can resume.
     pub fn resume_point(&self) -> ResumePoint {
         ResumePoint {
             committed: self.writer.committed().max(self.stored),
@@ -232,7 +244,8 @@ impl Session {
         }
     }
 
-    /// Takes rows of the FETCH that runs on a connection. `names` are the columns of the result.
+    /// Handles rows from the FETCH that is running on `connection`. `names` are the column names of
+    /// the result.
     pub fn handle_rows<R: Fields>(
         &mut self,
         now: Now,
@@ -250,7 +263,8 @@ impl Session {
         self.pump();
     }
 
-    /// Takes an event.
+    /// Advances the state machine with an event. Call [`Self::poll_command`] afterwards for the
+    /// resulting commands.
     pub fn handle(&mut self, now: Now, event: Event) {
         self.now = now;
         if self.stopped {
@@ -276,7 +290,7 @@ impl Session {
                 self.after_reading(outcome);
             }
             Event::SinkOpened(_) if self.ending.is_some() && self.writer.is_opening_to_claim() => {
-                // The session is ending, so it needs no epoch any more.
+                // The session is stopping, so it must not claim an epoch.
                 self.writer.stop();
             }
             Event::SinkOpened(result) => {
@@ -387,7 +401,7 @@ impl Session {
     }
 
     fn end(&mut self, outcome: Outcome) {
-        // The first reason counts, but a failure outweighs a request to stop.
+        // The first outcome wins, except that a failure overrides a requested shutdown.
         let replaces = match &self.ending {
             None => true,
             Some(Outcome::ShutDown) => matches!(outcome, Outcome::Failed(_)),
@@ -399,12 +413,13 @@ impl Session {
         self.reader.stop(&mut self.commands);
     }
 
-    /// Connects the two halves: starts everything that can be started now.
+    /// Starts all work that is currently possible, and moves batches from the reader to the writer.
     fn pump(&mut self) {
         if self.stopped {
             return;
         }
-        // The write may also be a retry that the writer has queued since the failure.
+        // After a lost dead letter, drop every queued write, including a retry that the writer
+        // queued after the failure.
         if self.has_lost_letter && self.commands.iter().any(Command::is_write) {
             self.commands.retain(|command| !command.is_write());
             self.writer.stop();
@@ -418,7 +433,7 @@ impl Session {
         if let Some(outcome) = &self.ending {
             let is_late = self.ends_by.is_some_and(|by| by <= self.now);
             if self.awaits_sink() && is_late {
-                // The next start reads the result from the target, as after a crash.
+                // The next start learns the write's outcome from the checkpoint, as after a crash.
                 self.commands.push_back(Command::Tell(Notice::NotAwaited));
             }
             if !self.awaits_sink() || is_late {

@@ -1,14 +1,15 @@
 //! Ends a session once it has committed through the timestamp that was current at its start.
 //!
 //! The subscriptions have no `UP TO`, because a snapshot or a resync may have to read at a later
-//! time. The session runs as any other, and only its end differs.
+//! time. A run-once session therefore reads like any other session, and differs only in when it
+//! ends.
 
 use super::Session;
 use crate::hold;
 
 impl Session {
-    /// Makes a session that ends once it has caught up also wait until its hold protects the committed
-    /// frontier, so that a comparison or a repair can read there afterwards. Internal.
+    /// Makes a run-once session also wait until its history hold covers the committed frontier, so
+    /// that a comparison or a repair can read at that frontier afterwards. Internal.
     #[doc(hidden)]
     pub fn finish_within_hold(&mut self) {
         self.finishes_within_hold = true;
@@ -19,7 +20,7 @@ impl Session {
         self.finishes_within_hold && held.is_some_and(|(time, at)| !hold::protects(time, at))
     }
 
-    /// Finishes if the goal is committed and no recovery is under way.
+    /// Ends a run-once session if its goal frontier is committed and no recovery is in progress.
     pub(super) fn finish_if_caught_up(&mut self) {
         let Some(goal) = self.reader.goal else {
             return;
@@ -35,7 +36,8 @@ impl Session {
         if !is_settled {
             return;
         }
-        // One more commit records the next refresh of a scheduled view, so that the next run resumes.
+        // Commit once more to store the frontier of a scheduled view's next refresh, so that the
+        // next run can resume from there.
         if self.reader.closed() > self.writer.committed()
             && !self.reader.backlog.has_closed_rows()
             && !std::mem::replace(&mut self.has_flushed_progress, true)

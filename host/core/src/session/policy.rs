@@ -1,4 +1,5 @@
-//! The released [`SourcePolicy`], as an adapter to and from [`SinkSpec`]. The host does not use it.
+//! Converts [`SourcePolicy`] to and from [`SinkSpec`]. `SourcePolicy` exists for compatibility with
+//! the released API; the host itself does not use it.
 
 use std::time::Duration;
 
@@ -9,41 +10,42 @@ use crate::evolution::SchemaPolicy;
 use crate::recovery::{Keyword, Settings, SinkSpec, Strategy};
 use crate::types::Guarantee;
 
-/// Source-side settings of a session. The default needs nothing from the driver beyond
-/// [`SessionConfig::connections`].
+/// The source-side settings of a session. With the default, the driver only has to provide
+/// [`SessionConfig::connections`] connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SourcePolicy {
     /// Enables [holds](crate::hold) for objects with short retention, up to this age. The driver
     /// must execute [`Command::HoldHistory`](super::Command::HoldHistory).
     pub hold_limit: Option<Duration>,
-    /// Whether a held object gets a new snapshot when its history is lost, whatever
-    /// [`SessionConfig::on_history_loss`] says.
+    /// Whether an object under a hold gets a new snapshot when its history is lost, regardless of
+    /// [`SessionConfig::on_history_loss`].
     pub resnapshots_held: bool,
     /// Whether an unavailable target is retried beyond the retry budget, up to the hold limit.
     pub retries_while_held: bool,
-    /// Whether an earlier worker of this process has connected, so that a failure to do so is retried.
+    /// Whether an earlier worker in this process has connected, in which case a failure of the
+    /// first connection is retried.
     pub has_connected: bool,
-    /// What to do about unproved keys.
+    /// How to handle a key that Materialize has not proved unique.
     pub key_check: KeyCheck,
-    /// Whether the sink gets a key violation as a delete with count 2, in snapshots too, so that it
-    /// can keep a row on which other data depends.
+    /// Whether the sink receives a key violation as a delete with count 2, even in snapshots. The
+    /// marker lets the sink keep a row that other data depends on.
     pub marks_violations: bool,
     /// Whether the target can lose commits together with their checkpoint, as a cache does. The worker
     /// then continues from whatever the target holds instead of stopping.
     pub is_target_volatile: bool,
-    /// What to do when a view computes an error.
+    /// What to do when evaluating a view produces an error.
     pub on_view_error: OnViewError,
     /// Whether the driver reads the catalog, for several sessions at once. It must execute
     /// [`Command::Catalog`](super::Command::Catalog).
     pub shares_catalog: bool,
-    /// Snapshots of more bytes are written while they are read, as are those that come near the
-    /// server's result limit or the spill limit. The driver must serve
-    /// [`STREAMED`](crate::release::STREAMED) segments.
+    /// The size in bytes above which a snapshot is streamed, that is, written while it is read. If
+    /// set, snapshots near the server's result limit or the spill limit are streamed too. The
+    /// driver must serve [`STREAMED`](crate::release::STREAMED) segments.
     pub stream_above: Option<u64>,
     /// What to do about changed columns, views and sink settings.
     pub schema: SchemaPolicy,
-    /// Whether lost history leads to a resync, whatever [`SessionConfig::on_history_loss`] says.
+    /// Whether lost history leads to a resync, regardless of [`SessionConfig::on_history_loss`].
     /// Without a valid ledger, keyed sinks take a snapshot and event sinks stop. Internal.
     #[doc(hidden)]
     pub resyncs: bool,
@@ -57,29 +59,31 @@ pub struct SourcePolicy {
     /// [`Command::Reserve`](super::Command::Reserve). Internal.
     #[doc(hidden)]
     pub memory_budget: Option<MemoryBudget>,
-    /// What it was converted from, for everything that has no field here.
+    /// The settings and keywords of the [`SinkSpec`] that this policy was converted from. They
+    /// preserve the values that have no field in this struct.
     pub(super) origin: (Settings, Vec<Keyword>),
 }
 
 impl SourcePolicy {
-    /// The number of connections of a session: [`SessionConfig::connections`], and after those two
-    /// for each view whose key may be watched.
+    /// Returns the number of connections that a session uses: [`SessionConfig::connections`], plus
+    /// two for each view whose key may be watched for duplicates.
     pub fn connections(&self, config: &SessionConfig) -> usize {
         self.to_spec(config).connections(config)
     }
 
-    /// [`Self::connections`], and after those one that is open only during a streamed snapshot.
+    /// Returns [`Self::connections`] plus the connection that is open only during a streamed
+    /// snapshot.
     pub fn peak_connections(&self, config: &SessionConfig) -> usize {
         self.to_spec(config).peak_connections(config)
     }
 
-    /// Whether holds retain this object's history, rather than its retention setting. A transaction
-    /// cannot span timelines.
+    /// Returns whether the object's history is kept by holds instead of by its retention setting.
+    /// An object with its own timeline cannot be held, because a transaction cannot span timelines.
     pub fn holds(&self, found: &ResolvedObject, config: &SessionConfig) -> bool {
         self.to_spec(config).holds(found, config)
     }
 
-    /// What to do when this object's history is lost.
+    /// Returns the policy that applies when this object's history is lost.
     pub fn on_history_loss(&self, found: &ResolvedObject, config: &SessionConfig) -> OnHistoryLoss {
         let is_short = found.object.retention < config.commit_lag();
         if self.resnapshots_held && is_short && self.holds(found, config) {
@@ -89,7 +93,7 @@ impl SourcePolicy {
         }
     }
 
-    /// The equivalent description. Internal.
+    /// Converts this policy and `config` into the equivalent [`SinkSpec`]. Internal.
     #[doc(hidden)]
     pub fn to_spec(&self, config: &SessionConfig) -> SinkSpec {
         let (settings, mut keywords) = self.origin.clone();

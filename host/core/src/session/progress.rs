@@ -1,4 +1,4 @@
-//! How far a session is, for status, metrics and the driver.
+//! Accessors for a session's progress, used by status reports, metrics and the driver.
 
 use super::{Now, Session};
 use crate::catalog::ResolvedObject;
@@ -6,52 +6,54 @@ use crate::owner::Origin;
 use crate::types::Frontier;
 
 impl Session {
-    /// The frontier below which everything of every view has been read.
+    /// Returns the frontier below which all changes of all views have been read.
     pub fn read_frontier(&self) -> Option<Frontier> {
         self.reader.closed()
     }
 
-    /// During a streamed snapshot: how many rows the sink has pulled, and how many there are.
+    /// Returns the number of rows that the sink has pulled and the total number of rows, while a
+    /// snapshot is being streamed.
     pub fn snapshot_progress(&self) -> Option<(u64, u64)> {
         self.reader.load_progress()
     }
 
-    /// Changes read since the last call, without progress rows.
+    /// Returns the number of changes read since the last call, not counting progress rows.
     pub fn take_changes_read(&mut self) -> u64 {
         std::mem::take(&mut self.reader.backlog.changes_read)
     }
 
-    /// Bytes of changes in memory.
+    /// Returns the size of the changes that are buffered in memory, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.writer.memory_bytes() + self.reader.memory_bytes()
     }
 
-    /// Bytes of changes on disk.
+    /// Returns the size of the changes that are spilled to disk, in bytes.
     pub fn spilled_bytes(&self) -> u64 {
         self.reader.spilled_bytes()
     }
 }
 
-/// For the driver of this workspace.
+/// Internal methods for this workspace's driver.
 #[doc(hidden)]
 impl Session {
-    /// Whether a call of the sink is under way or is waiting to be retried.
+    /// Returns whether a sink call is running or is waiting to be retried.
     pub fn is_writing(&self) -> bool {
         self.writer.is_busy()
     }
 
-    /// Whether the pending `Command::OpenSink` ends the session if there is no checkpoint.
+    /// Returns whether the pending `Command::OpenSink` ends the session if it finds no checkpoint.
     pub fn polls_checkpoint(&self) -> bool {
         self.writer.polls_checkpoint()
     }
 
-    /// Whether it leads to another wait if a command holds the sink.
+    /// Returns whether the session will wait again if the pending `Command::OpenSink` finds that an
+    /// operator command holds the sink.
     pub fn waits_for_command(&self) -> bool {
         self.writer.waits_for_command(self.now)
     }
 
-    /// The read frontier, if the target has every change before it. Empty buffers do not show that,
-    /// because a write that fails for good drops its rows.
+    /// Returns the read frontier if the target has every change before it. Empty buffers alone do
+    /// not prove delivery, because a write that fails permanently drops its rows.
     pub fn delivered_frontier(&self) -> Option<Frontier> {
         let is_delivered = self.ending.is_none()
             && self.writer.has_delivered_all()
@@ -62,7 +64,7 @@ impl Session {
         self.reader.closed().filter(|_| is_delivered)
     }
 
-    /// Takes the response to the latest `Command::Reserve` of a connection.
+    /// Handles the grant of a connection's latest `Command::Reserve`.
     pub fn handle_reserved(&mut self, now: Now, connection: usize) {
         self.now = now;
         self.reader
@@ -70,30 +72,34 @@ impl Session {
         self.pump();
     }
 
-    /// Replaces the first lookup by a recent one, which has an object for each view or none. Internal.
+    /// Supplies the result of a recent catalog lookup, which replaces the session's first lookup.
+    /// `objects` must have one entry for each view, or be empty. Internal.
     #[doc(hidden)]
     pub fn set_prefetched(&mut self, objects: Vec<ResolvedObject>) {
         self.reader.set_prefetched(objects);
     }
 
-    /// The objects of the views, as of the last lookup. Internal.
+    /// Returns the catalog object of each view, as of the last lookup. Internal.
     #[doc(hidden)]
     pub fn objects(&self) -> &[ResolvedObject] {
         self.reader.objects()
     }
 
-    /// The id of the Materialize environment, once it is known.
+    /// Returns the id of the Materialize environment, once it is known.
     pub fn environment(&self) -> Option<&str> {
         self.reader.environment()
     }
 
-    /// Notes the [release](crate::spelling::release) of a server that was connected to. Internal.
+    /// Records the Materialize [release](crate::spelling::release) that a new connection reported.
+    /// Internal.
     #[doc(hidden)]
     pub fn set_release(&mut self, release: Option<u32>) {
         self.reader.release = release.or(self.reader.release);
     }
 
-    /// What the sink is being opened for. A write in flight keeps the origin of its claim. Internal.
+    /// Returns the Materialize origin that the sink is being opened for. If the sink is reopened
+    /// during a write, this is the origin that was claimed, and not that of the latest lookup.
+    /// Internal.
     #[doc(hidden)]
     pub fn origin(&self) -> Origin {
         if self.writer.is_opening_to_claim() {

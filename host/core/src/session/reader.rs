@@ -1,11 +1,13 @@
-//! The half of the session that talks to Materialize: all views, from one time, at one frontier.
+//! The half of the session that talks to Materialize. It reads all views and combines their
+//! progress into one frontier.
 //!
 //! ```text
 //!   look up every view ──> [epoch is claimed] ──> resume all, or hold one time readable and
 //!                                                 start the snapshots at it one after another
 //! ```
 //!
-//! Any view's failure ends all of them, and all start again at the common frontier.
+//! If one view's subscription fails, all subscriptions are closed and restart at the common
+//! frontier.
 
 mod admission;
 mod backlog;
@@ -50,16 +52,16 @@ pub(super) use stream::stream_error;
 #[derive(Debug)]
 enum Phase {
     Resolving(Resolving),
-    /// Every object is known; the session says from where to read.
+    /// All objects are resolved. The reader waits for the session to call [`Reader::begin`].
     Resolved,
-    /// Waits for a time at which all can be read.
+    /// The side connection is acquiring a timestamp at which all objects are readable.
     Holding(Plan),
-    /// Waits for the sizes of the snapshots, at the held time if there is one.
+    /// The size queries for the snapshots are running, at the held timestamp if there is one.
     Sizing(Plan, Option<Timestamp>),
     Streaming {
         /// The view whose snapshot is being read.
         loading: Option<usize>,
-        /// Views whose snapshot has not begun, in order, and their time.
+        /// The views whose snapshots have not begun, in order. All are read at `as_of`.
         waiting: VecDeque<usize>,
         as_of: Timestamp,
     },
@@ -67,31 +69,32 @@ enum Phase {
         until: Now,
     },
     Ended,
-    /// Everything is committed, and only another object under a view's name can change that.
+    /// All changes are committed. New changes can come only from another object that takes a view's
+    /// name.
     AwaitingReplacement,
     Stopped,
 }
 
-/// From where each view is to be read.
+/// Describes where the subscription of each view starts.
 #[derive(Debug, Default)]
 struct Plan {
-    /// Where the views resume that need no snapshot.
+    /// The frontier from which the views without a snapshot resume.
     from: Option<Frontier>,
-    /// Views that need one.
+    /// The views that need a snapshot.
     snapshots: BTreeSet<usize>,
-    /// Views that continue from now.
+    /// The views that skip their lost history and continue from the present.
     skips: BTreeSet<usize>,
-    /// The time of the snapshots, if it is chosen already.
+    /// The timestamp of the snapshots, if it is already chosen.
     read_at: Option<Timestamp>,
     sizes: snapshot::Sizes,
     is_streamed: bool,
 }
 
-/// What the session needs to know after an event.
+/// The result of an event, for the session to act on.
 #[derive(Debug)]
 pub(super) enum Outcome {
     Nothing,
-    /// Every object is known.
+    /// All objects have been resolved in the catalog.
     Resolved,
     Failed(SessionError),
 }
@@ -101,9 +104,9 @@ pub(super) struct Reader {
     spec: Arc<SinkSpec>,
     config: Arc<SessionConfig>,
     pub(super) context: RunContext,
-    /// The [release](crate::spelling::release) of the server of the last connection.
+    /// The Materialize [release](crate::spelling::release) that the latest connection reported.
     pub(super) release: Option<u32>,
-    /// The frontier that a session which runs once must commit.
+    /// The frontier that a run-once session must commit before it ends.
     pub(super) goal: Option<Frontier>,
     phase: Phase,
     streams: Vec<ViewStream>,
@@ -150,7 +153,8 @@ impl Reader {
 
     pub(super) fn connect(&mut self, out: &mut VecDeque<Command>) {
         self.phase = Phase::Resolving(Resolving::Connecting);
-        // The lookup may find other objects than those whose rows were read for the ledger.
+        // Discard the rows of an interrupted ledger rebuild, because the new lookup may resolve to
+        // different objects.
         if std::mem::take(&mut self.rebuild.is_reading) {
             self.drop_held(out);
         }
@@ -163,53 +167,56 @@ impl Reader {
         matches!(self.phase, Phase::Resolved)
     }
 
-    /// Whether only ordinary changes are being read.
+    /// Returns whether the reader is streaming changes, with no snapshot or resync pending.
     pub(super) fn is_following(&self) -> bool {
         matches!(self.phase, Phase::Streaming { .. })
             && self.expired.is_empty()
             && !self.backlog.has_snapshot()
     }
 
-    /// Whether nothing more will come.
+    /// Returns whether all subscriptions have reached their end.
     pub(super) fn is_ended(&self) -> bool {
         matches!(self.phase, Phase::Ended)
     }
 
-    /// The id of the environment that the objects are in.
+    /// Returns the id of the Materialize environment that contains the objects.
     pub(super) fn environment(&self) -> Option<&str> {
         self.objects.first()?.environment.as_deref()
     }
 
-    /// What the catalog said, of every view.
+    /// Returns the catalog object of each view, as of the last lookup.
     pub(super) fn objects(&self) -> &[ResolvedObject] {
         &self.objects
     }
 
-    /// Whether rows of a snapshot are arriving, or a read waits for the memory budget.
+    /// Returns whether snapshot rows are arriving, or a read holds or awaits a memory reservation.
     pub(super) fn is_loading(&self) -> bool {
         self.loads.current.is_some()
             || self.has_reservation()
             || matches!(self.phase, Phase::Streaming { loading: Some(view), .. } if !self.streams[view].is_quiet)
     }
 
-    /// Whether everything up to the next scheduled refresh has been handed to the writer.
+    /// Returns whether all changes up to the next scheduled refresh have been passed to the writer.
     pub(super) fn awaits_refresh(&self) -> bool {
         self.is_scheduled() && !self.backlog.has_snapshot() && self.closed() == self.backlog.lower
     }
 
-    /// Whether the frontier advances only at scheduled refreshes.
+    /// Returns whether all views have a refresh schedule, so that the frontier advances only at
+    /// refreshes.
     pub(super) fn is_scheduled(&self) -> bool {
         self.objects.iter().all(ResolvedObject::is_scheduled)
     }
 
-    /// How long a target outage is worth waiting out for the sake of the holds.
+    /// Returns how long to retry an unavailable target in order to keep the history holds alive.
+    /// Zero if that does not apply.
     pub(super) fn outage_limit(&self) -> Duration {
         let applies =
             self.lookups.is_holding && self.spec.retries_while_held() && !self.context.is_once;
         self.spec.hold_limit.filter(|_| applies).unwrap_or_default()
     }
 
-    /// How long a target that asks for a later retry is waited for, with or without holds.
+    /// Returns how long to retry a target that asks for a later retry, with or without history
+    /// holds.
     pub(super) fn throttle_limit(&self) -> Duration {
         if self.context.is_once {
             Duration::ZERO
@@ -265,12 +272,14 @@ impl Reader {
         self.rebuild.held = None;
     }
 
-    /// Assumes a valid ledger, because only the writer knows.
+    /// Returns a recovery forecast that assumes a valid ledger, since only the writer knows the
+    /// ledger's status.
     pub(super) fn forecast(&self) -> Forecast<'_> {
         Forecast::new(&self.spec, &self.config, &self.objects)
     }
 
-    /// The frontier below which everything is closed in every view.
+    /// Returns the frontier below which the changes of all views are complete, or `None` if no
+    /// batch can be taken yet.
     pub(super) fn closed(&self) -> Option<Frontier> {
         if self.backlog.held.is_empty()
             || self.loads.current.as_ref().is_some_and(Load::delays_write)
@@ -288,7 +297,7 @@ impl Reader {
         self.backlog.spilled_bytes() + self.loads.current.as_ref().map_or(0, Load::spilled_bytes)
     }
 
-    /// Whether rows of this connection can be taken now.
+    /// Returns whether the reader can accept rows from this connection now.
     pub(super) fn wants_rows(&self, connection: usize) -> bool {
         if connection == self.spec.connections(&self.config) {
             return self.loads.current.as_ref().is_none_or(Load::has_room);
@@ -304,18 +313,18 @@ impl Reader {
     }
 
     fn has_room(&self, view: usize) -> bool {
-        // A load has half of the disk.
+        // A streamed snapshot uses half of the spill quota.
         let shares = 1 + u64::from(self.loads.current.is_some());
         self.backlog.spilled_bytes_of(view) * shares < self.config.spill_quota()
     }
 
-    /// Whether some view has no more room.
+    /// Returns whether any view has used up its spill quota.
     pub(super) fn is_full(&self) -> bool {
         (0..self.streams.len()).any(|view| !self.has_room(view))
     }
 
-    /// Whether a view has no more room although no other view delays it. Then the changes that
-    /// belong together are too large.
+    /// Returns whether a view that holds back the common frontier has used up its spill quota. No
+    /// commit can free space then, because changes that must commit together exceed the quota.
     pub(super) fn is_stuck(&self) -> bool {
         let joint = self.closed();
         let holds_back = |held: &Held| held.closed() == joint;
@@ -325,7 +334,8 @@ impl Reader {
             .any(|(view, _)| !self.has_room(view))
     }
 
-    /// Takes a batch, with its lower bound.
+    /// Removes the next batch from the backlog. Returns it with its lower frontier and the details
+    /// of any views that it reloads.
     pub(super) fn take(
         &mut self,
         max_bytes: usize,
@@ -359,7 +369,8 @@ impl Reader {
         Some((taken, lower, reload))
     }
 
-    /// Segments are committed or given up.
+    /// Frees the spill files and the streamed snapshot behind segments that were committed or
+    /// abandoned.
     pub(super) fn release(&mut self, segments: &[Segment], out: &mut VecDeque<Command>) {
         if segments.iter().any(|segment| segment.id == STREAMED) {
             if !self.is_load_lost() {
@@ -374,7 +385,7 @@ impl Reader {
         self.backlog.forget(spilled.map(|s| s.id).collect(), out);
     }
 
-    /// Spills changes until at most `memory` bytes are left.
+    /// Spills changes to disk until at most `memory` bytes remain in memory.
     pub(super) fn spill(&mut self, memory: usize, out: &mut VecDeque<Command>) {
         while self.memory_bytes() > memory
             && let Some(spill) = self.backlog.spill_largest()

@@ -1,4 +1,5 @@
-//! Carries out the [recovery decision](crate::recovery), and records it before its first row.
+//! Executes the [recovery decision](crate::recovery) for views that cannot resume, and records it
+//! in the checkpoint before any of their rows are written.
 
 use super::command::{Command, Notice};
 use super::reader::first_resync_time;
@@ -8,7 +9,7 @@ use crate::recovery::{Cause, LedgerState, Recovery};
 use crate::types::{Envelope, Frontier};
 
 impl Session {
-    /// The decision with the ledger as it is.
+    /// Decides how to recover, taking the current validity of the ledger into account.
     pub(super) fn decide(&self, cause: Cause, from: Frontier) -> Recovery {
         let mut forecast = self.reader.forecast();
         if self.writer.ledger_latest().is_none() {
@@ -17,8 +18,8 @@ impl Session {
         forecast.decide(cause, from)
     }
 
-    /// Returns whether the stored checkpoint is ready for the views that cannot resume. Otherwise it
-    /// starts the write that makes it so.
+    /// Returns whether reading may begin, which requires that the stored checkpoint records all
+    /// pending snapshots and resyncs. If it does not, starts the write that records them.
     pub(super) fn recover(&mut self, from: Frontier) -> Result<bool, SessionError> {
         self.resync_added_columns(from);
         let mut skips = self.reader.expired.has_skips();
@@ -57,8 +58,9 @@ impl Session {
             self.commands.push_back(Command::Tell(notice));
         }
         let (config, out) = (&self.config, &mut self.commands);
-        // Digests still describe what was delivered after a skip. Counts do not: later changes retract
-        // rows that were never added, and those in flight are never repeated.
+        // A skip invalidates the ledger only under the diff envelope. Row digests still describe
+        // what was delivered, but row counts do not: later changes retract rows that were never
+        // added, and the changes in flight are never repeated.
         if skips && config.envelope == Envelope::Diff && self.writer.discard_ledger() {
             return self.writer.heartbeat(out).map(|()| false);
         }
@@ -77,12 +79,13 @@ impl Session {
         }
     }
 
-    /// Schedules a resync for the values of added columns that were set while a subscription still had
-    /// the old columns. It precedes all other changes, which would otherwise retract rows in a form that
-    /// was never delivered. The ledger shows that it is due until it commits.
+    /// Schedules a resync to deliver the values that were written to added columns while a
+    /// subscription still had the old columns. The resync precedes all other changes, which would
+    /// otherwise retract rows in a form that was never delivered. The ledger keeps reporting the
+    /// added columns until the resync commits.
     fn resync_added_columns(&mut self, from: Frontier) {
         let earliest = first_resync_time(from, self.writer.ledger_latest());
-        // A write in flight may be that resync.
+        // Wait for the writer to be idle, because a write in flight may already be this resync.
         if self.writer.is_ready() && earliest < self.config.end() {
             for view in self.writer.views_with_added_columns() {
                 self.reader.expired.add_gap(view, GapCause::AddedColumns);

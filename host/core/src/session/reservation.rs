@@ -11,14 +11,15 @@ use std::time::Duration;
 use super::{Command, Notice, Now};
 use crate::budget::{self, Demand};
 
-/// A read may keep its reservation this long, besides the time to compute and transfer its result.
-/// After that, a stalled cluster or target no longer blocks other sinks.
+/// The base time that a read may keep its reservation, to which the estimated time to compute and
+/// transfer the result is added. The lease stops a stalled cluster or target from blocking other
+/// sinks.
 const MIN_LEASE: Duration = Duration::from_secs(60);
 
 /// The slowest transfer that a lease allows for.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// Computing a result may take this many times as long as the query for its size.
+/// A lease allows this many times the duration of the size query for computing the result.
 const SCANS_PER_LEASE: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +41,7 @@ pub(super) struct Read {
     /// How long the server took to scan the object.
     pub(super) scan_time: Duration,
     pub(super) is_continuation: bool,
-    /// When it starts without a reservation.
+    /// When the read stops waiting in the queue and starts without a reservation.
     pub(super) deadline: Option<Now>,
 }
 
@@ -79,7 +80,8 @@ impl Reservation {
         out.push_back(Command::Reserve(self.connection, demand));
     }
 
-    /// Returns whether the read was waiting for this.
+    /// Marks the reservation as granted and starts its lease. Returns false if no request was
+    /// queued.
     pub(super) fn grant(&mut self, now: Now) -> bool {
         let State::Queued { lease, .. } = self.state else {
             return false;
@@ -103,7 +105,8 @@ impl Reservation {
         }
     }
 
-    /// Gives it up if its time is over. Returns whether the read must start now.
+    /// Releases the reservation if its queue deadline or lease has passed. Returns true if the read
+    /// was still queued, in which case it must start now.
     pub(super) fn expire(&mut self, now: Now, out: &mut VecDeque<Command>) -> bool {
         if self.timeout().is_none_or(|at| now < at) {
             return false;

@@ -6,7 +6,8 @@ use super::{Now, Outcome, Session};
 use crate::hold;
 use crate::retry::Entropy;
 
-/// Unlike a commit, a heartbeat is not paced by the source.
+/// The minimum time between heartbeats. Commits need no such floor, because the source's progress
+/// limits their rate.
 const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// How often Materialize advances frontiers, for all subscriptions at the same moment.
@@ -18,12 +19,13 @@ const SOURCE_TICK: Duration = Duration::from_secs(1);
 pub(super) struct IdleSlots {
     period: Duration,
     phase: Duration,
-    /// Since when the source has been ahead of the last batch.
+    /// When the read frontier first moved past the last batch; `None` if it has not.
     advanced_at: Option<Now>,
 }
 
 impl IdleSlots {
-    /// The last slot up to `due`, or the first one after the source has advanced if that is later.
+    /// Returns the last slot at or before `due`, or the first slot after the source advanced if
+    /// that is later.
     fn slot(&self, due: Now, now: Now) -> Now {
         let after = due
             .saturating_sub(self.period)
@@ -35,8 +37,9 @@ impl IdleSlots {
 }
 
 impl Session {
-    /// Moves each commit without rows by up to a second, so that the sinks of one process do not all
-    /// commit when Materialize ticks. `seed` must differ between them. Internal.
+    /// Shifts each commit without rows by up to a second, so that the sinks of one process do not
+    /// all commit at the moment when Materialize advances its frontiers. `seed` must differ between
+    /// the sinks. Internal.
     #[doc(hidden)]
     pub fn spread_idle_commits(&mut self, seed: u64) {
         let period = self.config.idle_interval().min(SOURCE_TICK);
@@ -64,7 +67,7 @@ impl Session {
         }
     }
 
-    /// When the next commit may start, if there is something to commit.
+    /// Returns when the next commit may start, or `None` if there is nothing to commit.
     pub(super) fn next_commit(&self) -> Option<Now> {
         if !self.writer.is_ready() {
             return self.next_extension().map(|(at, _)| at);
@@ -87,13 +90,16 @@ impl Session {
                 .lower
                 .is_some_and(|lower| closed <= lower)
         {
-            // Between refreshes nothing advances, so a heartbeat takes the place of idle commits.
+            // A scheduled view's frontier does not advance between refreshes, so heartbeats replace
+            // the idle commits.
             return self.reader.awaits_refresh().then_some(heartbeat);
         }
-        // Three commits do not wait: a snapshot, the last one, and one with full buffers.
+        // Ignore the commit interval for a snapshot, for the final batch, and when the buffers are
+        // full.
         let is_last = self.reader.is_ended() || self.reader.goal.is_some_and(|goal| goal <= closed);
         let at_once = has_snapshot || is_last || self.reader.is_full();
-        // Until the frontier passes the hold, a reconnect would need a snapshot.
+        // Commit promptly once the history hold would cover the new frontier. Until that commit, a
+        // reconnect would need a snapshot.
         let reaches_hold =
             self.held_from
                 .zip(self.reader.backlog.lower)
@@ -115,7 +121,7 @@ impl Session {
         Some(self.writer.last_commit().saturating_add(interval))
     }
 
-    /// When a deferred batch gets the rows that have arrived since, and how many bytes of them.
+    /// Returns when newly arrived rows may be added to a deferred batch, and the most bytes to add.
     fn next_extension(&self) -> Option<(Now, usize)> {
         let extension = self.writer.next_extension(self.reader.backlog.lower?)?;
         let is_ordinary = !self.must_reopen
@@ -126,16 +132,17 @@ impl Session {
         (is_ordinary && self.reader.backlog.has_closed_rows()).then_some(extension)
     }
 
-    /// Whether the end of the session waits for the sink. A shutdown completes a deferred write if it has
-    /// the time, so that the next start repeats nothing. After a failure, such as a lost dead letter, it must not commit.
+    /// Returns whether the session must wait for the sink before it stops. A shutdown also
+    /// completes a deferred write if the deadline allows, so that the next start repeats nothing.
+    /// After a failure, such as a lost dead letter, a deferred write must not commit.
     pub(super) fn awaits_sink(&self) -> bool {
         let is_shutdown = matches!(self.ending, Some(Outcome::ShutDown));
         let continues_in_time = self.writer.is_deferred() && self.writer.timeout() < self.ends_by;
         self.writer.is_in_flight() || (is_shutdown && continues_in_time)
     }
 
-    /// Maintenance comes before the next write, because under a steady load the sink would never be
-    /// idle.
+    /// Starts maintenance if it is due. Maintenance takes priority over the next write, because a
+    /// sink under steady load is never idle.
     pub(super) fn maintain_if_due(&mut self) {
         let due = self.writer.next_maintenance();
         if self.ending.is_none() && due.is_some_and(|at| at <= self.now) {
@@ -159,7 +166,8 @@ impl Session {
                 None => return,
             }
         } else if has_effects && self.writer.has_foreign_tag() {
-            // Its ledger will not record these effects.
+            // The checkpoint refers to a ledger that will not record this batch, so remove that
+            // reference before writing any rows.
             self.writer.discard_ledger();
             self.writer.heartbeat(out)
         } else if let Some((taken, lower, reload)) = self.reader.take(config.max_commit_bytes, out)

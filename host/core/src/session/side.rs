@@ -1,5 +1,5 @@
-//! The side connection. It keeps one time readable while several views start at this time, and
-//! polls the catalog for the objects' frontiers and names.
+//! The side connection, which belongs to no view. It holds a transaction open so that several views
+//! can start at the same timestamp, and polls the catalog for the objects' frontiers and names.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,13 +25,13 @@ enum State {
     PollingNames(BTreeMap<String, Frontiers>),
 }
 
-/// The result of an event.
+/// The result of an event on the side connection.
 #[derive(Debug)]
 pub(super) enum SideResponse {
     Pending,
-    /// Everything is readable at this time until [`Side::disconnect`].
+    /// All objects stay readable at this timestamp until [`Side::disconnect`].
     Held(Timestamp),
-    /// By catalog id: how far the history reaches, and what the objects are called.
+    /// The objects' frontiers and current names, by catalog id.
     Polled(BTreeMap<String, Frontiers>, Names),
 }
 
@@ -59,11 +59,12 @@ impl Side {
         matches!(self.state, State::Holding)
     }
 
-    /// Starts to hold these objects readable at one time.
+    /// Opens a transaction that keeps these objects readable at a common timestamp.
     pub(super) fn hold(&mut self, objects: &[ResolvedObject], out: &mut VecDeque<Command>) {
         self.disconnect(out);
         let targets: Vec<_> = objects.iter().flat_map(|it| it.hold_targets()).collect();
-        // The statements name the objects, so they fail in the same way as a DECLARE.
+        // These statements refer to the objects, so their errors are classified like the errors of
+        // a DECLARE.
         for sql in statements::snapshot_hold(&targets, self.isolation) {
             self.connection.execute(sql, Phase::Declare, out);
         }
@@ -72,13 +73,13 @@ impl Side {
         self.state = State::OpeningHold;
     }
 
-    /// [`Self::hold`] that never falls back to an earlier time than the present.
+    /// Like [`Self::hold`], but never falls back to a timestamp before the present.
     pub(super) fn hold_present(&mut self, objects: &[ResolvedObject], out: &mut VecDeque<Command>) {
         self.isolation = Isolation::StrictSerializable;
         self.hold(objects, out);
     }
 
-    /// Asks for the frontiers and the names of these catalog ids.
+    /// Queries the frontiers and names of the objects with these catalog ids.
     pub(super) fn poll(&mut self, ids: Vec<String>, out: &mut VecDeque<Command>) {
         let is_reused = self.connection.is_idle();
         let sql = statements::frontiers(ids.iter().map(String::as_str));
@@ -124,7 +125,8 @@ impl Side {
                 self.state = State::Holding;
                 self.isolation = Isolation::default();
                 return match catalog::timestamp(&table)? {
-                    // Only the strict level reads constants at the present.
+                    // Constant objects are read at the maximum timestamp, except under strict
+                    // serializable isolation. Retry to get the present time.
                     CLOSED => Err(SourceError::Temporary(
                         CatalogError::Shape("mz_now()").into(),
                     )),

@@ -1,5 +1,5 @@
-//! The half of the session that talks to the sink: it opens it, claims the epoch, writes, and reads
-//! the checkpoint back.
+//! The half of the session that talks to the sink. It opens the sink, claims an epoch, writes
+//! batches, and reads the checkpoint back when the outcome of a write is unknown.
 
 mod attempt;
 mod defer;
@@ -30,7 +30,7 @@ use defer::Deferral;
 use ledger::LedgerState;
 pub(super) use ledger::Reload;
 
-/// A write that is not known to be done.
+/// A write that is not yet known to have committed.
 #[derive(Debug)]
 struct InFlight {
     info: BatchInfo,
@@ -38,45 +38,47 @@ struct InFlight {
     next: Checkpoint,
     next_text: String,
     purpose: Purpose,
-    /// The retry budget is spent: once it is known that the write was not applied, it is skipped.
+    /// The last error, set when the retries are exhausted. The batch is skipped as soon as the
+    /// write is known not to have been applied.
     give_up: Option<SessionError>,
-    /// What the sink reported, if the outcome of the last attempt is unknown.
+    /// The failure that the sink reported, if the outcome of the last attempt is unknown.
     unknown: Option<Failure>,
     /// The ledger tag in the next checkpoint.
     tag: Option<String>,
     plan: Option<Plan>,
-    /// The rows and bytes that the sink got, if the ledger has changed them.
+    /// The numbers of rows and bytes that the sink actually received, after the ledger prepared the
+    /// batch.
     prepared: Option<(u64, u64)>,
-    /// The gap that it closes.
+    /// The gap that this write closes, if it is a resync or a recovery snapshot.
     gap: Option<Gap>,
     deferral: Option<Deferral>,
-    /// Whether an attempt has ended without a known outcome.
+    /// Whether an earlier attempt ended with an unknown outcome, and so could still be applied.
     may_land_late: bool,
 }
 
 /// What a write is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
-    /// To take the epoch.
+    /// An empty write that stores this worker's new epoch.
     Claim,
-    /// To store the generation of the snapshot that follows.
+    /// An empty write that stores the generation of the snapshot that follows.
     Generation,
-    /// To change annotations, to notice commands and successors, and to show a standby that this
-    /// worker is alive.
+    /// An empty write that updates the checkpoint's annotations, detects a takeover by a command or
+    /// another worker, and shows a standby that this worker is alive.
     Heartbeat,
     Batch,
-    /// To continue after a batch that was skipped.
+    /// An empty write that advances the frontier past a skipped batch.
     Skip,
 }
 
 #[derive(Debug)]
 enum State {
-    /// Waits for the view to be known.
+    /// The sink is not open, because the views are not resolved yet.
     Unopened,
     Opening(Option<Box<InFlight>>),
-    /// Open. The session checks the stored checkpoint.
+    /// The sink is open, and the session is checking the stored checkpoint.
     Opened,
-    /// Open and claimed, nothing in flight.
+    /// The sink is open, the epoch is claimed, and no call is in flight.
     Ready,
     Writing(Box<InFlight>),
     ReadingBack(Box<InFlight>),
@@ -98,20 +100,22 @@ enum Then {
     ReadBack(Box<InFlight>),
 }
 
-/// What the session needs to know after an event.
+/// The result of an event, for the session to act on.
 #[derive(Debug)]
 pub(super) enum Outcome {
     Nothing,
-    /// The sink is open, and holds this checkpoint.
+    /// The sink has opened and returned this stored checkpoint.
     Opened(Option<Checkpoint>),
-    /// An earlier attempt landed: read again from the committed frontier.
+    /// An earlier attempt was applied late, so the reader must restart from the committed frontier.
     Rewound {
-        /// The views of which a snapshot was given up.
+        /// The views whose snapshots were in the abandoned write.
         snapshot_of: Vec<u32>,
     },
-    /// A command has taken the sink, or a write was abandoned: begin again, as if just started.
+    /// An operator command has claimed the sink, a write was abandoned, or the target has lost
+    /// data. The session must restart from the catalog lookup.
     Taken,
-    /// A command has written rows, and has given the sink back with an unchanged checkpoint.
+    /// An operator command has written rows, and has released the sink without changing the
+    /// committed state.
     Returned,
     Failed(SessionError),
 }
@@ -124,15 +128,16 @@ pub(super) struct Writer {
     worker: String,
     attempt: u64,
     views: Option<Arc<[View]>>,
-    /// The identities of the views, in the same order.
+    /// The identity of each view, in the same order as `views`.
     identities: Vec<ViewIdentity>,
-    /// The earlier identities of views whose contents in the target still have to be replaced by a
-    /// snapshot. `None` for an added view.
+    /// The previous identity of each view whose rows in the target have yet to be replaced by a
+    /// snapshot. The value is `None` for a newly added view.
     former: BTreeMap<u32, Option<ViewIdentity>>,
-    /// Views whose snapshot may have begun. A sink that replaces rows in place needs it completed.
+    /// The views whose snapshot may have begun. The checkpoint keeps them marked as needing a
+    /// snapshot, because a sink that replaces rows in place is inconsistent until it completes.
     announced: BTreeSet<usize>,
     annotations: Annotations,
-    /// What this worker has claimed the sink for.
+    /// The Materialize origin that was current when this worker claimed the sink.
     pub(super) origin: Origin,
     pub(super) claim: Option<Claim>,
     ledger: LedgerState,
@@ -140,9 +145,10 @@ pub(super) struct Writer {
     generation: u64,
     /// Whether the generation was raised for a snapshot that is not committed yet.
     has_raised_generation: bool,
-    /// The text known to be stored.
+    /// The checkpoint text that the target is known to hold, which the next write compares against.
     expected: Option<String>,
-    /// The text of another worker or of a command, which this one watches, and since when.
+    /// While this worker stands by: the checkpoint text of the other worker or command, and when
+    /// that text was first seen.
     watched: Option<(String, Now)>,
     committed: Option<Frontier>,
     last_commit: Now,
@@ -150,14 +156,15 @@ pub(super) struct Writer {
     has_committed: bool,
     /// Whether the next claim follows an abandoned write, and so must not displace a successor.
     has_abandoned: bool,
-    /// Whether a command has taken the sink since the last claim.
+    /// Whether an operator command has claimed the sink since this worker's last claim.
     follows_command: bool,
     /// When maintenance last ended.
     last_maintenance: Option<Now>,
     done_segments: Vec<Segment>,
     /// How long after a commit an unavailable target is retried, even beyond the retry budget.
     pub(super) outage_limit: Duration,
-    /// The same for a target that asks for a later retry.
+    /// How long after a commit a target that asks for a later retry is retried, even beyond the
+    /// retry budget.
     pub(super) throttle_limit: Duration,
     spec: Arc<SinkSpec>,
     config: Arc<SessionConfig>,
@@ -207,13 +214,13 @@ impl Writer {
         matches!(self.state, State::Ready)
     }
 
-    /// Whether the sink is being called, or will be after a backoff.
+    /// Returns whether a sink call is running or is waiting to be retried.
     pub(super) fn is_busy(&self) -> bool {
         use State::{Opened, Ready, Stopped, Unopened};
         !matches!(self.state, Unopened | Opened | Ready | Stopped)
     }
 
-    /// Whether a call to the sink may have effects that are not known yet.
+    /// Returns whether a sink call is running or a write's outcome is being read back.
     pub(super) fn is_in_flight(&self) -> bool {
         matches!(
             self.state,
@@ -221,12 +228,11 @@ impl Writer {
         )
     }
 
-    /// Whether the sink is writing a snapshot right now.
     pub(super) fn is_writing_snapshot(&self) -> bool {
         matches!(&self.state, State::Writing(write) if !write.info.snapshot_of.is_empty())
     }
 
-    /// Whether every change that the writer was given is in the target.
+    /// Returns whether every change that was passed to the writer is in the target.
     pub(super) fn has_delivered_all(&self) -> bool {
         match &self.state {
             State::Ready | State::Maintaining => true,
@@ -248,7 +254,7 @@ impl Writer {
         self.last_commit
     }
 
-    /// Bytes of the write in flight that are in memory.
+    /// Returns the in-memory size of the write in flight, excluding spilled segments.
     pub(super) fn memory_bytes(&self) -> usize {
         self.in_flight_segments()
             .filter(|s| s.chunk.is_some())
@@ -274,7 +280,7 @@ impl Writer {
         in_flight.into_iter().flat_map(|f| &f.segments)
     }
 
-    /// Segments that were committed or given up since the last call.
+    /// Returns the segments that were committed or abandoned since the last call.
     pub(super) fn take_done(&mut self) -> Vec<Segment> {
         std::mem::take(&mut self.done_segments)
     }
@@ -290,8 +296,8 @@ impl Writer {
         self.state = State::Stopped;
     }
 
-    /// Sets the views, and the identities that the next checkpoints have for them. Returns whether
-    /// the sink would see other columns than before.
+    /// Sets the views, and the identities that later checkpoints record for them. Returns whether
+    /// the views differ from the previous ones, in which case the sink must be reopened.
     pub(super) fn identify(&mut self, now: Vec<Reconciled>) -> bool {
         let (views, identities): (Vec<_>, Vec<_>) =
             now.into_iter().map(|now| (now.view, now.identity)).unzip();
@@ -301,12 +307,13 @@ impl Writer {
         is_other
     }
 
-    /// The identities of the views; empty until they are known.
+    /// Returns the identities of the views, which are empty until the first lookup.
     pub(super) fn identities(&self) -> &[ViewIdentity] {
         &self.identities
     }
 
-    /// The target still holds the contents of another object, until a snapshot replaces them.
+    /// Keeps a view's previous identity in the checkpoint until a snapshot has replaced the
+    /// previous object's rows in the target.
     pub(super) fn keep_identity(&mut self, view: usize, then: Option<ViewIdentity>) {
         self.former.entry(view as u32).or_insert(then);
     }
@@ -315,7 +322,7 @@ impl Writer {
         self.views.clone()
     }
 
-    /// Whether this worker's epoch is stored.
+    /// Returns whether the stored checkpoint was written by this worker.
     #[cfg(test)]
     pub(super) fn has_claimed(&self) -> bool {
         self.expected
@@ -327,18 +334,19 @@ impl Writer {
         self.reopen(None, out);
     }
 
-    /// Ignores the checkpoint that was found. The sink is opened again after the next look-up.
+    /// Discards the result of opening the sink, so that it is opened again after the next lookup.
     pub(super) fn forget_opened(&mut self) {
         self.state = State::Unopened;
     }
 
-    /// The target holds all that is wanted, so no epoch is taken.
+    /// Records the committed frontier of a target that is already complete, without claiming an
+    /// epoch.
     pub(super) fn nothing_left(&mut self, committed: Frontier) {
         self.committed = Some(committed);
     }
 
-    /// Whether the sink is opened for the first time, or to claim again. Then no write is in
-    /// flight.
+    /// Returns whether the sink is being opened for a claim, as opposed to being reopened to
+    /// resolve a write in flight.
     pub(super) fn is_opening_to_claim(&self) -> bool {
         matches!(self.state, State::Opening(None))
     }
@@ -361,7 +369,7 @@ impl Writer {
         };
         match then {
             Then::Open(pending) => self.reopen(pending, out),
-            // This reads the checkpoint that the other worker has written.
+            // Reopening the sink reads the checkpoint that the other worker has written.
             Then::Claim => self.reopen(None, out),
             Then::Write(in_flight) | Then::Deferred(in_flight) => {
                 return self.send_again(in_flight, out);
@@ -374,7 +382,7 @@ impl Writer {
         Outcome::Nothing
     }
 
-    /// Whether everything that can ever come is committed.
+    /// Returns whether all changes below `end` are committed.
     pub(super) fn is_complete(&self, end: Frontier) -> bool {
         self.committed.is_some_and(|committed| committed >= end)
     }

@@ -8,7 +8,8 @@ use crate::decode::Fields;
 use crate::ordinals::BucketOrdinals;
 use crate::release::Role;
 
-/// The ordinal of a row that replaces no particular change. Its key identifies it within its timestamp.
+/// The ordinal of a substitute row that replaces no particular change. Such rows can share an
+/// ordinal, because their keys distinguish them within a timestamp.
 const SUBSTITUTE_ORDINAL: u32 = BucketOrdinals::FIRST - 1;
 
 impl KeyWatch {
@@ -40,7 +41,9 @@ impl KeyWatch {
         let (needs_letter, needs_row) = match (state, self.mode) {
             (KeyState::Unique, _) => {
                 let puts = self.puts.as_mut().filter(|_| !is_snapshot);
-                // A key that moves by less than a microsecond is put and deleted, in either order.
+                // The server prints times to the microsecond. A key that changes by less therefore
+                // appears as an upsert and a delete of the same text, in either order, and the
+                // delete must not remove the row.
                 let has_moved = puts.is_some_and(|puts| {
                     puts.extend(is_put.then_some(id));
                     is_delete && puts.contains(&id)
@@ -55,7 +58,8 @@ impl KeyWatch {
             (KeyState::Recovered, _) => (false, true),
             (KeyState::Duplicated, WatchMode::Replace) => {
                 let change = self.duplicates.change(id);
-                // The put that duplicates a key only adds a row, so the one in the target is still there.
+                // The upsert that first duplicates a key only adds a row, so the target's row is
+                // still valid and needs no lookup.
                 (change.needs_letter, !(change.is_first && is_put))
             }
             (KeyState::Duplicated, WatchMode::Withhold) if !is_snapshot => {
@@ -77,11 +81,12 @@ impl KeyWatch {
         }
         let is_duplicated = state == KeyState::Duplicated;
         if let Some(wanted) = self.lookup.get_mut(id) {
-            // The server has several keys with this text, so one change does not tell what is left.
+            // Several distinct server keys print as this text, so a single change does not show
+            // whether a row remains.
             (wanted.remains, wanted.needs_before) = (is_duplicated, !is_duplicated);
             return Output::Row(row, Role::Withheld);
         }
-        // A single delete leaves one of two rows.
+        // A single delete removes one of the key's two rows, so one row remains.
         let remains = is_duplicated || is_delete;
         self.lookup.add(Wanted {
             id,
@@ -93,7 +98,7 @@ impl KeyWatch {
         Output::Replaced(row)
     }
 
-    /// Queues what replaces the withheld changes of a key.
+    /// Queues the rows that replace the withheld changes of a key.
     pub(super) fn substitute(&mut self, found: Wanted, names: &[String]) {
         if self.sources.is_empty() {
             let names = names.iter().skip(DATA);

@@ -6,11 +6,12 @@ use super::row::KeyId;
 use crate::duplicates::Key;
 use crate::types::{Frontier, Timestamp};
 
-/// The most memory for the keys that are duplicated at one time.
+/// The memory limit for the keys that are duplicated at any one timestamp.
 pub(super) const MAX_BYTES: usize = 64 << 20;
 
-/// The most duplicated keys that have dead letters at one time. Reloading a table duplicates all of its
-/// keys, and storing and clearing a dead letter costs several times as much as delivering a row.
+/// The most duplicated keys that have dead letters at one time. The limit exists because reloading
+/// a table duplicates all of its keys, and storing and clearing a dead letter costs several times
+/// as much as delivering a row.
 pub(super) const MAX_LETTERS: usize = 10_000;
 
 /// The duplicated keys exceed [`MAX_BYTES`].
@@ -20,7 +21,7 @@ pub(super) struct Overflow;
 pub(super) enum KeyState {
     Unique,
     Duplicated,
-    /// It had several rows until just now.
+    /// The key had several rows until the current timestamp.
     Recovered,
 }
 
@@ -42,7 +43,7 @@ struct Duplicate {
 struct Transition {
     time: Timestamp,
     id: KeyId,
-    /// `None` if it stops being duplicated.
+    /// The key that becomes duplicated, or `None` if the key with this id stops being duplicated.
     key: Option<Key>,
 }
 
@@ -55,11 +56,11 @@ impl Transition {
 #[derive(Default)]
 pub(super) struct Duplicates {
     as_of: Timestamp,
-    /// Transitions are known for all times below this.
+    /// All transitions below this frontier have arrived.
     pub(super) frontier: Frontier,
     /// The size of the keys that are duplicated after the last known transition.
     newest_bytes: usize,
-    /// Those after `time`.
+    /// The transitions later than `time`, in timestamp order.
     transitions: VecDeque<Transition>,
     transition_bytes: usize,
     /// The time that the view's stream has reached.
@@ -67,9 +68,11 @@ pub(super) struct Duplicates {
     duplicated: HashMap<KeyId, Duplicate>,
     recovered: HashSet<KeyId>,
     letters: usize,
-    /// When the keys that may have dead letters became unique, until the caller takes them.
+    /// The keys that may have dead letters and have become unique, each with the timestamp at which
+    /// it did. The caller drains this map.
     pub(super) resolved: BTreeMap<Key, Timestamp>,
-    /// How many changes got no dead letter, until the caller takes the number.
+    /// The number of changes that got no dead letter because of [`MAX_LETTERS`]. The caller resets
+    /// this count.
     pub(super) unlisted: u64,
 }
 
@@ -82,7 +85,8 @@ impl Duplicates {
         }
     }
 
-    /// Takes a key that becomes duplicated or stops being so. They arrive in time order.
+    /// Records that a key becomes duplicated or stops being duplicated. Calls must be in timestamp
+    /// order.
     pub(super) fn push(
         &mut self,
         time: Timestamp,
@@ -96,7 +100,8 @@ impl Duplicates {
         } else {
             self.newest_bytes.saturating_sub(size(&key))
         };
-        // The rest of this timestamp can remove no more than what was there before it.
+        // Later transitions at this timestamp can remove at most the `MAX_BYTES` that existed
+        // before it, so above twice that size an overflow is certain.
         if self.newest_bytes > 2 * MAX_BYTES {
             return Err(Overflow);
         }
@@ -116,23 +121,23 @@ impl Duplicates {
             return Err(Overflow);
         }
         self.frontier = frontier;
-        // The keys that are duplicated at the start need no change of the view to take effect.
+        // Apply the initial duplicates immediately, without waiting for a change of the view.
         self.advance(self.time);
         Ok(())
     }
 
-    /// Whether no transitions should be read until the view's stream has used up some.
+    /// Returns whether reading transitions must pause until the view's stream has consumed some.
     pub(super) fn is_far_ahead(&self) -> bool {
         let is_usable = |next: &Transition| next.time < self.frontier;
         self.transition_bytes > MAX_BYTES && self.transitions.front().is_some_and(is_usable)
     }
 
-    /// Whether every key is unique from now until the frontier.
+    /// Returns whether every key is unique from the current time up to the frontier.
     pub(super) fn is_empty(&self) -> bool {
         self.transitions.is_empty() && self.duplicated.is_empty() && self.recovered.is_empty()
     }
 
-    /// Moves to a time below the frontier.
+    /// Applies the transitions up to and including `time`, which must be below the frontier.
     pub(super) fn advance(&mut self, time: Timestamp) {
         if time != self.time {
             (self.time, self.recovered) = (time, HashSet::new());
@@ -174,7 +179,7 @@ impl Duplicates {
         }
     }
 
-    /// Notes that a key changes at the current time. Does nothing unless it is duplicated.
+    /// Records that a key changes at the current time. Does nothing unless the key is duplicated.
     pub(super) fn change(&mut self, id: KeyId) -> Change {
         let Some(duplicate) = self.duplicated.get_mut(&id) else {
             return Change::default();
@@ -193,7 +198,7 @@ impl Duplicates {
         }
     }
 
-    /// The duplicated keys, in no particular order.
+    /// Returns the duplicated keys, in no particular order.
     pub(super) fn keys(&self) -> impl Iterator<Item = (&Key, KeyId)> {
         self.duplicated.iter().map(|(id, it)| (&it.key, *id))
     }

@@ -1,15 +1,18 @@
-//! Reads the first row, by text, of each key that a timestamp needs one for.
+//! Queries the rows that replace the withheld changes of a timestamp: for each key, the row that
+//! sorts first by text.
 //!
 //! ```text
 //!   collect keys ──> [scan at t - 1] ──> scan at t ──> found: hand out in order
 //!                          ^────── the keys whose rows did not fit ──────┘
 //! ```
 //!
-//! One scan serves any number of keys, because it selects their hash buckets. A few keys whose text is
-//! exact are compared with literals instead, for which the server can use an index.
+//! One scan serves any number of keys, because it selects their hash buckets. If there are only a
+//! few keys and their text form is exact, the scan compares them with literals instead, so that the
+//! server can use an index.
 //!
-//! Every key has several rows at `t - 1` or at `t`. So if neither scan finds it, the filter is wrong and
-//! the key is not gone: all buckets are read then.
+//! Every requested key has several rows at `t - 1` or at `t`. If neither scan finds a key, the
+//! filter must have missed it, so the lookup reads all buckets instead of treating the key as
+//! deleted.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -26,16 +29,18 @@ use crate::session::{Now, SessionConfig, SessionError};
 use crate::statements;
 use crate::types::{Timestamp, View};
 
-/// The most keys that are compared with literals.
+/// The most keys that a scan matches with SQL literals instead of hash buckets.
 const MAX_LITERALS: usize = 100;
 
-/// The longest statement with literals. Materialize refuses one of more than 1,000,000 bytes.
+/// The size limit of a statement with literals. Materialize rejects statements of more than
+/// 1,000,000 bytes.
 const MAX_STATEMENT_BYTES: usize = 500_000;
 
-/// The memory for found rows if `buffer.memory` is smaller.
+/// The lower bound on the memory for found rows, which applies if `buffer.memory` is smaller.
 const MIN_BYTES: usize = 8 << 20;
 
-/// The size of a bitmap that selects a range of buckets, and so the most ranges.
+/// The size of the bitmap that selects a range of hash buckets. Each range takes at least one byte,
+/// so this is also the maximum number of ranges.
 const RANGE_BITMAP_BYTES: usize = 512;
 
 /// A key to look up, and its rows once they are found.
@@ -43,15 +48,15 @@ const RANGE_BITMAP_BYTES: usize = 512;
 pub(super) struct Wanted {
     pub(super) id: KeyId,
     pub(super) key: Key,
-    /// That of the change that its row replaces.
+    /// The ordinal of the withheld change that the found row replaces.
     pub(super) ordinal: Option<u32>,
     pub(super) needs_letter: bool,
     pub(super) needs_before: bool,
-    /// Whether it is known to have a row at the time of the lookup.
+    /// Whether the key is known to have a row at the lookup's timestamp.
     pub(super) remains: bool,
-    /// Its first row just before that time, in the object's column order.
+    /// The key's first row just before the lookup's timestamp, in the object's column order.
     pub(super) before: Option<OwnedRow>,
-    /// The same at that time.
+    /// The key's first row at the lookup's timestamp, in the object's column order.
     pub(super) after: Option<OwnedRow>,
 }
 
@@ -60,7 +65,7 @@ impl Wanted {
         self.after.is_some() || (self.before.is_some() && !self.remains)
     }
 
-    /// Returns how many bytes that frees.
+    /// Drops the found rows, and returns the number of bytes freed.
     fn clear(&mut self) -> usize {
         let rows = [self.before.take(), self.after.take()];
         rows.iter().flatten().map(OwnedRow::memory_bytes).sum()
@@ -79,7 +84,7 @@ enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Filter {
     Keys,
-    /// One of `count` ranges, which together have all buckets.
+    /// One of `count` ranges of hash buckets, which together cover all rows.
     Range {
         index: usize,
         count: usize,
@@ -99,10 +104,11 @@ pub(super) struct Lookup {
     filter: Filter,
     wanted: Vec<Wanted>,
     positions: HashMap<KeyId, usize>,
-    /// The keys that are being read or handed out. Those before them are done.
+    /// The indexes of the requests that the current pass reads or returns. Earlier requests are
+    /// complete.
     pass: Range<usize>,
     max_keys: usize,
-    /// The size of the rows of this pass.
+    /// The total size of the rows that the current pass has found.
     bytes: usize,
 }
 
@@ -149,13 +155,13 @@ impl Lookup {
         self.wanted.last_mut()
     }
 
-    /// Adds a key that is not wanted yet.
+    /// Adds a request for a key that has no request yet.
     pub(super) fn add(&mut self, wanted: Wanted) {
         self.positions.insert(wanted.id, self.wanted.len());
         self.wanted.push(wanted);
     }
 
-    /// Puts the keys in the order of their text, unless some were handed out.
+    /// Sorts the requests by key text, unless some results have already been returned.
     pub(super) fn sort(&mut self) {
         if self.pass.start == 0 {
             self.wanted.sort_unstable_by(|a, b| a.key.cmp(&b.key));
@@ -164,7 +170,7 @@ impl Lookup {
         }
     }
 
-    /// Starts to read the next keys at `time`.
+    /// Starts a pass that reads the rows of the next keys at `time`.
     pub(super) fn start(&mut self, time: Timestamp, out: &mut VecDeque<Command>) {
         let end = self.pass.start.saturating_add(self.max_keys);
         (self.time, self.pass.end) = (time, end.min(self.wanted.len()));
@@ -216,7 +222,8 @@ impl Lookup {
         self.connection.select(sql, out);
     }
 
-    /// Takes a row of the running scan. A malformed one is ignored, so that its key is not found.
+    /// Handles a row of the running scan. A malformed row is ignored, so its key counts as not
+    /// found.
     pub(super) fn push(&mut self, row: &(impl Fields + ?Sized)) {
         if !self.connection.accepts_row(row) || row.len() < self.width {
             return;
@@ -240,7 +247,7 @@ impl Lookup {
         let found = OwnedRow::new(found);
         self.bytes += found.memory_bytes();
         self.bytes -= first.replace(found).map_or(0, |it| it.memory_bytes());
-        // The last keys are left to the next pass.
+        // If the rows exceed the memory limit, postpone the last keys to the next pass.
         while self.bytes > self.max_bytes && self.pass.len() > 1 {
             self.pass.end -= 1;
             self.bytes -= self.wanted[self.pass.end].clear();
@@ -248,7 +255,7 @@ impl Lookup {
         }
     }
 
-    /// Takes an event of the connection.
+    /// Handles an event on the lookup connection.
     pub(super) fn handle(
         &mut self,
         now: Now,
@@ -284,7 +291,8 @@ impl Lookup {
         Ok(())
     }
 
-    /// Repeats the pass with smaller results.
+    /// Repeats the pass with fewer keys or narrower ranges, after the server rejected a result as
+    /// too large.
     fn narrow(&mut self, out: &mut VecDeque<Command>) -> Result<(), SourceError> {
         match &mut self.filter {
             Filter::Keys if self.pass.len() > 1 => self.max_keys = self.pass.len().div_ceil(2),
@@ -295,7 +303,8 @@ impl Lookup {
         Ok(())
     }
 
-    /// The next key with its rows. After `None`, [`Self::start`] reads any keys that are left.
+    /// Returns the next key with its rows. After `None`, call [`Self::start`] to read any remaining
+    /// keys.
     pub(super) fn pop(&mut self) -> Option<Wanted> {
         if self.state != State::Found {
             return None;
@@ -312,7 +321,8 @@ impl Lookup {
     }
 }
 
-/// The server may quote the statement's literals, which are row values.
+/// Replaces the text of a fatal server error, which may quote the statement's literals and thus row
+/// values.
 fn redact(mut failure: SourceError) -> SourceError {
     if let SourceError::Server(Phase::Declare, error) = &mut failure
         && let Some(code) = &error.code

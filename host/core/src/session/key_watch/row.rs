@@ -1,4 +1,5 @@
-//! Rows that outlive their block, and the identity of their keys.
+//! Rows that own their data, so that the key watch can queue them, and hashes that identify their
+//! keys.
 
 use std::ops::Range;
 
@@ -7,12 +8,13 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::decode::Fields;
 use crate::duplicates::Key;
 
-/// A hash of a key as the server prints it, which is all that a target knows of it.
+/// A hash of a key's text as the server prints it. Keys are compared by text, because a target sees
+/// only the text.
 pub(super) type KeyId = u128;
 
 pub(in crate::session) struct OwnedRow {
     bytes: Vec<u8>,
-    /// `None` for NULL.
+    /// The range of each value in `bytes`, or `None` for NULL.
     spans: Vec<Option<Range<u32>>>,
 }
 
@@ -55,7 +57,7 @@ impl Fields for OwnedRow {
     }
 }
 
-/// The first `count` values of a row.
+/// Returns the first `count` values of a row.
 pub(super) fn values<R: Fields + ?Sized>(
     row: &R,
     count: usize,
@@ -63,11 +65,11 @@ pub(super) fn values<R: Fields + ?Sized>(
     (0..count).map(move |at| row.get(at))
 }
 
-/// The positions of the key columns in some kind of row, in the order of the key.
+/// The positions of the key columns within a row, in key order.
 pub(super) struct KeyColumns(pub(super) Vec<usize>);
 
 impl KeyColumns {
-    /// Whether the row has all of them. The other methods require that.
+    /// Returns whether the row has all key columns, which the other methods require.
     pub(super) fn fit(&self, row: &(impl Fields + ?Sized)) -> bool {
         self.0.iter().all(|at| *at < row.len())
     }

@@ -1,4 +1,4 @@
-//! The watch of `t (id, v)` alone, from time 10 on.
+//! Tests [`KeyWatch`] in isolation, on a view `t (id, v)` that is watched from timestamp 10.
 
 use std::time::Duration;
 
@@ -16,9 +16,10 @@ struct Script {
     watch: KeyWatch,
     config: SessionConfig,
     out: VecDeque<Command>,
-    /// The statement of the running scan, and how long it may be silent.
+    /// The SQL and the read timeout of the running lookup scan.
     scan: Option<(String, Duration)>,
-    /// `CHANGE KEY VALUE ORDINAL` for each row that the sink gets. Values are cut short.
+    /// One line `CHANGE KEY VALUE ORDINAL` for each row that the sink gets, with the value
+    /// truncated to three characters.
     delivered: Vec<String>,
     letters: usize,
     next_ordinal: u32,
@@ -125,7 +126,8 @@ impl Script {
         self.next_ordinal += 1;
     }
 
-    /// Closes a time at which these keys become duplicated (`1`) or stop being so (`-1`).
+    /// Feeds the duplicates subscription a complete timestamp at which `keys` become duplicated
+    /// (`diff` is `1`) or unique (`-1`).
     fn transitions(&mut self, time: u64, diff: &str, keys: &[String]) -> Result<(), SessionError> {
         for key in keys {
             let row = row(&[&time.to_string(), "f", diff, key]);
@@ -135,7 +137,7 @@ impl Script {
         self.watch.handle_row(SUBSCRIPTION, &progress)
     }
 
-    /// Closes a time of the view's stream at which each key has each of these changes.
+    /// Feeds the view's stream a complete timestamp at which each of `keys` has each of `changes`.
     fn changes(&mut self, time: u64, changes: &[&str], keys: &[String]) {
         for (key, change) in keys
             .iter()
@@ -149,7 +151,8 @@ impl Script {
         self.drain();
     }
 
-    /// Duplicates the keys at time 11, and makes them unique with this change at 12.
+    /// Simulates a table reload: duplicates the keys at time 11, and makes them unique with
+    /// `change` at time 12.
     fn reload(&mut self, keys: &[String], change: &str) {
         self.transitions(11, "1", keys).unwrap();
         self.changes(11, &["upsert"], keys);
@@ -158,7 +161,8 @@ impl Script {
         self.changes(12, &[change], keys);
     }
 
-    /// Responds to the running scan with a row for each key, in reverse order. Returns its statement.
+    /// Responds to the running scan with a row for each key, in reverse order. Returns the scan's
+    /// SQL.
     fn respond(&mut self, keys: &[String], value: &str) -> Result<String, SourceError> {
         let (sql, silence) = self.scan.take().unwrap();
         assert_eq!(silence, statements::SIZE_TIMEOUT);
@@ -188,7 +192,7 @@ fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|key| key.to_string()).collect()
 }
 
-/// What the sink gets if the keys of [`numbers`] all have this value.
+/// Returns the expected deliveries if each key from [`numbers`] is upserted with `value`.
 fn puts(count: usize, value: &str) -> Vec<String> {
     let put = |key| format!("upsert {key} {value} {key}");
     (0..count).map(put).collect()

@@ -1,5 +1,5 @@
-//! The rows of a streamed snapshot around the sink's position: those read ahead, and those that it
-//! has pulled recently and may still reject.
+//! Caches the rows of a streamed snapshot around the sink's position: rows that were read ahead,
+//! and recently pulled rows that the sink may still reject.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::session::Command;
 
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    /// Consecutive, each with the position of its first row.
+    /// Consecutive segments, each with the position of its first row.
     segments: VecDeque<(u64, Segment)>,
     /// The position after the last row.
     pub(super) end: u64,
@@ -48,13 +48,14 @@ impl Cache {
             .partition_point(|(first, segment)| first + segment.rows as u64 <= row)
     }
 
-    /// The bytes from the segment with `row` on.
+    /// Returns the total size of the segment that contains `row` and all later segments.
     pub(super) fn bytes_from(&self, row: u64) -> u64 {
         let ahead = self.segments.range(self.index_of(row)..);
         ahead.map(|(_, segment)| segment.bytes as u64).sum()
     }
 
-    /// The segment with `row`, and the following ones that fit into `max_bytes` with it.
+    /// Returns the segment that contains `row`, plus as many following segments as fit into
+    /// `max_bytes` in total.
     pub(super) fn get(&self, row: u64, max_bytes: usize) -> Vec<(u64, Segment)> {
         let mut bytes = 0;
         let fitting = self
@@ -67,7 +68,8 @@ impl Cache {
         fitting.cloned().collect()
     }
 
-    /// Drops the oldest segments until at most `keep` bytes are left before the one with `row`.
+    /// Drops the oldest segments until at most `keep` bytes precede the segment that contains
+    /// `row`.
     pub(super) fn evict(&mut self, row: u64, keep: u64, out: &mut VecDeque<Command>) {
         let limit = self.bytes_from(row).saturating_add(keep);
         let mut ids = Vec::new();
@@ -86,13 +88,13 @@ impl Cache {
         }
     }
 
-    /// Drops everything, and expects `row` next.
+    /// Empties the cache, and makes `row` the position of the next pushed row.
     pub(super) fn reset(&mut self, row: u64, out: &mut VecDeque<Command>) {
         self.evict(self.end, 0, out);
         self.end = row;
     }
 
-    /// Spills the newest segments until at most `memory` bytes are left.
+    /// Spills the newest segments to disk until at most `memory` bytes remain in memory.
     pub(super) fn spill(&mut self, memory: usize, out: &mut VecDeque<Command>) {
         for (_, segment) in self.segments.iter_mut().rev() {
             if self.memory <= memory {

@@ -1,13 +1,15 @@
-//! A snapshot that is written while it is read.
+//! A *load* streams a large snapshot to the sink while it is being read, one *slice* (a part of a
+//! view that one subscription reads) at a time.
 //!
 //! ```text
 //!   slices at a held time ──> rows, by position ──> cache <──RowsWanted── sink
 //!             ^───────────── a position before the cache ─┘
 //! ```
 //!
-//! A slice always has the same rows in the same order. So a rewind, a retried write and a lost
-//! connection are one case: read the slice again, and skip to the position. A slice is drained at
-//! full speed, so that the server does not buffer for a slow sink; the next one waits for the sink.
+//! A slice always yields the same rows in the same order. A rewind by the sink, a retried write and
+//! a lost connection are therefore all handled by rereading the slice and skipping to the position.
+//! Each slice is drained at full speed, so that the server does not buffer for a slow sink.
+//! Backpressure delays only the start of the next slice.
 
 mod cache;
 mod planning;
@@ -34,31 +36,34 @@ use crate::types::{Frontier, Timestamp, View};
 use cache::Cache;
 use planning::Planning;
 
-/// How often an optional query is repeated after a transient error, which it may have caused.
+/// The retry limit for an optional planning query. It is low because the query itself may have
+/// caused the transient error.
 const PLANNING_RETRIES: u32 = 2;
 
-/// What to load.
+/// The parameters of a streamed snapshot.
 #[derive(Debug)]
 pub(super) struct LoadPlan {
     pub(super) views: Arc<[View]>,
-    /// For each view. One that needs no snapshot has size zero.
+    /// The relation and size of each view. A view that needs no snapshot has size zero.
     pub(super) relations: Vec<(Relation, Size)>,
-    /// For each view, the keys whose row comes from the key watch; `None` until the watch knows them.
+    /// For each view, the duplicated keys that the load skips because the key watch supplies their
+    /// rows. `None` until the watch has found them.
     pub(super) omitted: Vec<Option<DuplicateKeys>>,
-    /// The views whose buckets are compared with the ledger. Their sizes are only estimates.
+    /// The views whose hash buckets are compared with the ledger. The sizes of these views are only
+    /// estimates.
     pub(super) compared: BTreeSet<usize>,
     pub(super) tries_ranges: bool,
     pub(super) committed: Frontier,
     pub(super) read_at: Timestamp,
-    /// The time that the rows stand for, which is later for scheduled views.
+    /// The timestamp that is assigned to the rows. For scheduled views, it is later than `read_at`.
     pub(super) as_of: Timestamp,
     pub(super) result_limit: u64,
     pub(super) budget: Option<MemoryBudget>,
     /// How long the server took to count the rows.
     pub(super) scan_time: Duration,
     pub(super) marks_violations: bool,
-    /// Whether a first pass only counts. The server's count includes duplicates, and the sink is
-    /// promised the exact number of rows that it will pull.
+    /// Whether to count the rows in a first pass before delivering them. The sink is promised an
+    /// exact row count, and the server's count includes duplicates.
     pub(super) counts_first: bool,
 }
 
@@ -70,14 +75,15 @@ enum State {
     Backoff { until: Now },
 }
 
-/// What a pass has seen so far.
+/// The running row counts of one pass over the slices.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
-    /// Rows for the sink, over all views.
+    /// The number of rows for the sink, across all views.
     position: u64,
-    /// Those of the current view.
+    /// The number of rows for the sink in the current view.
     rows: u64,
-    /// The server's rows behind them; a lower bound if there are key violations.
+    /// The number of server rows in the current view, including duplicates. This is only a lower
+    /// bound if there are key violations.
     multiplicity: u64,
     has_violations: bool,
 }
@@ -86,9 +92,9 @@ struct Tally {
 pub(super) struct Load {
     id: u64,
     plan: LoadPlan,
-    /// `None` once all slices are known.
+    /// The planning step in progress; `None` once all slices are known.
     planning: Option<Planning>,
-    /// The views of which only some buckets are read.
+    /// The selected hash buckets of each view that is read only in part.
     pub(super) selections: BTreeMap<u32, Selection>,
     pub(super) connection: Connection,
     reservation: Reservation,
@@ -98,26 +104,28 @@ pub(super) struct Load {
     retries: Retries,
     /// For each view, into how many slices its whole snapshot is split.
     parts: Vec<u64>,
-    /// By view and in order.
+    /// All slices in reading order, each with the index of its view.
     slices: Vec<(usize, Slice)>,
     /// The tally after each slice that this pass has finished.
     finished: Vec<Tally>,
     tally: Tally,
     buckets: BucketOrdinals,
-    /// The rows of each view that the sink gets.
+    /// For each view, the number of rows that the sink gets.
     rows: Vec<u64>,
     is_counting: bool,
     /// Whether the counting pass keeps its rows, so that they are read only once.
     caches_count: bool,
-    /// The rows after those in the cache.
+    /// The chunk that is being filled, whose rows follow the cached rows.
     open: Option<Chunk>,
     cache: Cache,
     /// Rows below this position may have reached the sink, so their order must not change.
     furthest: u64,
-    /// The row that the sink last asked for, and for how many bytes if it is still waiting.
+    /// The position of the row that the sink last requested.
     cursor: u64,
+    /// The size limit of the sink's request, while the request has no response yet.
     wanted: Option<usize>,
-    /// Whether the sink has gone back beyond the cache. It is then likely to do so again.
+    /// Whether the sink has requested a row that was already evicted. More rows are kept from then
+    /// on, because it is likely to do so again.
     has_missed: bool,
     spill_quota: u64,
 }
@@ -169,12 +177,12 @@ impl Load {
         Some(parts.into_iter().map(|part| (view, part)).collect())
     }
 
-    /// Sets the omitted keys of a view that waits for them.
+    /// Sets the duplicated keys to skip in a view, unless they are already set.
     pub(super) fn omit(&mut self, view: usize, keys: &DuplicateKeys) {
         self.plan.omitted[view].get_or_insert_with(|| keys.clone());
     }
 
-    /// The view and slice to read; `None` during the planning and at the end.
+    /// Returns the view and slice to read next; `None` during planning and after the last slice.
     fn current(&self) -> Option<(usize, Slice)> {
         self.slices
             .get(self.finished.len())
@@ -182,13 +190,15 @@ impl Load {
             .filter(|_| self.planning.is_none())
     }
 
-    /// Whether the write must wait. It would time out in a long queue for the first slice.
+    /// Returns whether the sink's write must not start yet. Besides planning and counting, the
+    /// write waits for the first slice's memory reservation, because it could time out in a long
+    /// queue.
     pub(super) fn delays_write(&self) -> bool {
         let awaits_budget = self.plan.budget.is_some() && !self.has_started;
         self.planning.is_some() || self.is_counting || (awaits_budget && !self.slices.is_empty())
     }
 
-    /// How far reading may be ahead of the sink before the next slice waits.
+    /// Returns how many bytes reading may be ahead of the sink before the next slice has to wait.
     fn disk_margin(&self) -> u64 {
         self.spill_quota / 4
     }
@@ -205,7 +215,7 @@ impl Load {
         self.cache.spilled
     }
 
-    /// The sink's position, and the number of rows.
+    /// Returns the sink's position and the total number of rows.
     pub(super) fn progress(&self) -> (u64, u64) {
         (self.cursor, self.rows.iter().sum())
     }
@@ -217,7 +227,8 @@ impl Load {
         }
     }
 
-    /// What stands for the rows in a write.
+    /// Returns one placeholder segment per non-empty view, which represents its streamed rows in a
+    /// write.
     pub(super) fn placeholders(&self) -> impl Iterator<Item = Segment> {
         let views = self.rows.iter().zip(&self.plan.relations).zip(0..);
         views
@@ -233,7 +244,7 @@ impl Load {
             .filter(|segment| segment.rows > 0)
     }
 
-    /// Frees everything, and fails a waiting request.
+    /// Releases the connection and the cache, and fails the sink's pending request with `reason`.
     pub(super) fn close(mut self, reason: &str, out: &mut VecDeque<Command>) {
         self.end_slice(out);
         self.cache.reset(0, out);
@@ -253,12 +264,14 @@ impl Load {
         }
     }
 
-    /// Responds to the sink, frees memory and starts the next slice, as far as each is possible.
+    /// Makes all possible progress: serves the sink's request, frees memory and starts the next
+    /// slice.
     pub(super) fn pump(&mut self, now: Now, config: &SessionConfig, out: &mut VecDeque<Command>) {
-        // A quarter is left for the changes that arrive meanwhile.
+        // Leave a quarter of the memory for changes that arrive during the snapshot.
         let memory = config.memory_bytes / 4 * 3;
         let disk_margin = self.disk_margin();
-        // The size was underestimated, and no sink drains the cache during a count.
+        // Stop caching if the snapshot is larger than estimated, because the sink does not drain
+        // the cache during the counting pass.
         if self.is_counting && self.cache.bytes_from(0) > disk_margin {
             (self.caches_count, self.open, self.furthest) = (false, None, 0);
             self.cache.reset(0, out);
@@ -330,8 +343,8 @@ impl Load {
         self.state = State::BetweenSlices;
     }
 
-    /// Takes an event of the connection. After an error that is not final, a snapshot at another
-    /// time may succeed.
+    /// Handles an event on the load's connection. After [`SourceError::Temporary`], a new load at a
+    /// different timestamp may succeed.
     pub(super) fn handle(
         &mut self,
         now: Now,

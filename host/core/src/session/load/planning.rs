@@ -6,7 +6,8 @@
 //!   snapshot ────────────────────────────────────┘
 //! ```
 //!
-//! Sums and ranges only save work, so the load continues without those that fail.
+//! Bucket sums and key ranges are only optimisations, so the load continues without them if their
+//! queries fail.
 
 use std::collections::VecDeque;
 
@@ -21,7 +22,7 @@ use crate::slice::ranges::RangePlanner;
 use crate::slice::{Size, Slice, scale};
 use crate::statements;
 
-/// What the plan of a view waits for.
+/// The response that the planning of a view is waiting for.
 #[derive(Debug)]
 pub(super) enum Planning {
     Ledger,
@@ -34,7 +35,7 @@ pub(super) enum Planning {
 }
 
 impl Planning {
-    /// Takes a row of the response. Returns `None` if it is malformed.
+    /// Adds a row of the awaited response. Returns `None` if the row is malformed.
     pub(super) fn push(&mut self, row: &impl Fields) -> Option<()> {
         match self {
             Self::Ledger => None,
@@ -50,12 +51,13 @@ impl Planning {
 }
 
 impl Load {
-    /// The view that is being planned.
+    /// Returns the index of the view that is being planned.
     pub(super) fn planned_view(&self) -> usize {
         self.parts.len()
     }
 
-    /// Plans views until one has to wait.
+    /// Plans the remaining views in order, until a view needs a response from the server or the
+    /// ledger.
     pub(super) fn plan_views(&mut self, config: &SessionConfig) {
         while self.planning.is_none() && self.planned_view() < self.rows.len() {
             let view = self.planned_view();
@@ -69,13 +71,14 @@ impl Load {
             let sizes = self.plan.relations.iter().map(|(_, size)| size.bytes);
             let fits = sizes.fold(0, u64::saturating_add) <= self.disk_margin() / 2;
             self.caches_count = fits && !self.selections.is_empty();
-            // Counting is free then, and a duplicated key does not cause a second attempt.
+            // A counting pass is free if its rows are cached, and it prevents a duplicated key from
+            // restarting the snapshot.
             self.plan.counts_first |= self.caches_count;
             self.is_counting = self.plan.counts_first && !self.slices.is_empty();
         }
     }
 
-    /// Sends the request that the plan waits for.
+    /// Sends the request for the current planning step.
     pub(super) fn request_plan(&mut self, out: &mut VecDeque<Command>) {
         let (index, plan) = (self.planned_view(), &self.plan);
         let (view, (relation, size)) = (&plan.views[index], &plan.relations[index]);
@@ -93,7 +96,8 @@ impl Load {
                 }));
             }
             Planning::Sums { ledger, server } => {
-                // The batch has a row for each of these keys, whatever is read.
+                // The key watch adds a row to the batch for each omitted key, so the buckets of
+                // those keys must be read even if their sums match.
                 ledger.doubt(view, omitted);
                 server.buckets.fill_with(Default::default);
                 let (salt, buckets) = (&ledger.salt, ledger.buckets.len());
@@ -105,7 +109,7 @@ impl Load {
         self.connection.select(sql, out);
     }
 
-    /// Takes the response to [`Command::SumLedger`].
+    /// Handles the response to [`Command::SumLedger`].
     pub(in crate::session) fn handle_sums(
         &mut self,
         id: u64,
@@ -126,7 +130,7 @@ impl Load {
         }
     }
 
-    /// Continues after the last row of a response.
+    /// Moves to the next planning step once the response to the current query is complete.
     pub(super) fn advance_plan(
         &mut self,
         config: &SessionConfig,
@@ -162,7 +166,8 @@ impl Load {
         Ok(())
     }
 
-    /// Continues without the sums or the ranges.
+    /// Abandons the current optional planning step (bucket sums or key ranges) and reports
+    /// `reason`.
     pub(super) fn fall_back(
         &mut self,
         reason: String,
@@ -217,7 +222,8 @@ impl Load {
         SnapshotPlan::new(size, self.plan.result_limit, self.plan.budget, config)
     }
 
-    /// Divides a view whose number of rows is known. `whole` includes the buckets that are not read.
+    /// Splits the planned view into slices once its row count is known. `whole` is the size of the
+    /// entire view, including buckets that are not read.
     fn divide(&mut self, whole: Size, config: &SessionConfig) {
         let (relation, _) = &self.plan.relations[self.planned_view()];
         let slices = self.snapshot_plan(config).slices;

@@ -12,7 +12,8 @@ use crate::session::reader::{check_violation, key_violations, stream_error};
 use crate::session::{Command, SessionConfig, SessionError};
 
 impl Load {
-    /// Takes rows of the current slice, and returns how many were changes.
+    /// Handles rows of the current slice or planning query. Returns the number of changes among
+    /// them.
     pub(in crate::session) fn handle_rows<R: Fields>(
         &mut self,
         names: &[String],
@@ -105,13 +106,14 @@ impl Load {
             tally.position += 1;
             tally.rows += 1;
         }
-        // These are durable before the write begins.
+        // The session makes these dead letters durable before the write begins.
         out.extend(violations.map(|rows| key_violations(rows, &self.plan.views, None)));
         let (expected, found) = (self.rows[index], tally.rows);
         if found > expected {
             return Err(broken(StreamError::WrongCount { expected, found }));
         }
-        // A view's last rows are withheld until it is proved complete, so the sink cannot commit.
+        // Withhold a view's last rows until its row count is verified, so that the sink cannot
+        // commit an incomplete snapshot.
         let view_end = tally.position + (expected - found);
         let has_last_row = self.cache.end + open.rows() as u64 >= view_end;
         if !has_last_row && open.byte_len() >= CHUNK_BYTES.min(config.memory_bytes / 4) {

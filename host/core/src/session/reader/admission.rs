@@ -10,21 +10,22 @@ use crate::session::reservation::Read;
 use crate::session::{Command, Now};
 use crate::types::Timestamp;
 
-/// What the estimates of reads are based on.
+/// The measurements from which the size and duration of reads are estimated.
 #[derive(Debug, Default)]
 pub(super) struct Estimates {
     /// When the frontiers of the objects were looked up.
     pub(super) looked_up: Now,
-    /// How long the last queries for sizes took.
+    /// How long the last size queries took.
     pub(super) scan_time: Duration,
-    /// For each view, if its snapshot was sized.
+    /// The size of each view's snapshot, or `None` if it was not queried.
     pub(super) snapshot_bytes: Vec<Option<u64>>,
 }
 
 impl ViewStream {
     fn open(&mut self, now: Now, out: &mut VecDeque<Command>) {
         if let Some(scan) = &mut self.scan {
-            // Otherwise only a running subscription keeps the rest of the backlog.
+            // If the history is about to expire, read the backlog in one piece, because only a
+            // running subscription keeps it readable.
             let is_fleeting = matches!(
                 self.readable,
                 Readable::Lost | Readable::For(Duration::ZERO)
@@ -34,13 +35,15 @@ impl ViewStream {
         }
     }
 
-    /// `None` if the next piece needs no reservation.
+    /// Describes the next piece for a memory reservation. Returns `None` if it needs no
+    /// reservation.
     fn next_read(&self, now: Now, scan_time: Duration) -> Option<Read> {
         let deadline = match self.readable {
             Readable::Held => None,
-            // Lost history would cost the server a whole snapshot, and the sink a gap.
+            // Queue for at most half of the remaining time, because losing the history would cost
+            // the server a full snapshot and the sink a gap.
             Readable::For(left) => Some(now.saturating_add(left / 2)),
-            // The server will refuse the subscription.
+            // The server will reject the subscription, so no memory is needed.
             Readable::Lost => return None,
         };
         Some(Read {
@@ -51,7 +54,7 @@ impl ViewStream {
         })
     }
 
-    /// Whether a subscription that has not started yet will read the object's history.
+    /// Returns whether a subscription that has not started yet will read the object's history.
     pub(super) fn needs_history(&self) -> bool {
         self.is_due
             || self.reservation.is_queued()
@@ -60,7 +63,8 @@ impl ViewStream {
 }
 
 impl Reader {
-    /// Opens the current piece of a view's scan, at once if there is no budget.
+    /// Opens the current piece of a view's scan. With a memory budget, only marks the piece as due
+    /// for a reservation.
     pub(super) fn open_piece(&mut self, view: usize, out: &mut VecDeque<Command>) {
         let stream = &mut self.streams[view];
         stream.reservation.release(out);
@@ -71,7 +75,8 @@ impl Reader {
         }
     }
 
-    /// Starts the reads that are due. `held_from` is the time of the driver's holds.
+    /// Starts the reads that are due. `held_from` is the timestamp from which the driver holds
+    /// history.
     pub(in crate::session) fn pump_reads(
         &mut self,
         now: Now,
@@ -86,7 +91,8 @@ impl Reader {
         }
     }
 
-    /// Requests and releases reservations.
+    /// Requests memory reservations for due pieces, and releases reservations that have expired or
+    /// are no longer needed.
     fn pump_pieces(&mut self, now: Now, held_from: Option<Timestamp>, out: &mut VecDeque<Command>) {
         for view in 0..self.streams.len() {
             let stream = &mut self.streams[view];
@@ -155,20 +161,21 @@ impl Reader {
         }
     }
 
-    /// Whether a piece is queued, or its result is on the way.
+    /// Returns whether any view holds or awaits a memory reservation.
     pub(super) fn has_reservation(&self) -> bool {
         let mut reservations = self.streams.iter().map(|stream| &stream.reservation);
         reservations.any(|it| it.is_queued() || it.is_held())
     }
 
-    /// When a reservation or the load needs attention.
+    /// Returns the next time at which a reservation expires or the load's backoff ends.
     pub(in crate::session) fn read_timeout(&self) -> Option<Now> {
         let reservations = self.streams.iter().map(|it| it.reservation.timeout());
         let load = self.loads.current.as_ref().map(|load| load.timeout());
         reservations.chain(load).flatten().min()
     }
 
-    /// Ends the hold of the side connection once all views have read its time.
+    /// Releases the side connection's hold once no view needs to read at the held timestamp any
+    /// more.
     pub(super) fn release_common_time(&mut self, out: &mut VecDeque<Command>) {
         if !self.side.is_holding() || !matches!(self.phase, Phase::Streaming { .. }) {
             return;

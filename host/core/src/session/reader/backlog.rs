@@ -10,12 +10,13 @@ use crate::types::{Frontier, Timestamp, View};
 
 #[derive(Debug, Default)]
 pub(in crate::session) struct Backlog {
-    /// One for each view, once there is a stream.
+    /// The buffered changes of each view. Empty until the first subscription starts.
     pub(super) held: Vec<Held>,
-    /// Upper frontier of the last batch that the writer got, or of what was committed before.
+    /// The lower frontier of the next batch: the upper frontier of the last batch given to the
+    /// writer, or else the committed frontier.
     pub(in crate::session) lower: Option<Frontier>,
     pub(in crate::session) changes_read: u64,
-    /// The time of the last key violation, which may have left no row.
+    /// The timestamp of the last key violation, for which the backlog may contain no row.
     pub(super) withheld_at: Option<Timestamp>,
     spilled: BTreeMap<SegmentId, (usize, u64)>,
 }
@@ -29,7 +30,7 @@ impl Backlog {
         self.spilled.values().map(|(_, bytes)| bytes).sum()
     }
 
-    /// Whether anything was subscribed to yet.
+    /// Returns whether any subscription has been started.
     pub(in crate::session) fn has_read(&self) -> bool {
         !self.held.is_empty()
     }
@@ -42,7 +43,9 @@ impl Backlog {
         cut::has_closed_rows(&self.held)
     }
 
-    /// `dlq replay` refuses a dead letter until its time is committed, so that commit is not idle.
+    /// Returns whether a commit up to `closed` would pass a key violation. Such a commit must not
+    /// wait for the idle interval, because `dlq replay` refuses a dead letter until its timestamp
+    /// is committed.
     pub(in crate::session) fn has_withheld_below(&self, closed: Frontier) -> bool {
         self.withheld_at
             .is_some_and(|time| self.lower <= Some(time) && time < closed)
@@ -62,7 +65,7 @@ impl Backlog {
         }
     }
 
-    /// Forgets what is held, and expects new streams.
+    /// Discards the buffered changes, and prepares for new subscriptions that begin at `starts`.
     pub(super) fn restart(
         &mut self,
         views: &[View],
@@ -99,7 +102,7 @@ impl Backlog {
         self.forget(dropped, out);
     }
 
-    /// Spills a segment of the view that holds most.
+    /// Spills one segment of the view that uses the most memory.
     pub(super) fn spill_largest(&mut self) -> Option<Command> {
         let mut views: Vec<_> = (0..self.held.len()).collect();
         views.sort_by_key(|view| std::cmp::Reverse(self.held[*view].memory_bytes()));

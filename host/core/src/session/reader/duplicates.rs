@@ -1,6 +1,7 @@
-//! Writes the dead letters of duplicated keys, and clears them.
+//! Writes dead letters for duplicated keys, and clears them when the keys become unique.
 //!
-//! Both are durable before the commit that passes their time, so a restart repeats whichever is missing.
+//! Both updates are durable before the commit that passes their timestamp, so a restart repeats any
+//! update that is missing.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::session::{OnKeyViolation, SessionConfig, SessionError};
 use crate::types::{Envelope, Timestamp, View};
 
 impl Reader {
-    /// `None` if the view's key is not watched.
+    /// Returns how the view's duplicated keys are handled, or `None` if its key is not watched.
     pub(super) fn watch_mode(&self, view: usize) -> Option<WatchMode> {
         let (spec, config) = (&self.spec, &self.config);
         let is_watched = spec.relies_on_key(config, &config.views[view])
@@ -34,7 +35,8 @@ impl Reader {
         })
     }
 
-    /// Takes a row with a duplicated key. Dead letters are collected, so that many cost one write.
+    /// Records a row with a duplicated key. Such rows are buffered, so that many dead letters share
+    /// one write.
     pub(super) fn report_violation(
         &mut self,
         row: &Chunk,
@@ -58,7 +60,7 @@ impl Reader {
         }
     }
 
-    /// Reports a violation that no row of the stream shows.
+    /// Reports a duplicated key for which the stream has no `key_violation` row.
     pub(super) fn report_key(
         &mut self,
         index: usize,
@@ -66,7 +68,8 @@ impl Reader {
         key: &Key,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
-        // The snapshot of a scheduled view is dated forward.
+        // The snapshot of a scheduled view has a future timestamp, which the dead letter must not
+        // precede.
         let time = time.max(self.backlog.held[index].snapshot_at().unwrap_or(0));
         let view = &self.views[index];
         let codec = RowCodec::new(view, &Layout::identifying(view), 0);
@@ -82,7 +85,8 @@ impl Reader {
         self.report_violation(&chunk, out)
     }
 
-    /// Writes the collected dead letters, and clears those of the keys that have become unique.
+    /// Writes the buffered dead letters, and clears the dead letters of keys that have become
+    /// unique.
     pub(super) fn update_letters(&mut self, view: usize, out: &mut VecDeque<Command>) {
         self.write_letters(view, out);
         let Some(watch) = &mut self.streams[view].watch else {
@@ -100,8 +104,9 @@ impl Reader {
         }
     }
 
-    /// Passes the duplicates of a batch's snapshots to the ledger, and clears all earlier ones. A view
-    /// that is not watched may have replaced one that was.
+    /// Passes the duplicated keys of a batch's snapshots to the ledger, and clears the key
+    /// violations from before those snapshots. Unwatched views are cleared too, because they may
+    /// have replaced a watched view.
     pub(super) fn take_duplicates(
         &mut self,
         taken: &Taken,
@@ -111,7 +116,7 @@ impl Reader {
         for index in &taken.snapshot_of {
             let keys = self.streams[*index as usize].duplicates.take();
             reload.duplicates.extend(keys.map(|keys| (*index, keys)));
-            // A rebuild restores no row.
+            // A ledger rebuild writes no rows to the target, so it resolves no violation.
             if let Some(time) = taken.snapshot_at
                 && self.spec.keeps_duplicated_keys()
                 && !reload.is_rebuild
@@ -125,7 +130,7 @@ impl Reader {
     }
 }
 
-/// Fails for a row with a duplicated key if the policy is to stall.
+/// Returns a key-violation error for `row` if the policy is to stop on duplicated keys.
 pub(in crate::session) fn check_violation(
     chunk: &Chunk,
     row: usize,
@@ -140,7 +145,7 @@ pub(in crate::session) fn check_violation(
     Ok(())
 }
 
-/// The dead letters for rows with duplicated keys.
+/// Builds the command that writes dead letters for rows with duplicated keys.
 pub(in crate::session) fn key_violations(
     rows: Chunk,
     views: &Arc<[View]>,

@@ -1,4 +1,4 @@
-//! Decides whether reading is retried after an error of the source, or ends.
+//! Decides whether to retry or stop after an error from Materialize.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::session::command::{Command, Notice};
 use crate::session::connection::SourceError;
 use crate::session::{Now, OnHistoryLoss, OnKeyViolation, SessionError};
 
-/// The longest wait between two lookups of a dropped view. A name watch ends it earlier.
+/// The longest wait between two lookups of a dropped view. The name watch ends the wait early if
+/// the view reappears.
 const MAX_AWAIT: Duration = Duration::from_secs(10);
 
 impl Reader {
@@ -63,7 +64,8 @@ impl Reader {
                 {
                     let object = self.objects[view].object.name();
                     out.push_back(Command::Tell(Notice::ViewFailed { object }));
-                    // The error may lie in the past, so the view is read at the present before giving up.
+                    // The error may exist only in the view's history, so a run-once session reads
+                    // the view at the present time before it gives up.
                     if self.context.is_once {
                         self.look_up_again(out);
                         return Outcome::Nothing;
@@ -72,7 +74,7 @@ impl Reader {
                 return self.wait_until_healthy(now, error, out);
             }
             ErrorClass::HistoryLost if self.rereads_held(view) => {
-                // Held views lose their history together, so all are read again at once.
+                // Views under a hold lose their history together, so recover all of them at once.
                 let before = self.expired.all();
                 for view in 0..self.objects.len() {
                     if self.rereads_held(view) {
@@ -114,8 +116,9 @@ impl Reader {
         Outcome::Nothing
     }
 
-    /// Gives up the changes of a view whose duplicates cannot be tracked, if the sink may close a gap. It is
-    /// then read again, outside the retry budget, until few enough are left.
+    /// Handles a view with more duplicated keys than can be tracked. If the sink can recover with a
+    /// resync or a snapshot, rereads the view, outside the retry budget, until few enough
+    /// duplicates remain. Otherwise fails.
     fn await_unique_keys(
         &mut self,
         now: Now,
@@ -127,7 +130,8 @@ impl Reader {
         let may_reread = matches!(recovery, Recovery::Resync | Recovery::Snapshot)
             && self.config.on_key_violation != OnKeyViolation::Stall;
         let is_new = may_reread && self.expire(view, GapCause::DuplicateKeys, recovery);
-        // A single run tries the present once, because the duplicates may lie in the past.
+        // A run-once session rereads the view only once, in case the duplicates exist only in its
+        // history.
         if !may_reread || (self.context.is_once && !is_new) {
             return Outcome::Failed(SessionError::TooManyDuplicates(object));
         }
@@ -147,9 +151,11 @@ impl Reader {
             && self.spec.holds(&self.objects[view], &self.config)
     }
 
-    /// Schedules the recovery of a view. Returns whether the session continues.
+    /// Schedules the recovery of a view whose history is lost. Returns whether the session
+    /// continues.
     fn history_lost(&mut self, view: usize, out: &mut VecDeque<Command>) -> bool {
-        // Only the time of the first snapshot was lost, and the next attempt takes a new one.
+        // Before the first batch, only the snapshot's timestamp can have expired, and the retry
+        // picks a new timestamp.
         if self.backlog.lower.is_none() {
             return true;
         }
@@ -171,20 +177,21 @@ impl Reader {
         true
     }
 
-    /// Schedules a resync or a snapshot. Returns whether the view was not expired before.
+    /// Schedules a resync or a snapshot of a view. Returns true if neither was pending for it yet.
     fn expire(&mut self, view: usize, cause: GapCause, recovery: Recovery) -> bool {
         let is_new = !self.expired.contains(view);
         if self.spec.keeps_ledger() || self.spec.strategy == Strategy::Snapshot {
             self.expired.add_gap(view, cause);
         }
-        // Before the first commit, there is nothing to compare with.
+        // Before the first commit, a resync has no delivered rows to compare with.
         if recovery == Recovery::Snapshot || self.backlog.lower.is_none() {
             self.expired.add_snapshot(view);
         }
         is_new
     }
 
-    /// The side connection failed.
+    /// Handles an error on the side connection, which matters only while the reader waits for it to
+    /// hold a timestamp.
     pub(super) fn side_failed(
         &mut self,
         now: Now,
@@ -193,8 +200,8 @@ impl Reader {
     ) -> Outcome {
         let is_needless = !matches!(self.phase, Phase::Holding(_)) && !self.awaits_goal();
         match failure {
-            // The session can do without this connection: the frontiers are only for information,
-            // and a view that has begun to read keeps its own history.
+            // The session can continue without the side connection: the polled frontiers are only
+            // informational, and a running subscription retains its own history.
             SourceError::Server(_, error) if is_needless => {
                 self.side.disconnect(out);
                 out.push_back(Command::Tell(Notice::MarginUnknown { error }));
@@ -212,8 +219,9 @@ impl Reader {
                     self.objects.iter().map(|it| it.object.sql_name()),
                 );
                 let class = match classify(phase, error.code.as_deref(), &error.message) {
-                    // The transaction waited until its own time was over. The next one gets a new
-                    // time. The streams say whether the history since the last commit is there.
+                    // The holding transaction waited so long that its own timestamp expired, and a
+                    // retry gets a new one. Only the views' subscriptions can show that the history
+                    // since the last commit is lost.
                     ErrorClass::HistoryLost => ErrorClass::Transient,
                     ErrorClass::StreamPoisoned
                         if self.spec.preferred(Cause::ViewError) != Recovery::Stop =>
@@ -229,8 +237,8 @@ impl Reader {
         }
     }
 
-    /// Starts over after a wait, if that may help and there are retries left. Otherwise reading
-    /// ends.
+    /// Restarts reading after a backoff if the error is retryable and the retry budget allows.
+    /// Otherwise fails.
     pub(super) fn again(
         &mut self,
         now: Now,
@@ -257,7 +265,7 @@ impl Reader {
         Outcome::Nothing
     }
 
-    /// Starts over after this time.
+    /// Disconnects, reports the error, and restarts reading after `wait`.
     pub(super) fn wait(
         &mut self,
         now: Now,

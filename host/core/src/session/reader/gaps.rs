@@ -1,4 +1,4 @@
-//! Tracks the views that must be read whole, and whether a resync is enough for them.
+//! Tracks the views that must be read in full, and whether each needs a snapshot or only a resync.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,12 @@ use crate::ledger::GapCause;
 use crate::session::writer::Reload;
 use crate::types::{Frontier, Timestamp};
 
-/// How often a resync is tried in the past, where nothing may protect its time.
+/// The most attempts to read a resync at a past timestamp, which no hold may protect from
+/// compaction.
 const EARLY_ATTEMPTS: u8 = 5;
 
-/// The first time whose rows win over all that may have been sent. `latest` is that of the ledger.
+/// Returns the first timestamp that is later than every row that may have been sent. `latest` is
+/// the newest timestamp in the ledger.
 pub(in crate::session) fn first_resync_time(
     from: Frontier,
     latest: Option<Timestamp>,
@@ -20,15 +22,17 @@ pub(in crate::session) fn first_resync_time(
 /// Views whose contents must be read again although there is a checkpoint.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Expired {
-    /// Views whose changes could not be followed.
+    /// The views that have missed changes, each with the cause.
     gaps: BTreeMap<usize, GapCause>,
-    /// Views whose rows the sink must get whole.
+    /// The views for which the sink needs a full snapshot.
     snapshots: BTreeSet<usize>,
-    /// Views that continue from now instead, unless they are read whole anyway.
+    /// The views that skip their lost history and continue from the present, unless they are read
+    /// in full anyway.
     pub(super) skips: BTreeSet<usize>,
-    /// If the ledger is valid, the latest time of its entries.
+    /// The newest timestamp in the ledger, or `None` if the ledger is not valid.
     pub(in crate::session) recorded_until: Option<Timestamp>,
-    /// The first time that was held since the claim, if a snapshot of events has to be later.
+    /// The first timestamp that was held since the claim. Without a ledger, a repeated snapshot for
+    /// an event sink must be later than this.
     pub(super) first_held: Option<Timestamp>,
     early_attempts: u8,
 }
@@ -50,7 +54,7 @@ impl Expired {
         &self.snapshots
     }
 
-    /// The views for which a resync is enough.
+    /// Returns the views that need only a resync, each with the cause of its gap.
     pub(in crate::session) fn resyncs(&self) -> BTreeMap<usize, GapCause> {
         let mut gaps = self.gaps.clone();
         gaps.retain(|view, _| !self.snapshots.contains(view));
@@ -68,7 +72,9 @@ impl Expired {
     pub(in crate::session) fn add_gap(&mut self, view: usize, cause: GapCause) {
         use GapCause::{AddedColumns, Interrupted};
         let known = self.gaps.entry(view).or_insert(cause);
-        // Any other cause rules out an early read, but an interrupted resync may have been one.
+        // `AddedColumns` allows a read in the past (see `early_time`), so any other cause overrides
+        // it. The exception is `Interrupted`, since the interrupted resync may itself have been for
+        // added columns.
         if (*known == AddedColumns && cause != Interrupted)
             || (*known, cause) == (Interrupted, AddedColumns)
         {
@@ -76,8 +82,9 @@ impl Expired {
         }
     }
 
-    /// If views have only gained columns, their history is intact. A resync then reads as early as it can,
-    /// so that the later changes stay separate events. Counts as an attempt.
+    /// Returns the earliest timestamp for a resync if the only gaps are due to added columns. The
+    /// views' history is then intact, and reading early keeps the later changes as separate events.
+    /// Each returned timestamp counts towards [`EARLY_ATTEMPTS`].
     pub(super) fn early_time(&mut self, from: Frontier) -> Option<Timestamp> {
         let is_added = |cause: &GapCause| *cause == GapCause::AddedColumns;
         let applies = !self.gaps.is_empty()
@@ -94,7 +101,8 @@ impl Expired {
         self.snapshots.remove(&view);
     }
 
-    /// Removes the views of a batch, and notes why it has them whole.
+    /// Removes the views that a batch contains in full, and records in `reload` which of them are
+    /// resyncs and what caused the gap.
     pub(super) fn take(&mut self, views: &[u32], reload: &mut Reload) {
         for view in views {
             let cause = self.gaps.remove(&(*view as usize));

@@ -1,5 +1,5 @@
-//! Notices that another object has taken a view's name, or that a table has gained a column. The
-//! subscription would continue with the old object or columns, without an error.
+//! Detects that another object has taken a view's name, or that a table has gained a column. The
+//! subscription itself would silently continue with the old object or columns.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::session::command::{Command, Notice, WatchedNames};
 #[derive(Debug, Default)]
 pub(super) struct NameWatch {
     watched: WatchedNames,
-    /// Each update is checked only once, because it can be older than the last lookup.
+    /// The latest update from the driver, until it is checked. Each update is checked only once,
+    /// because it can be older than the last lookup and would then cause endless lookups.
     unchecked: Option<Arc<Names>>,
 }
 
@@ -44,7 +45,7 @@ impl Reader {
         self.lookups.names.unchecked = Some(names);
     }
 
-    /// Starts over if an object has lost its name.
+    /// Restarts with a new lookup if the latest name update shows that an object has lost its name.
     pub(in crate::session) fn check_names(&mut self, out: &mut VecDeque<Command>) {
         if matches!(self.phase, Phase::Resolving(_) | Phase::Stopped) {
             return;
@@ -56,7 +57,8 @@ impl Reader {
         }
     }
 
-    /// Whether the session waits for other objects to take the names once its own can never change.
+    /// Returns whether the session, instead of finishing when its objects can no longer change,
+    /// waits for other objects to take their names.
     pub(in crate::session) fn awaits_replacement(&self) -> bool {
         let is_wanted =
             self.spec.settings.runner == Runner::Supervisor || self.spec.follows(&self.config);
@@ -64,7 +66,7 @@ impl Reader {
         is_wanted && self.context.watches_names && !has_end
     }
 
-    /// Releases everything but the name watch.
+    /// Releases the connections and history holds, and keeps only the name watch.
     pub(in crate::session) fn await_replacement(&mut self, out: &mut VecDeque<Command>) {
         self.disconnect(out);
         self.retries.recovered();

@@ -1,11 +1,12 @@
-//! Reads what the target holds, to rebuild a missing ledger.
+//! Rebuilds a missing ledger by reading the views at a time when they equal the target's contents.
 //!
 //! ```text
 //!   hold the present ──> ordinary commits pass it ──> read all views just below the frontier
 //! ```
 //!
-//! A replaced worker may have sent changes that no ledger of this worker has recorded. None of them is
-//! later than the held time, so the target equals the views once the commits have passed it.
+//! A replaced worker may have sent changes that this worker's ledger never recorded. None of those
+//! changes is later than the held time, so the target equals the views once the committed frontier
+//! has passed that time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,13 +18,14 @@ use crate::session::Now;
 use crate::session::command::{Command, Notice};
 use crate::types::{Frontier, Timestamp};
 
-/// The wait after the first failed attempt. It doubles, because each attempt reads whole views.
+/// The delay after the first failed rebuild. The delay doubles with each attempt, because every
+/// attempt reads all views in full.
 const BACKOFF: Duration = Duration::from_secs(5);
 const MAX_DOUBLINGS: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Rebuild {
-    /// The time that the side connection holds for it.
+    /// The timestamp that the side connection holds for the rebuild.
     pub(super) held: Option<Timestamp>,
     /// Whether the snapshots that are being read are for the ledger.
     pub(super) is_reading: bool,
@@ -32,7 +34,7 @@ pub(super) struct Rebuild {
 }
 
 impl Reader {
-    /// Takes the next step. `committed` is the committed frontier, and no write is in flight.
+    /// Advances the ledger rebuild by one step. The caller must ensure that no write is in flight.
     pub(in crate::session) fn rebuild_ledger(
         &mut self,
         now: Now,
@@ -52,7 +54,8 @@ impl Reader {
                 for stream in &mut self.streams {
                     stream.disconnect(out);
                 }
-                // The frontier of scheduled views is their next refresh.
+                // The committed frontier of scheduled views is their next refresh, which lies in
+                // the future, so read at the held time.
                 let read_at = if self.is_scheduled() {
                     held
                 } else {
@@ -74,12 +77,13 @@ impl Reader {
         }
     }
 
-    /// Whether a commit up to `closed` would let the rebuild begin.
+    /// Returns whether a commit up to `closed` would let the ledger rebuild begin.
     pub(in crate::session) fn unblocks_rebuild(&self, closed: Frontier) -> bool {
         self.side.is_holding() && self.rebuild.held.is_some_and(|held| held < closed)
     }
 
-    /// Whether an attempt is under way or about to begin, as opposed to backing off after a failure.
+    /// Returns whether a rebuild is running or about to begin, as opposed to backing off after a
+    /// failure.
     pub(in crate::session) fn may_rebuild(&self) -> bool {
         self.rebuild.is_reading || self.closed().is_none() || !self.side.is_idle()
     }

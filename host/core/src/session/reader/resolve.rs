@@ -20,16 +20,16 @@ use crate::session::{KeyCheck, Now, OnHistoryLoss};
 use crate::statements;
 use crate::types::{Frontier, Timestamp};
 
-/// Time between two checks of how far the history reaches back and which objects have the names.
+/// The time between catalog polls, which check the objects' retained history and names.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Reading starts without a hold if none is open after this long.
+/// How long to wait for a history hold before reading starts without it.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) enum Resolving {
     Connecting,
-    /// Connects again, and keeps the last lookup if the server is the same.
+    /// Reconnecting, with the last lookup to be reused if the server turns out to be the same.
     Reconnecting,
     Environment,
     Cluster,
@@ -39,25 +39,25 @@ pub(super) enum Resolving {
     },
     SharedLookUp,
     Keys,
-    /// A session that runs once asks for the current timestamp.
+    /// A run-once session is querying the current timestamp, which determines where it ends.
     Goal,
     Hold {
         until: Now,
     },
 }
 
-/// What outlasts one lookup.
+/// The catalog state that persists across lookups.
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
-    /// The id of the only catalog request whose response is still wanted.
+    /// The id of the latest catalog request. Responses with any other id are stale.
     pub(super) request: u64,
     pub(super) next_poll: Option<Now>,
     pub(super) names: NameWatch,
     /// Whether the driver holds the history of some object.
     pub(super) is_holding: bool,
-    /// The objects that replace the first lookup, if the process has just looked them up.
+    /// Objects that the process has just looked up, which are used instead of the first lookup.
     prefetched: Vec<ResolvedObject>,
-    /// Notices that a later lookup does not repeat.
+    /// The notices that were already reported, so that a later lookup does not repeat them.
     reported: Vec<Notice>,
 }
 
@@ -66,7 +66,7 @@ impl Reader {
         self.lookups.prefetched = objects;
     }
 
-    /// See `Session::next_statements`.
+    /// Returns the statements that the driver may pipeline on the connection with this index.
     pub(in crate::session) fn next_statements(&self, index: usize) -> Vec<String> {
         if let (0, Phase::Resolving(Resolving::Objects { look_up, .. })) = (index, &self.phase) {
             return look_up.next_queries();
@@ -81,7 +81,7 @@ impl Reader {
             .map_or_else(Vec::new, Connection::next_statements)
     }
 
-    /// Takes a step of a view's connection while the objects are resolved.
+    /// Advances the catalog lookup with the result of a step on a view's connection.
     pub(super) fn resolve(
         &mut self,
         now: Now,
@@ -96,7 +96,8 @@ impl Reader {
             self.lookups.prefetched.clear();
         }
         let step = match step {
-            // A configured key works without its proof.
+            // Ignore a failed query for proved keys if a key is configured, because the proof is
+            // optional then.
             Err(SourceError::Server(phase, error))
                 if matches!(state, Resolving::Keys)
                     && !self.config.views[view].key.is_empty()
@@ -173,8 +174,9 @@ impl Reader {
         Ok(Outcome::Nothing)
     }
 
-    /// Refuses an object that the session must not read or could not resume. A sink that follows its
-    /// objects and has read them before waits for a missing one.
+    /// Validates a lookup result, and rejects an object that the session must not read or could not
+    /// resume. A missing object is a temporary error if the sink follows replacements and has read
+    /// the object before.
     fn admit(&self, view: usize, result: LookUpResult) -> Result<ResolvedObject, SourceError> {
         use CatalogError::{Ambiguous, Awaited, Dropped, QueryRefused, Unknown, UnknownInput};
         let known = self.objects.get(view).map(|known| known.object.name());
@@ -182,7 +184,8 @@ impl Reader {
         let waits = has_read && self.spec.follows(&self.config);
         let retry = |error: CatalogError| Err(SourceError::Temporary(error.into()));
         let found = match (result, known) {
-            // A short name may now match the object of the same name in a deployment's other schema.
+            // While the view is missing, an unqualified name may match its namesake in the other
+            // schema of a blue/green deployment. Wait for the original name.
             (Ok(found), Some(known)) if waits && found.object.name() != known => {
                 retry(Awaited(known))
             }
@@ -205,7 +208,7 @@ impl Reader {
             (Err(error), _) if error.is_temporary() => retry(error),
             (result, _) => Ok(result?.restrict(self.spec.settings.allowed_objects.as_deref())?),
         }?;
-        // A hold covers the object's indexes, too.
+        // A held object needs none of these checks, because a hold also covers its indexes.
         if !self.spec.holds(&found, &self.config) {
             let object = &found.object;
             object.check_index()?;
@@ -247,7 +250,8 @@ impl Reader {
                 .relies_on_key(&self.config, &self.config.views[view])
                 && !is_trusted
             {
-                // It names the object, so it fails in the same way as a DECLARE.
+                // The query refers to the object, so its errors are classified like the errors of a
+                // DECLARE.
                 let connection = &mut self.streams[view].connection;
                 connection.query(found.keys_query(), classify::Phase::Declare, out);
             }
@@ -287,7 +291,8 @@ impl Reader {
         self.hold_history(now, out)
     }
 
-    /// The hold comes before the epoch is claimed, so that it overlaps that of a predecessor.
+    /// Asks the driver to hold the objects' history. This precedes claiming the epoch, so that the
+    /// new hold overlaps the previous worker's hold.
     fn hold_history(&mut self, now: Now, out: &mut VecDeque<Command>) -> Outcome {
         let held = self
             .objects
@@ -307,7 +312,8 @@ impl Reader {
         Outcome::Resolved
     }
 
-    /// Ends the wait for a hold.
+    /// Stops waiting for a history hold, because the driver has responded or the wait has timed
+    /// out.
     pub(in crate::session) fn hold_settled(&mut self) -> Outcome {
         if !matches!(self.phase, Phase::Resolving(Resolving::Hold { .. })) {
             return Outcome::Nothing;
@@ -316,7 +322,7 @@ impl Reader {
         Outcome::Resolved
     }
 
-    /// Reports how keys and history are handled, unless an earlier lookup has.
+    /// Reports how keys and history are handled, omitting notices that an earlier lookup reported.
     fn report_once(&mut self, out: &mut VecDeque<Command>) {
         for (found, view) in self.objects.iter().zip(&self.config.views) {
             let object = found.object.name();
@@ -376,7 +382,7 @@ impl Reader {
         out.push_back(Command::Catalog { id, request });
     }
 
-    /// Takes the response to a [`Command::Catalog`].
+    /// Handles the response to a [`Command::Catalog`].
     pub(in crate::session) fn handle_catalog(
         &mut self,
         now: Now,
@@ -440,7 +446,8 @@ impl Reader {
         committed: Option<Frontier>,
         out: &mut VecDeque<Command>,
     ) {
-        // The margin says how long the sink could stop, and a hold does not outlast a stop.
+        // Report no margin for a held object: the margin is how long the sink could be stopped, and
+        // a hold ends when the sink stops.
         if let Some((frontiers, committed)) = frontiers.zip(committed)
             && !self.spec.holds(found, &self.config)
         {

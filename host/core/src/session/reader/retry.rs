@@ -1,4 +1,4 @@
-//! Which errors of the source are retried, and after how long.
+//! Decides which errors from Materialize are retried, and after what delay.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ pub(super) struct SourceRetries {
     /// Whether the sink has read or committed anything, so that its configuration is plausible.
     pub(super) has_worked: bool,
     pub(super) looked_up_again: bool,
-    /// Whether another object takes a name, and has not been read yet.
+    /// Whether a view's name is passing to a new object that has not been read yet.
     pub(super) has_new_object: bool,
     renewed_credentials: bool,
-    /// How often in a row a view has computed an error or was missing.
+    /// The number of consecutive attempts in which a view was missing or produced an error.
     view_errors: u32,
 }
 
@@ -35,7 +35,8 @@ impl SourceRetries {
         }
     }
 
-    /// Resets the retry state. Only a stream that delivers proves that a reconnect has worked.
+    /// Resets the retry state. Call this only when the subscriptions make progress, because a
+    /// successful connection alone does not prove recovery.
     pub(super) fn recovered(&mut self) {
         self.has_worked = true;
         self.budget.reset();
@@ -45,7 +46,8 @@ impl SourceRetries {
         self.has_new_object = false;
     }
 
-    /// The wait for a view, which does not count against the budget.
+    /// Returns the delay before rereading a missing or failing view. These retries do not count
+    /// against the retry budget.
     pub(super) fn backoff(&mut self, policy: &RetryPolicy) -> Duration {
         let wait = policy.backoff(self.view_errors, self.entropy.unit());
         self.view_errors = self.view_errors.saturating_add(1);
@@ -54,7 +56,8 @@ impl SourceRetries {
         wait
     }
 
-    /// Whether a new start from the beginning may succeed.
+    /// Returns whether reconnecting and repeating the lookup may resolve this error. Some classes
+    /// of error get only one such retry, which this call uses up.
     pub(super) fn may_pass(
         &mut self,
         class: ErrorClass,
@@ -76,12 +79,12 @@ impl SourceRetries {
             ErrorClass::CredentialsExpired => {
                 !std::mem::replace(&mut self.renewed_credentials, true)
             }
-            // A new look-up may find the real cause: a new index, or an object that was dropped or
+            // A new lookup may find the real cause: a new index, or an object that was dropped or
             // replaced.
             ErrorClass::HistoryLost | ErrorClass::ObjectDropped => {
                 !std::mem::replace(&mut self.looked_up_again, true)
             }
-            // The statement names an object, so the same applies.
+            // These statements refer to an object, so a new lookup may find the real cause too.
             ErrorClass::Fatal if phase != classify::Phase::SetUp => {
                 !std::mem::replace(&mut self.looked_up_again, true)
             }

@@ -23,14 +23,15 @@ use crate::types::{Envelope, Guarantee, Timestamp};
 /// The streamed snapshots of a session.
 #[derive(Debug, Default)]
 pub(super) struct Loads {
-    /// It and its hold outlast failures of the subscriptions.
+    /// The running load. The load and its held timestamp survive failures of the views'
+    /// subscriptions.
     pub(super) current: Option<Load>,
     /// Whether the writer has a batch whose rows come from a load.
     pub(super) is_writing: bool,
-    /// How many in a row have failed.
+    /// The number of consecutive loads that have failed.
     pub(super) failures: u32,
     started: u16,
-    /// Whether one has met duplicate keys.
+    /// Whether any load has found duplicate keys, so that later loads count their rows first.
     has_duplicates: bool,
     /// Whether the server has refused a slice, so that the next load uses neither buckets nor ranges.
     pub(super) was_refused: bool,
@@ -39,9 +40,10 @@ pub(super) struct Loads {
 /// The sizes of the views that need a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
-    /// `None` if the server has refused to tell.
+    /// The size of each view, or `None` if the server rejected the size query.
     of_views: BTreeMap<usize, Option<Size>>,
-    /// The views that keep their estimates, because the sums of their buckets count the rows.
+    /// The views that are compared with the ledger by hash bucket. They need no exact size query,
+    /// because the bucket sums include row counts.
     compared: BTreeSet<usize>,
     result_limit: u64,
     asked: Now,
@@ -54,7 +56,8 @@ impl Sizes {
 }
 
 impl Reader {
-    /// Asks for the sizes: exactly at a held time, or else as an estimate.
+    /// Queries the sizes of the snapshots: exact sizes at `as_of` if it is given, and otherwise
+    /// estimates.
     pub(super) fn size(
         &mut self,
         now: Now,
@@ -108,10 +111,12 @@ impl Reader {
             Ok(_) => return Ok(()),
             Err(SourceError::Server(phase, error)) => {
                 match classify(phase, error.code.as_deref(), &error.message) {
-                    // The subscription works without an estimate, or reports the cause itself.
+                    // A failed estimate can be ignored: the subscription either works without it or
+                    // reports the same error.
                     ErrorClass::Fatal if as_of.is_none() => None,
                     ErrorClass::StreamPoisoned if as_of.is_none() => Some(Size::default()),
-                    // Only the new hold is lost, and not the history since the last commit.
+                    // Only the newly held timestamp has expired. The history since the last commit
+                    // may still exist, so retry.
                     class @ ErrorClass::HistoryLost => {
                         return Err(SourceError::Temporary(SessionError::Server {
                             class,
@@ -141,7 +146,8 @@ impl Reader {
                 .flatten()
                 .map(|size| size.bytes)
                 .fold(0, u64::saturating_add);
-            // Rows can be several times larger here than in the server's encoding.
+            // Leave headroom, because rows can be several times larger in the host's encoding than
+            // in the server's.
             let limit = (plan.sizes.result_limit / 2).min(self.config.spill_quota() / 8);
             let budget = self.spec.settings.memory_budget;
             let limit = budget.map_or(limit, |budget| limit.min(budget.max_result()));
@@ -179,13 +185,15 @@ impl Reader {
             budget: self.spec.settings.memory_budget,
             scan_time: self.estimates.scan_time,
             marks_violations: self.spec.declares(Keyword::KeyViolations),
-            // Duplicates are normal without a key, and events cannot be taken back.
+            // Count first if duplicates are likely, as under the diff envelope, or if a restarted
+            // snapshot would be harmful, since sent events cannot be retracted.
             counts_first: self.loads.has_duplicates
                 || (self.config.envelope == Envelope::Diff
                     && !self.spec.declares(Keyword::RestartsSnapshots))
                 || self.config.guarantee == Guarantee::AtLeastOnce,
         };
-        // Apart from the ids of held segments, and of loads that the disk may not have forgotten yet.
+        // Give each load its own range of segment ids, distinct from the backlog's ids and from
+        // earlier loads whose spill files may not be deleted yet.
         self.loads.started = self.loads.started.wrapping_add(1);
         let first_id = (1 << 63) | (u64::from(self.loads.started) << 40);
         self.loads.current = Some(Load::new(
@@ -196,7 +204,7 @@ impl Reader {
         ));
     }
 
-    /// Ends the load, and the hold of its time.
+    /// Closes the streamed snapshot, if any, and releases the hold on its timestamp.
     pub(super) fn end_load(&mut self, out: &mut VecDeque<Command>) {
         if let Some(load) = self.loads.current.take() {
             load.close(INTERRUPTED, out);
@@ -206,7 +214,7 @@ impl Reader {
         }
     }
 
-    /// Whether the write in flight can no longer get its rows.
+    /// Returns whether the write in flight depends on a streamed snapshot that has been closed.
     pub(in crate::session) fn is_load_lost(&self) -> bool {
         self.loads.is_writing && self.loads.current.is_none()
     }
@@ -238,8 +246,8 @@ impl Reader {
         }
     }
 
-    /// Whether the load has only some buckets of a view that has come to need a snapshot. The lookup
-    /// that is under way then starts another.
+    /// Returns whether the load reads only some buckets of a view that has since come to need a
+    /// full snapshot. The catalog lookup in progress then starts a new load.
     pub(super) fn is_load_outdated(&self) -> bool {
         let mut partial = self
             .loads
@@ -249,7 +257,8 @@ impl Reader {
         partial.any(|view| !self.expired.resyncs().contains_key(&(*view as usize)))
     }
 
-    /// Starts over at a new time. If the sink is writing, the session does so once it has returned.
+    /// Handles a failed load by restarting the snapshot at a new timestamp. If the sink is writing
+    /// the load's rows, the restart waits until that write returns.
     pub(super) fn load_failed(
         &mut self,
         now: Now,

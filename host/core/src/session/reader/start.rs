@@ -1,4 +1,4 @@
-//! Starts to read the views, all of them from the same time.
+//! Starts the views' subscriptions, with all snapshots at a common timestamp.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use crate::session::key_watch::{KeyWatch, WatchPlan};
 use crate::slice::Relation;
 use crate::types::{CLOSED, Frontier, Timestamp, View};
 
-/// How often the times of a source advance by default.
+/// The default interval at which Materialize advances the timestamps of a source.
 const TICK: Duration = Duration::from_secs(1);
 
 impl Reader {
-    /// Drops everything that was held, and reads every view from `from`. Expired views get a new
-    /// snapshot. Without `from`, all views get one.
+    /// Discards the buffered changes, and resumes every view at `from`. Views that cannot resume
+    /// are read in full, as are all views if `from` is `None`.
     pub(in crate::session) fn begin(
         &mut self,
         now: Now,
@@ -30,7 +30,8 @@ impl Reader {
         out: &mut VecDeque<Command>,
     ) {
         for (view, found) in self.objects.iter().enumerate() {
-            // A snapshot is of the present, and needs none of the history before it.
+            // A view that gets a snapshot needs no earlier history, so measure its margin from the
+            // present.
             let frontiers = found.object.frontiers;
             let present = frontiers.map(|frontiers| frontiers.write);
             let committed = from.filter(|_| !self.expired.contains(view)).or(present);
@@ -40,7 +41,8 @@ impl Reader {
         self.backlog.lower = from;
         self.retries.has_worked |= from.is_some();
         let all = 0..self.streams.len();
-        // The frontier of scheduled views is their next refresh.
+        // The committed frontier of scheduled views is their next refresh, which lies in the future
+        // and cannot be read yet.
         let past = from.filter(|_| !self.is_scheduled());
         let plan = Plan {
             from,
@@ -77,7 +79,7 @@ impl Reader {
             && plan.from.is_none()
             && !plan.is_streamed
             && self.watch_mode(0).is_none();
-        // For a plain view of constants, it would choose the maximum timestamp.
+        // For a non-materialized view of constants, the server would choose the maximum timestamp.
         let first = &self.objects[0].object;
         let may_be_constant = first.is_computed() && !first.has_own_timeline;
         let may_choose =
@@ -95,7 +97,8 @@ impl Reader {
         }
     }
 
-    /// Refuses a committed frontier that an object has not reached, unless it is read whole anyway.
+    /// Fails if an object has not reached the committed frontier, unless the object will be read in
+    /// full anyway.
     pub(in crate::session) fn check_not_ahead(
         &self,
         from: Frontier,
@@ -107,20 +110,20 @@ impl Reader {
             .try_for_each(|(_, found)| found.object.check_resumable(from, committed))
     }
 
-    /// Whether an object must be read whole, and the committed frontier may be too late for that.
+    /// Returns whether the committed frontier must move back before a view can be read in full.
     pub(in crate::session) fn must_rewind(&self, from: Frontier) -> bool {
         let mut expired = self.expired.all().into_iter();
         expired.any(|view| self.forecast().must_rewind(view, from))
     }
 
-    /// A recent time that is not in the future; 0 if all objects are constant.
+    /// Returns a recent timestamp that is not in the future, or 0 if all objects are constant.
     pub(in crate::session) fn present(&self) -> Timestamp {
         let frontiers = self.objects.iter().filter_map(|it| it.object.frontiers);
         let readable = frontiers.map(|it| it.read).filter(|read| *read != CLOSED);
         readable.min().unwrap_or_default()
     }
 
-    /// Refuses an `up_to` that an object has already passed.
+    /// Fails if an object has already advanced past `up_to`.
     pub(in crate::session) fn check_not_over(
         &self,
         up_to: Option<Frontier>,
@@ -131,7 +134,8 @@ impl Reader {
         })
     }
 
-    /// All objects are readable at `as_of`.
+    /// Starts the planned snapshots once the side connection holds all objects readable at `as_of`.
+    /// Waits and retries if `as_of` is too early.
     pub(super) fn held_at(
         &mut self,
         now: Now,
@@ -157,8 +161,9 @@ impl Reader {
             && as_of.saturating_add(1) < from
             && !self.is_scheduled()
         {
-            // A new object may need a moment to reach the time of the others, or the next refresh of
-            // its predecessor. A frontier that is far ahead was refused or moved back.
+            // Wait, because a new object may need a moment to catch up with the other objects or
+            // with its predecessor's next refresh. A frontier that is far ahead has already been
+            // rejected or rewound.
             let error = CatalogError::CheckpointAhead {
                 object: self.config.views[0].object.clone(),
                 frontier: from,
@@ -169,8 +174,9 @@ impl Reader {
             return Outcome::Nothing;
         }
         if self.is_second_snapshot_of_events(&plan) || !self.expired.resyncs().is_empty() {
-            // The new rows must win over those that any worker may have sent. Without a ledger, all that
-            // is known is that earlier workers have read at the first held time or before.
+            // The new rows need a later timestamp than any row that a worker may have sent. Without
+            // a ledger, the only known bound is that earlier workers read no later than the first
+            // timestamp that this worker held.
             let recorded = plan.from.and(self.expired.recorded_until);
             let sent_until =
                 recorded.unwrap_or_else(|| *self.expired.first_held.get_or_insert(as_of));
@@ -180,12 +186,13 @@ impl Reader {
                     object: self.config.views[0].object.clone(),
                     frontier: earliest,
                 };
-                // This is no failure, and ends when the source goes on.
+                // This wait does not use the retry budget. It ends when the source advances.
                 let shortest = self.config.retry.min_backoff.min(TICK);
                 let wait = Duration::from_millis(earliest - as_of).clamp(shortest, 60 * TICK);
                 let mut frontiers = self.objects.iter().map(|it| it.object.frontiers);
                 if wait <= TICK && frontiers.all(|it| it.is_some_and(|it| it.write == CLOSED)) {
-                    // Constants are held at the server's clock, so no frontier has to advance.
+                    // Constant objects are held at the server's wall-clock time, which always
+                    // advances, so wait without reporting an error.
                     self.disconnect(out);
                     let until = now.saturating_add(wait);
                     self.phase = Phase::Waiting { until };
@@ -208,14 +215,16 @@ impl Reader {
         }
     }
 
-    /// Whether events of another snapshot may have been sent. If the object is another one now, its
-    /// events would have the same idempotency keys at the same time.
+    /// Returns whether an event sink may already have sent the events of an earlier snapshot. If
+    /// the object was replaced since, a snapshot at the same timestamp would reuse their
+    /// idempotency keys.
     fn is_second_snapshot_of_events(&self, plan: &Plan) -> bool {
         let may_be_second = plan.from.is_some() || !self.expired.is_empty();
         self.spec.sends_events() && !plan.snapshots.is_empty() && may_be_second
     }
 
-    /// Subscribes. Views that resume start at once, and snapshots start one after another.
+    /// Starts the subscriptions. Views that resume start immediately, and snapshots start one at a
+    /// time.
     pub(super) fn start(
         &mut self,
         now: Now,
@@ -223,8 +232,8 @@ impl Reader {
         read_at: Option<Timestamp>,
         out: &mut VecDeque<Command>,
     ) {
-        // The committed frontier of scheduled views is their next refresh. Their present contents
-        // stand for the time just before it, so that the frontier does not move back.
+        // The committed frontier of scheduled views is their next refresh. Their current contents
+        // get the timestamp just before that refresh, so that the frontier does not move back.
         let earliest = plan
             .from
             .filter(|_| self.is_scheduled())
@@ -284,7 +293,8 @@ impl Reader {
             }));
         }
         let rows_from = match start {
-            // The load reads the snapshot, which looks empty in this stream.
+            // A streamed snapshot is read on its own connection, so this subscription starts just
+            // after the snapshot's timestamp.
             Start::SnapshotAt(as_of) if self.loads.current.is_some() => {
                 Start::Resume(as_of.saturating_add(1))
             }
@@ -320,7 +330,8 @@ impl Reader {
         }
     }
 
-    /// A view's frontier has advanced. If its snapshot is now whole, the next one may begin.
+    /// Handles the advance of a view's frontier. If that completes the view's snapshot, starts the
+    /// next snapshot.
     pub(super) fn has_advanced(&mut self, view: usize, out: &mut VecDeque<Command>) {
         let Phase::Streaming {
             loading,
@@ -340,21 +351,23 @@ impl Reader {
         self.release_common_time(out);
     }
 
-    /// Reads everything again from the committed frontier, because the held changes cannot be used.
+    /// Discards the buffered changes, and rereads all views from the committed frontier.
     pub(in crate::session) fn reconnect(&mut self, out: &mut VecDeque<Command>) {
         self.backlog.lower = None;
         self.drop_held(out);
         self.look_up_again(out);
     }
 
-    /// Forgets everything that was read, as if nothing had been.
+    /// Like [`Self::reconnect`], but also resets the backlog to its state before the first
+    /// subscription.
     pub(in crate::session) fn begin_again(&mut self, out: &mut VecDeque<Command>) {
         self.reconnect(out);
         self.backlog.held.clear();
     }
 
-    /// [`Self::begin_again`] without a lookup if the streams were healthy, because a busy server can take
-    /// seconds for each catalog query. The name watch still reports a swap.
+    /// Like [`Self::begin_again`], but skips the catalog lookup if the subscriptions were healthy,
+    /// because a busy server can take seconds for each catalog query. The name watch still detects
+    /// a replaced object.
     pub(in crate::session) fn resume_with_known_objects(
         &mut self,
         now: Now,
@@ -369,7 +382,9 @@ impl Reader {
             return;
         };
         self.phase = Phase::Resolving(Resolving::Reconnecting);
-        // These estimates only pace reads and report the margin. The server refuses a time that has expired.
+        // Extrapolate the frontiers from the last lookup. Estimates are safe here, because they
+        // only pace reads and feed the reported margin, and the server rejects an expired
+        // timestamp.
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let looked_up = std::mem::replace(&mut self.estimates.looked_up, now);
         let elapsed = millis(now.saturating_sub(looked_up));
@@ -389,7 +404,7 @@ impl Reader {
         self.backlog.clear(out);
     }
 
-    /// Starts over from the look-up.
+    /// Closes the connections, and restarts with a new catalog lookup.
     pub(in crate::session) fn look_up_again(&mut self, out: &mut VecDeque<Command>) {
         self.disconnect(out);
         self.connect(out);

@@ -17,7 +17,8 @@ use crate::session::key_watch::{KeyWatch, Output};
 use crate::session::reservation::Reservation;
 use crate::session::{Now, SessionConfig, SessionError};
 
-/// How long the history at the start of a piece stays readable.
+/// How long the history at the start of the next piece (one bounded subscription of a [`Scan`])
+/// stays readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Readable {
     Held,
@@ -31,7 +32,8 @@ pub(super) struct ViewStream {
     pub(super) connection: Connection,
     pub(super) scan: Option<Scan>,
     pub(super) watch: Option<KeyWatch>,
-    /// Those of the snapshot. They outlive the watch, which may end before the snapshot is taken.
+    /// The keys that are duplicated in the snapshot. They are stored outside the key watch, because
+    /// the watch may end before the writer takes the snapshot.
     pub(super) duplicates: Option<DuplicateKeys>,
     /// The duplicated keys whose dead letters are not written yet.
     pub(super) violations: Option<Chunk>,
@@ -39,9 +41,9 @@ pub(super) struct ViewStream {
     /// Whether the current piece of the scan has yet to ask for its reservation.
     pub(super) is_due: bool,
     pub(super) readable: Readable,
-    /// Whether a whole FETCH has passed since the last row.
+    /// Whether an entire FETCH has completed without a row since the last row arrived.
     pub(super) is_quiet: bool,
-    /// The columns of the result.
+    /// The column names of the subscription's result.
     names: Vec<String>,
     decoder: Option<Decoder>,
 }
@@ -75,19 +77,19 @@ impl ViewStream {
         self.scan = None;
     }
 
-    /// Whether rows are waiting for the key watch.
+    /// Returns whether rows are waiting for the key watch.
     pub(super) fn is_blocked(&self) -> bool {
         self.watch.as_ref().is_some_and(KeyWatch::is_blocked)
     }
 }
 
 impl Reader {
-    /// The first of the two connections of a view's key watch.
+    /// Returns the index of the first of the two connections that a view's key watch uses.
     pub(super) fn watch_connection(&self, view: usize) -> usize {
         self.streams.len() + 1 + 2 * view
     }
 
-    /// The view that a connection belongs to; `None` for the side connection.
+    /// Returns the view that a connection belongs to, or `None` for the side connection.
     pub(super) fn view_of(&self, connection: usize) -> Option<usize> {
         let watch = connection.checked_sub(self.watch_connection(0));
         Some(watch.map_or(connection, |offset| offset / 2))
@@ -144,7 +146,8 @@ impl Reader {
             }
             (Ok(Step::Ended), Some(scan)) if !scan.is_last_piece() => {
                 let progress = scan.advance(stream.names.len());
-                // The stream must not count as ended while its next piece is queued.
+                // Reset the connection, so that the stream does not count as ended while its next
+                // piece is queued.
                 stream.connection.disconnect(out);
                 self.open_piece(view, out);
                 if let Some(row) = progress {
@@ -167,7 +170,7 @@ impl Reader {
         Ok(Outcome::Nothing)
     }
 
-    /// Takes rows of the FETCH that runs on a connection.
+    /// Handles rows from the FETCH that is running on `connection`.
     pub(in crate::session) fn handle_rows<R: Fields>(
         &mut self,
         now: Now,
@@ -237,7 +240,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Accepts the rows that no longer wait for the key watch.
+    /// Moves the rows that the key watch has finished checking into the backlog.
     fn drain_watch(&mut self, view: usize, out: &mut VecDeque<Command>) -> Result<(), SourceError> {
         loop {
             let stream = &mut self.streams[view];
@@ -292,7 +295,8 @@ impl Reader {
             Accepted::Held => self.backlog.changes_read += 1,
             Accepted::Advanced(_) => {
                 self.retries.has_worked = true;
-                // Otherwise a healthy view would keep another from ever getting past its first retry.
+                // Reset the retry budget only when all views have progressed. Otherwise a healthy
+                // view would reset it forever while another view keeps failing.
                 if self.backlog.held.iter().all(|it| it.closed().is_some()) {
                     self.retries.recovered();
                 }
@@ -307,7 +311,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Between two refreshes, a scheduled view sends nothing, not even progress.
+    /// Handles a FETCH that timed out without rows. This is normal for a scheduled view, which
+    /// sends nothing between refreshes, not even progress.
     fn quiet(&mut self, view: usize, out: &mut VecDeque<Command>) {
         self.streams[view].is_quiet = true;
         if let Some(frontier) = self.closed()

@@ -1,4 +1,4 @@
-//! Reads that wait for the memory budget.
+//! Tests of reads that wait for the memory budget.
 
 use super::*;
 use crate::budget::MemoryBudget;
@@ -19,13 +19,14 @@ fn policy() -> SourcePolicy {
     }
 }
 
-/// Claims a sink that is committed up to 1,000,000, and returns what it does next.
+/// Claims a sink that is committed up to 1,000,000, and returns the commands that follow the claim.
 fn claim(script: &mut Script) -> Vec<String> {
     script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(1_000_000))))));
     script.on(Event::Written(Ok(())))
 }
 
-/// The same with an hour of retention and this write frontier.
+/// Claims a sink as [`claim`] does, on an object with an hour of retention and the write frontier
+/// `write`.
 fn resuming(write: &'static str) -> (Script, Vec<String>) {
     let mut script = Script::with_policy(config(), policy());
     script.catalog.frontiers = Some(["0", write]);
@@ -72,7 +73,7 @@ fn the_windows_of_a_long_backlog_follow_the_rate_of_changes() {
     );
     assert_eq!(grant(&mut script), "declare AS OF 1029999 UP TO 1270000");
 
-    // Twice as much as a window aims at.
+    // This row is twice the target size of a window, so the next window is half as long.
     let large = change(1_030_000, "upsert", 1, Some(&"x".repeat((384 << 10) - 15)));
     script.rows(&[progress(1_029_999), large]);
     assert_eq!(end_piece(&mut script).last().unwrap(), "reserve 768 KiB");

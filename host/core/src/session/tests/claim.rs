@@ -1,4 +1,4 @@
-//! Opening the sink and taking an epoch.
+//! Tests of opening the sink and claiming an epoch.
 
 use super::*;
 
@@ -38,8 +38,8 @@ fn the_generation_of_a_snapshot_is_stored_before_its_first_row() {
     script.source();
     script.rows(&[progress(10), put(10, 1), progress(11)]);
     assert_eq!(script.write.as_ref().unwrap().info.generation, 1);
-    // A crash in the middle of that write leaves the claim in the target: the next worker's rows
-    // must be told from those that are left.
+    // A crash during the snapshot leaves the claim's checkpoint in the target. The next worker
+    // needs a higher generation to distinguish its rows from the leftover rows.
     let left = Checkpoint {
         generation: 1,
         ..checkpoint(1, None)
@@ -219,7 +219,7 @@ fn what_cannot_be_a_checkpoint_of_ours_stops_the_start() {
         good[..good.len() / 2].into(),
         good.replace("\"format\":1", "\"format\":3"),
         good.replace("\"format\":1", "\"format\":0"),
-        // Edited by hand.
+        // Checkpoints that were corrupted by manual edits.
         good.replace("\"epoch\":1", "\"epoch\":-1"),
         good.replace("\"epoch\":1", "\"epoch\":9007199254740992"),
         good.replace("\"frontier\":\"100\"", "\"frontier\":\"soon\""),

@@ -1,4 +1,4 @@
-//! A command takes the sink from a worker, and gives it back.
+//! Tests in which an operator command claims the sink from a worker and later releases it.
 
 use super::*;
 
@@ -9,7 +9,8 @@ fn of_command(holds: bool, epoch: u64) -> Option<String> {
     })
 }
 
-/// A worker with epoch 2 that tries to commit, and finds `found`.
+/// Returns a script whose worker (epoch 2) tried to commit, found the command's checkpoint `found`,
+/// and is reopening the sink.
 fn taken(found: Option<String>) -> Script {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[put(100, 1), progress(101)]);

@@ -1,4 +1,4 @@
-//! Writes that an event sink defers.
+//! Tests of writes that an event sink defers.
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn deferral_for(ms: u32) -> Event {
     })))
 }
 
-/// A sink that is writing one row.
+/// Returns a script whose sink is writing a batch with one row.
 fn writing(guarantee: Guarantee) -> Script {
     let config = SessionConfig {
         guarantee,

@@ -1,4 +1,4 @@
-//! What goes to the disk: rows that do not fit into memory, and dead letters.
+//! Tests of spilling rows to disk and of storing dead letters.
 
 use super::*;
 
@@ -91,7 +91,7 @@ fn a_key_violation_is_told_and_deletes_what_may_be_there() {
     assert_eq!(told[1], "write 10..11 with 2 rows as snapshot");
 }
 
-/// With a key violation on its way to a slow disk, and the changes after it closed.
+/// Returns a script with a pending dead-letter write, and a complete batch that waits for it.
 fn slow_letter() -> Script {
     let mut script = Script::resumed(config(), 100);
     script.is_disk_slow = true;

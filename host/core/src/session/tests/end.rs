@@ -1,4 +1,4 @@
-//! A request to stop, and a failure, in each state.
+//! Tests of shutdowns and failures in each state of the session.
 
 use super::*;
 

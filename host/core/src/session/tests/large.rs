@@ -1,4 +1,4 @@
-//! Results above the server's limit.
+//! Tests of results that exceed the server's size limit.
 
 use super::*;
 use crate::ordinals::{BUCKETS, BucketOrdinals};
@@ -10,7 +10,8 @@ fn too_large() -> Event {
     )))
 }
 
-/// Accepts the connection of the next piece, and returns its bounds.
+/// Accepts the connection for the next bounded subscription, and returns its DECLARE with the time
+/// bounds.
 fn next_piece(script: &mut Script) -> String {
     script.on(connected(Ok(())));
     script.source().remove(0)
@@ -67,7 +68,7 @@ fn a_sliced_timestamp_is_written_after_its_last_slice() {
 #[test]
 fn a_result_that_no_slice_fits_stops_the_sink() {
     let mut script = Script::resumed(config(), 100);
-    // Eleven widths of the window, and twenty of the slice.
+    // The session tries eleven ever smaller time windows, and then twenty ever smaller slices.
     for _ in 0..31 {
         assert_eq!(script.on(too_large()), ["disconnect", "connect"]);
         next_piece(&mut script);

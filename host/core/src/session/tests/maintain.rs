@@ -1,10 +1,11 @@
-//! Maintenance of the sink: when it runs, and that nothing depends on it.
+//! Tests of when the sink's maintenance runs, and that its failures do not affect writes.
 
 use super::*;
 
 const INTERVAL: Duration = Duration::from_secs(600);
 
-/// A sink with maintenance, which has just committed its first batch.
+/// Returns a script whose sink has maintenance and has just committed its first batch, with the
+/// commands that followed the commit.
 fn committed() -> (Script, Vec<String>) {
     let mut script = Script::resumed(
         SessionConfig {
@@ -22,7 +23,7 @@ fn committed() -> (Script, Vec<String>) {
 fn it_follows_the_first_commit_and_then_comes_once_an_interval() {
     let (mut script, told) = committed();
     assert_eq!(told, ["committed 200", "maintain 200"]);
-    // Rows that come meanwhile wait for it.
+    // Rows that arrive during maintenance are written only after it has finished.
     assert!(script.rows(&[put(250, 1), progress(300)]).is_empty());
     let told = script.on(Event::Maintained(Ok(())));
     assert_eq!(told, ["write 200..300 with 1 rows"]);

@@ -1,4 +1,5 @@
-//! Scripts: events go in, and the list of commands that comes out is compared as short texts.
+//! Scripted tests of the session. Each test feeds in events, and compares the resulting commands as
+//! short strings.
 
 mod budget;
 mod claim;
@@ -138,7 +139,7 @@ fn broken() -> ServerError {
     }
 }
 
-/// A checkpoint as a worker of this deployment would have left it.
+/// Builds a checkpoint that an earlier worker of the test sink could have stored.
 fn checkpoint(epoch: u64, frontier: Option<u64>) -> Checkpoint {
     Checkpoint {
         format: 1,
@@ -168,7 +169,7 @@ fn text(checkpoint: &Checkpoint) -> Option<String> {
     Some(checkpoint.encode().unwrap())
 }
 
-/// The catalog as the script's server has it.
+/// The catalog contents that the mock server reports.
 #[derive(Clone, Debug)]
 struct Catalog {
     id: &'static str,
@@ -177,27 +178,27 @@ struct Catalog {
     index: Option<&'static str>,
     exists: bool,
     environment: Option<&'static str>,
-    /// As EXPLAIN prints them.
+    /// The object's unique keys, in the format of EXPLAIN.
     keys: &'static str,
     is_scheduled: bool,
-    /// Read and write frontier, where they are known.
+    /// The object's read and write frontiers, if the server reports them.
     frontiers: Option<[&'static str; 2]>,
-    /// The time at which objects can be read.
+    /// The server's response to `mz_now()`, which is the timestamp for snapshots.
     time: Result<&'static str, ServerError>,
 }
 
-/// Drives a session, answering for the source until it fetches.
+/// Drives a session, and mocks Materialize's responses to every statement before the first FETCH.
 struct Script {
     session: Session,
     now: Duration,
     catalog: Catalog,
-    /// The latest write.
+    /// The most recent write that the session has issued.
     write: Option<Write>,
-    /// The last SQL text to be answered.
+    /// The statement on the view's connection that awaits a response.
     sql: Option<String>,
-    /// What is to be answered on the side connection.
+    /// The commands on the side connection that await a response.
     side: VecDeque<SourceCommand>,
-    /// Whether dead letters stay on their way until the test says what came of them.
+    /// Whether dead-letter writes stay pending until the test sends `Event::DeadLettered`.
     is_disk_slow: bool,
 }
 
@@ -231,14 +232,14 @@ impl Script {
         }
     }
 
-    /// Runs until the session reads the stored checkpoint.
+    /// Returns a script whose session is opening the sink to read the stored checkpoint.
     fn opening(config: SessionConfig) -> Self {
         let mut script = Self::new(config);
         assert_eq!(script.source(), ["open"]);
         script
     }
 
-    /// Claimed on an empty target, and fetching the snapshot.
+    /// Returns a script whose session has claimed an empty target and is fetching the snapshot.
     fn snapshot(config: SessionConfig) -> Self {
         let mut script = Self::opening(config);
         script.on(Event::SinkOpened(Ok(None)));
@@ -247,7 +248,8 @@ impl Script {
         script
     }
 
-    /// Claimed on a target that is committed up to `frontier`, and fetching from there.
+    /// Returns a script whose session has claimed a target that is committed up to `frontier`, and
+    /// is fetching from there.
     fn resumed(config: SessionConfig, frontier: u64) -> Self {
         let mut script = Self::opening(config);
         let stored = text(&checkpoint(1, Some(frontier)));
@@ -272,7 +274,8 @@ impl Script {
         self.drain()
     }
 
-    /// Goes to the next moment at which something is due, looks at the history aside.
+    /// Advances the clock to the next timeout, skipping timeouts that only poll the catalog.
+    /// Returns the resulting commands.
     fn later(&mut self) -> Vec<String> {
         loop {
             self.now = self.session.poll_timeout().expect("nothing is due");
@@ -308,7 +311,8 @@ impl Script {
         told
     }
 
-    /// The connection beside the view knows the name, and nothing of any history.
+    /// Responds to the next command on the side connection. The responses include the object's name
+    /// and the current time, but no frontiers.
     fn answer_side(&mut self) {
         let event = match self.side.pop_front() {
             Some(SourceCommand::Connect) => SourceEvent::Connected(Ok(())),
@@ -331,7 +335,8 @@ impl Script {
         self.session.handle(self.now, from(1, event));
     }
 
-    /// A short text for a command; what is only noise in a script has none.
+    /// Records a command and returns a short description of it. The description is empty for
+    /// commands that the tests ignore.
     fn note(&mut self, command: Command) -> String {
         match command {
             Command::Source {
@@ -441,7 +446,8 @@ impl Script {
         }
     }
 
-    /// Answers for the source for as long as it is asked, and gives what else was commanded.
+    /// Responds to the session's statements until none is pending, and returns the descriptions of
+    /// the resulting commands.
     fn source(&mut self) -> Vec<String> {
         let mut told = self.drain();
         if told.last().is_some_and(|last| last == "connect") {
@@ -493,12 +499,12 @@ impl Script {
         Table { rows }
     }
 
-    /// The text that the latest write wants stored.
+    /// Returns the checkpoint text that the latest write stores.
     fn next(&self) -> String {
         self.write.as_ref().unwrap().next.clone()
     }
 
-    /// The inside of that text.
+    /// Returns the parsed checkpoint that the latest write stores.
     fn next_checkpoint(&self) -> Checkpoint {
         Checkpoint::parse(&self.next(), "orders").unwrap()
     }

@@ -1,13 +1,13 @@
-//! A small model: a server, a transactional target, and workers that crash, stall, lose their
-//! connection or the answer to a write, or come back late. Whatever is committed must equal what
-//! the server held at that time.
+//! A randomised model test with a server, a transactional target and several workers. The workers
+//! crash, stall, lose their connection or a write's response, and resume late. After every commit,
+//! the target must equal the view at the committed frontier.
 
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::retry::Entropy;
 
-/// The contents of the view: key to name.
+/// The contents of the view or the target, as a map from key to name.
 type State = BTreeMap<i64, String>;
 
 #[derive(Default)]
@@ -18,9 +18,9 @@ struct World {
     state: State,
     target: State,
     stored: Option<String>,
-    /// Writes that are on their way although nobody waits for them.
+    /// Writes that may still reach the target although no worker waits for their result.
     late: Vec<Write>,
-    /// Commits with rows.
+    /// The number of commits that contained rows.
     commits: u32,
 }
 
@@ -43,7 +43,7 @@ impl World {
         }
     }
 
-    /// What the view held below `frontier`.
+    /// Returns the view's contents after all changes below `frontier`.
     fn below(&self, frontier: u64) -> State {
         let mut state = State::new();
         for (time, key, name) in &self.changes {
@@ -57,7 +57,7 @@ impl World {
         state
     }
 
-    /// One transaction: data, and compare-and-set of the checkpoint.
+    /// Applies a write as one transaction: the rows, and a compare-and-set of the checkpoint.
     fn apply(&mut self, write: &Write) -> Result<(), SinkError> {
         if self.stored != write.expected {
             return Err(SinkError::Conflict(self.stored.clone()));
@@ -99,7 +99,8 @@ impl Dice {
 
 /// A running SUBSCRIBE.
 struct Stream {
-    /// Everything below is already in `rows`; `None` while the snapshot is not.
+    /// The frontier below which all changes have been queued in `rows`; `None` until the snapshot
+    /// has been queued.
     upper: Option<u64>,
     as_of: u64,
     rows: VecDeque<Row>,
@@ -137,11 +138,11 @@ impl Worker {
                 Command::OpenSink { .. } | Command::Write(_) | Command::ReadCheckpoint => {
                     self.sink.push_back(command);
                 }
-                // Margins are nothing to this model.
+                // The model ignores the side connection, which only polls the history margin.
                 Command::Source { connection: 1, .. } => {}
                 Command::Source { command, .. } => match command {
                     SourceCommand::Disconnect => {
-                        // What was still running on it is of no interest any more.
+                        // Closing the connection cancels its pending commands.
                         self.source.clear();
                         self.stream = None;
                     }
@@ -157,7 +158,7 @@ impl Worker {
         self.collect();
     }
 
-    /// Lets one thing happen.
+    /// Performs one random step: a timeout, a response from the server or a response from the sink.
     fn step(&mut self, world: &mut World, dice: &mut Dice, faults: bool) {
         match dice.below(8) {
             0 => {
@@ -274,7 +275,7 @@ impl Worker {
         self.on(event);
     }
 
-    /// How a worker may end in a world like this: by another one, or by a spent budget.
+    /// Asserts that a worker fails only by being fenced or by exhausting its retries.
     fn check_end(&self) {
         if let Some(Outcome::Failed(error)) = &self.outcome {
             let allowed = [
@@ -297,9 +298,9 @@ fn live(seed: u64) -> u32 {
     for _ in 0..3000 {
         match dice.below(200) {
             0..=20 => world.tick(&mut dice),
-            // Another worker is started while the first may still live, or was only paused.
+            // Start another worker while the existing workers may still be running or paused.
             21 if workers.len() < 3 => workers.push(Worker::new(dice.0.next())),
-            // A crash: its write may still be on the way.
+            // Crash a worker. Its pending write may still reach the target later.
             22 => {
                 let gone = dice.below(workers.len() as u64) as usize;
                 let mut gone = std::mem::replace(&mut workers[gone], Worker::new(dice.0.next()));
@@ -324,7 +325,7 @@ fn live(seed: u64) -> u32 {
             }
         }
     }
-    // When all is well again, one worker gets to the end.
+    // Once the faults stop, a single worker must catch up completely.
     let mut last = Worker::new(dice.0.next());
     for _ in 0..2000 {
         last.step(&mut world, &mut dice, false);

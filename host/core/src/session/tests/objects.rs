@@ -1,9 +1,9 @@
-//! Objects that are replaced, dropped or unknown.
+//! Tests with objects that are replaced, dropped or unknown.
 
 use super::stream::lost;
 use super::*;
 
-/// Reads another object with the same name, too.
+/// Returns a configuration that follows a replacement object with the same name.
 fn refollows(guarantee: Guarantee) -> SessionConfig {
     SessionConfig {
         guarantee,
@@ -54,7 +54,8 @@ fn a_running_stream_goes_over_to_another_object_when_that_is_allowed() {
     );
 }
 
-/// The object is replaced by another, whose snapshot is to be read at this time.
+/// Replaces the object under a running session, with `time` as the server's timestamp for the new
+/// snapshot. Returns the commands after the new generation is stored.
 fn replaced(guarantee: Guarantee, time: Result<&'static str, ServerError>) -> Vec<String> {
     let mut script = Script::resumed(refollows(guarantee), 100);
     (script.catalog.id, script.catalog.shard) = ("u9", "s9");
@@ -83,7 +84,7 @@ fn without_a_ledger_a_repeated_snapshot_of_events_is_later_than_any_interrupted_
     (script.catalog.id, script.catalog.shard) = ("u9", "s9");
     script.catalog.time = Ok("200");
     script.source();
-    // A rival may be sending a snapshot of the other object at 200.
+    // Another worker may be sending a snapshot of the previous object at time 200.
     script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
     script.on(Event::Written(Ok(())));
     let mut told = script.on(Event::Written(Ok(())));
@@ -100,7 +101,7 @@ fn events_of_a_snapshot_have_a_later_time_than_those_of_an_earlier_worker() {
     let mut script = Script::new(refollows(Guarantee::AtLeastOnce));
     (script.catalog.id, script.catalog.shard) = ("u9", "s9");
     script.source();
-    // The earlier worker may have sent events of the other object, and has committed nothing.
+    // The earlier worker committed nothing, but may have sent events of the previous object.
     script.on(Event::SinkOpened(Ok(text(&checkpoint(1, None)))));
     let mut told = script.on(Event::Written(Ok(())));
     told.extend(script.source());

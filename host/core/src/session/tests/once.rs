@@ -1,8 +1,8 @@
-//! A session that ends once it has caught up.
+//! Tests of a run-once session, which ends when it has caught up.
 
 use super::*;
 
-/// Materialize is at 200.
+/// Starts a run-once session against a server whose current timestamp is 200.
 fn started(config: SessionConfig) -> Script {
     let policy = SourcePolicy {
         on_view_error: OnViewError::Wait,

@@ -1,4 +1,5 @@
-//! A server with default settings: holds, proved keys, view errors, temporary errors and schedules.
+//! Tests against a server with default settings: holds, proved keys, view errors, temporary errors
+//! and refresh schedules.
 
 use super::*;
 
@@ -18,7 +19,8 @@ fn awaiting_hold() -> Script {
     script
 }
 
-/// Continues a script whose sink is opening, until it fetches from 100 on.
+/// Completes the opening of the sink with a checkpoint at frontier 100, and runs until the session
+/// is fetching.
 fn resume(mut script: Script) -> Script {
     script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
     script.on(Event::Written(Ok(())));
@@ -229,7 +231,8 @@ fn an_object_whose_shard_is_not_listed_yet_is_looked_up_again() {
     assert_eq!(reconnect(&mut script), ["open"]);
 }
 
-/// At time 100, takes a new snapshot of a view that is committed up to its next refresh at 5000.
+/// Returns a script that, at time 100, is reading a new snapshot of a view that is committed up to
+/// its next refresh at 5000.
 fn snapshot_before_refresh() -> Script {
     let mut script = Script::new(config());
     script.catalog.is_scheduled = true;

@@ -1,8 +1,8 @@
-//! Reading: snapshot, release, pace, splits, reconnects.
+//! Tests of reading: snapshots, batch boundaries, commit pacing and reconnects.
 
 use super::*;
 
-/// The script's server closes the connection.
+/// Makes the mock server close the connection, and lets the session reconnect.
 pub(super) fn lost(script: &mut Script) {
     let told = script.on(fetched(Err(broken())));
     assert_eq!(told, ["disconnect", "retry after connection"]);
@@ -43,7 +43,7 @@ fn a_snapshot_that_is_cut_off_starts_again_from_nothing() {
     assert_eq!(script.source(), ["declare snapshot", "fetch"]);
     let told = script.rows(&[progress(20), put(20, 2), progress(21)]);
     assert_eq!(told, ["write 20..21 with 1 rows as snapshot"]);
-    // Nothing of the first attempt was written, so the claimed generation is still good.
+    // No row of the first attempt was written, so the claimed generation can still be used.
     assert_eq!(script.write.as_ref().unwrap().info.generation, 1);
 }
 
@@ -68,7 +68,7 @@ fn a_stream_that_breaks_a_rule_ends_it_and_nothing_of_it_is_committed() {
         assert_eq!(told, ["disconnect", "stop: stream-broken"], "{bad:?}");
         assert_eq!(script.session.committed(), Some(100));
     }
-    // Without a column that every SUBSCRIBE has.
+    // A result without the `mz_state` column is a protocol violation too.
     let mut script = Script::resumed(config(), 100);
     let names = ["mz_timestamp", "mz_progressed", "other", "id", "name"].map(String::from);
     let rows = [put(110, 1)];
@@ -190,7 +190,7 @@ fn commits_keep_their_distance() {
     assert_eq!(script.session.poll_timeout(), Some(Duration::from_secs(60)));
     assert_eq!(script.later(), ["write 100..130 with 2 rows"]);
     script.on(Event::Written(Ok(())));
-    // An idle commit is a commit too.
+    // The commit interval also applies to commits without rows.
     script.rows(&[progress(140)]);
     assert_eq!(
         script.session.poll_timeout(),
@@ -250,7 +250,7 @@ fn a_quiet_stream_is_not_taken_for_an_ended_one() {
     script.on(fetched(Ok(())));
     script.now = Duration::from_secs(6);
     assert_eq!(script.on(fetched(Ok(()))), ["fetch"]);
-    // Early, but then rows come.
+    // An empty FETCH that returns early triggers a check for the end, but then a row arrives.
     assert_eq!(script.on(fetched(Ok(()))), ["fetch to the end"]);
     script.rows(&[progress(200)]);
     assert_eq!(script.on(fetched(Ok(()))), ["fetch"]);

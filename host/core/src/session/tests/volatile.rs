@@ -1,8 +1,9 @@
-//! A target that can lose commits together with its checkpoint.
+//! Tests with a volatile target, which can lose commits together with its checkpoint.
 
 use super::*;
 
-/// A worker with epoch 2 and frontier 100 whose next commit finds `found`, after it has opened the sink again.
+/// Returns a script whose worker (epoch 2, frontier 100) found the checkpoint `found` when it tried
+/// to commit, and is reopening the sink.
 fn after_loss(found: Option<String>) -> Script {
     let policy = SourcePolicy {
         is_target_volatile: true,

@@ -1,8 +1,8 @@
-//! A write: done, failed, unknown, late, in conflict.
+//! Tests of the outcomes of a write: success, failure, unknown, applied late and conflict.
 
 use super::*;
 
-/// A write of `[100, 200)` is in flight, after a resume at 100.
+/// Returns a script that has resumed at 100 and has a write of `[100, 200)` in flight.
 fn writing() -> Script {
     let mut script = Script::resumed(config(), 100);
     let told = script.rows(&[put(150, 1), put(160, 2), progress(200)]);
@@ -10,7 +10,7 @@ fn writing() -> Script {
     script
 }
 
-/// What a worker like ours would have stored, with another frontier or epoch.
+/// Returns the checkpoint text of another attempt by the script's worker, modified by `change`.
 fn like_ours(script: &Script, change: impl FnOnce(&mut Checkpoint)) -> Option<String> {
     let mut checkpoint = script.next_checkpoint();
     checkpoint.nonce += "0";
@@ -52,7 +52,8 @@ fn an_unknown_write_that_did_not_land_is_sent_again_with_a_new_text() {
     assert_eq!(script.later(), ["write 100..200 with 2 rows"]);
     assert_ne!(script.next(), first);
     assert_eq!(script.write.as_ref().unwrap().expected, expected);
-    // And when the first attempt lands after all, the conflict shows it for what it is.
+    // If the first attempt is applied late, the conflict returns its text, which the session
+    // recognises as its own commit.
     let told = script.on(Event::Written(Err(SinkError::Conflict(Some(
         first.clone(),
     )))));
@@ -83,7 +84,7 @@ fn a_trapped_write_is_settled_by_what_open_finds() {
     let expected = script.write.as_ref().unwrap().expected.clone();
     script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
     assert_eq!(script.later(), ["open"]);
-    // Not applied: sent again at once, for the wait is over.
+    // The write was not applied. It is resent immediately, because the backoff has already elapsed.
     let told = script.on(Event::SinkOpened(Ok(expected)));
     assert_eq!(told, ["write 100..200 with 2 rows"]);
     let landed = Some(script.next());
@@ -239,7 +240,8 @@ fn a_success_gives_the_whole_budget_back() {
     }
 }
 
-/// A sink that commits and then fails, again and again, with so many rows each time.
+/// Simulates a sink that commits and then traps, up to `times` times, with `rows_each_time` rows in
+/// each batch.
 fn commits_and_traps(rows_each_time: u64, times: u64) -> (Script, Vec<String>) {
     let mut script = Script::resumed(config(), 100);
     let mut told = Vec::new();
@@ -247,7 +249,7 @@ fn commits_and_traps(rows_each_time: u64, times: u64) -> (Script, Vec<String>) {
         let rows = (0..rows_each_time).map(|id| put(time - 50, id as i64));
         let rows: Vec<_> = rows.chain([progress(time)]).collect();
         if script.rows(&rows).is_empty() {
-            // Progress alone is committed now and then.
+            // A batch without rows is written only after the idle interval.
             script.later();
         }
         told = script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));

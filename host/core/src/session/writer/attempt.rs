@@ -1,4 +1,4 @@
-//! One attempt at a write: what is sent, and with which text.
+//! Builds and sends one attempt at a write, including the checkpoint text that it stores.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -16,7 +16,7 @@ use crate::spelling;
 use crate::types::{Envelope, Frontier, Timestamp, View};
 
 impl Writer {
-    /// Gives a batch to the sink.
+    /// Starts writing a batch to the sink.
     pub(in crate::session) fn write(
         &mut self,
         taken: Taken,
@@ -24,7 +24,8 @@ impl Writer {
         reload: Reload,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
-        // Without the ledger, the sink would take some buckets for the whole view.
+        // This batch contains only the buckets that differ from the ledger. Without the ledger, the
+        // sink would mistake them for the whole view.
         if !reload.selections.is_empty() && self.ledger_latest().is_none() {
             return Err(SessionError::Ledger(
                 "the ledger became invalid during a resync".into(),
@@ -46,13 +47,15 @@ impl Writer {
         self.send(Box::new(in_flight), out)
     }
 
-    /// Whether the server's release is recorded and compared, as for a target with rows or a subscription.
-    /// A receiver of events is exempt, because a delete for the old spelling could remove a live row.
+    /// Returns whether the checkpoint records the server's release, so that a change in how the
+    /// server prints keys is detected. This applies to targets that store rows and to
+    /// subscriptions. Event receivers are exempt, because a delete for a key's old text could
+    /// remove a live row.
     pub(in crate::session) fn tracks_release(&self) -> bool {
         !self.spec.sends_events() || (self.claim.is_none() && self.spec.stores_rows())
     }
 
-    /// Continues from the stored checkpoint, and takes the next epoch with an empty write.
+    /// Adopts the stored checkpoint, and claims the next epoch with an empty write.
     pub(in crate::session) fn claim(
         &mut self,
         found: Option<Checkpoint>,
@@ -60,7 +63,8 @@ impl Writer {
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         self.epoch = found.as_ref().map_or(1, |found| found.epoch + 1);
-        // The rows of a superseded sink count as an earlier snapshot, which this one has to replace.
+        // If another sink has written to the target, treat its rows as generation 1, so that the
+        // first snapshot replaces them.
         let inherited = u64::from(self.claim.is_some_and(|it| it.needs_snapshot));
         self.generation = found.as_ref().map_or(inherited, |found| found.generation);
         self.annotations = found
@@ -83,7 +87,8 @@ impl Writer {
         if self.tracks_release() && release.is_some() && views.iter().any(has_spellings) {
             self.annotations.binding.get_or_insert_default().release = release;
         }
-        // The claim records the current settings, which only a snapshot makes true of these views.
+        // The claim stores the current settings, but these views' rows match them only after a
+        // snapshot, so the checkpoint must record that one is due.
         for view in snapshots {
             if let Some(Some(former)) = self.former.get_mut(&(*view as u32)) {
                 former.needs_snapshot = true;
@@ -98,15 +103,15 @@ impl Writer {
         out.extend(gap.map(|gap| Command::Tell(Notice::EarlierGap(gap))));
         self.committed = found.and_then(|found| found.frontier);
         if self.committed.is_none() && !planted::is(Planted::GenerationNotRaised) {
-            // A snapshot will follow. Its generation is durable before its first row: a worker
-            // that comes after a crash in the middle of it must take a higher one.
+            // A snapshot will follow. Store its generation before its first row, so that a worker
+            // that starts after a crash during the snapshot takes a higher generation.
             self.generation += 1;
         }
         self.write_nothing(Purpose::Claim, out)
     }
 
-    /// Returns whether the stored checkpoint records these snapshots and resyncs, with a new generation
-    /// for the snapshots. Otherwise it starts an empty write that does.
+    /// Returns whether the stored checkpoint already records these pending snapshots and resyncs,
+    /// with a new generation for the snapshots. If not, starts an empty write that records them.
     pub(in crate::session) fn announce(
         &mut self,
         snapshots: &BTreeSet<usize>,
@@ -148,7 +153,7 @@ impl Writer {
         self.send(Box::new(in_flight), out)
     }
 
-    /// A batch without rows.
+    /// Returns the metadata of a batch without rows.
     pub(super) fn nothing(&self, lower: Frontier, upper: Frontier) -> BatchInfo {
         BatchInfo {
             lower,
@@ -162,7 +167,7 @@ impl Writer {
         }
     }
 
-    /// The identities in the checkpoint of a write.
+    /// Returns the view identities to store in the checkpoint of the write that `info` describes.
     pub(super) fn next_views(&self, info: &BatchInfo) -> Vec<ViewIdentity> {
         let views = self.identities.iter().zip(0..).filter_map(|(now, view)| {
             if info.snapshot_of.contains(&view) {
@@ -178,7 +183,7 @@ impl Writer {
         views.collect()
     }
 
-    /// A write without segments, and without a text yet.
+    /// Creates a write without segments. [`Self::send`] fills in its nonce and checkpoint text.
     fn in_flight(&self, purpose: Purpose, info: BatchInfo, frontier: Option<Frontier>) -> InFlight {
         InFlight {
             next: Checkpoint {
@@ -206,7 +211,8 @@ impl Writer {
         }
     }
 
-    /// Sends the write. Every attempt has a text of its own, so that a late one is recognised.
+    /// Sends one attempt at the write. Each attempt has a unique checkpoint text, so that an
+    /// attempt that is applied late can be recognised.
     pub(super) fn send(
         &mut self,
         mut in_flight: Box<InFlight>,
@@ -238,7 +244,7 @@ impl Writer {
             in_flight.next.nonce.clear();
         }
         in_flight.next_text = in_flight.next.encode()?;
-        // Only the upsert envelope has a last change per key.
+        // Keeping only the last change per key is valid only under the upsert envelope.
         let nets = self.config.netted
             && self.config.envelope == Envelope::Upsert
             && spans_timestamps(&in_flight.segments);
@@ -258,12 +264,14 @@ impl Writer {
         Ok(())
     }
 
-    /// The names and the time of a write's snapshots, if the target counts rows.
+    /// Returns the view name and timestamp of each snapshot in a write, if the target stores row
+    /// multiplicities (the diff envelope).
     pub(super) fn counted_snapshots(&self, in_flight: &InFlight) -> Vec<(String, Timestamp)> {
         if self.config.envelope != Envelope::Diff || self.spec.sends_events() {
             return Vec::new();
         }
-        // A resync keeps the counts, including what is missing from them.
+        // Exclude resyncs and ledger rebuilds: they do not reset the target's multiplicities, so
+        // rows that were missing stay missing.
         let is_resync = |view| {
             let plan = in_flight.plan.as_ref();
             plan.is_some_and(|plan| plan.mode == Mode::Rebuild || plan.resync_of.contains(view))
@@ -288,7 +296,7 @@ impl Writer {
     }
 }
 
-/// Whether a key can occur more than once.
+/// Returns whether the segments span several timestamps, so that a key can occur more than once.
 fn spans_timestamps(segments: &[Segment]) -> bool {
     let times = segments.iter().map(|s| (s.min, s.max));
     let span = times.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));

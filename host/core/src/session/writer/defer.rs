@@ -1,4 +1,5 @@
-//! Lets a batch grow while an event sink waits to retry some of its rows, so that they delay no others.
+//! Adds new rows to a batch while an event sink waits to retry some of its rows, so that the
+//! failing rows do not delay later changes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,16 +15,19 @@ use crate::types::Frontier;
 /// The code of a retryable error with which a sink defers a write.
 const DEFERRED: &str = "mz-deferred";
 
-/// A batch must stop growing, or a steady trickle of failing rows would prevent every commit.
+/// How long a deferred batch may grow. Without a limit, a steady trickle of failing rows would
+/// prevent every commit.
 const GROWTH_TIME: Duration = Duration::from_secs(60);
-/// The sink pulls the whole batch in each attempt.
+/// The size limit for a growing batch, needed because the sink pulls the whole batch in each
+/// attempt.
 const GROWTH_BYTES: usize = 16 << 20;
-/// After this, a deferral is an ordinary failure, which operators see.
+/// How long a write may be deferred before further deferrals count as ordinary failures, which are
+/// reported to operators.
 const DEFERRAL_TIME: Duration = Duration::from_secs(600);
 const MIN_WAIT: Duration = Duration::from_millis(10);
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
-/// When a write was deferred.
+/// The times at which a write was first and most recently deferred.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deferral {
     first: Now,
@@ -63,7 +67,8 @@ impl Writer {
         )
     }
 
-    /// When the deferred batch may get the rows from `lower` on, and how many bytes of them.
+    /// Returns when the rows from `lower` on may be added to the deferred batch, and the most bytes
+    /// to add. Returns `None` if no batch can grow.
     pub(in crate::session) fn next_extension(&self, lower: Frontier) -> Option<(Now, usize)> {
         let State::Waiting {
             then: Then::Deferred(in_flight),
@@ -82,7 +87,8 @@ impl Writer {
             && info.upper == lower
             && info.snapshot_of.is_empty()
             && in_flight.plan.iter().all(|plan| plan.mode == Mode::Append)
-            // A late attempt would commit fewer rows under the same ledger tag.
+            // An earlier attempt that is applied late would commit fewer rows under the same ledger
+            // tag.
             && !in_flight.may_land_late
             && deferral.last.saturating_sub(deferral.first) < GROWTH_TIME
             && room > 0;
@@ -90,7 +96,7 @@ impl Writer {
         can_grow.then_some((at, room))
     }
 
-    /// Writes the deferred batch again, with these rows after the earlier ones of their views.
+    /// Appends `taken` to the deferred batch, and sends the batch again.
     pub(in crate::session) fn extend(
         &mut self,
         taken: Taken,

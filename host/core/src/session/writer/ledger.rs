@@ -1,4 +1,5 @@
-//! Ties the ledger to the checkpoint: which writes it records, and which tag each one carries.
+//! Keeps the ledger consistent with the checkpoint. Decides which writes the ledger records, and
+//! which *tag* (the id of a ledger state) each write stores in the checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,39 +12,41 @@ use crate::session::command::{Command, Notice};
 use crate::session::{Now, SessionError};
 use crate::types::{Frontier, Timestamp};
 
-/// Why a batch has whole views.
+/// Describes the views that a batch contains in full, and why they were reloaded.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Reload {
-    /// Views of which the sink gets only the difference.
+    /// The views for which the sink gets only the difference from the ledger.
     pub(in crate::session) resync_of: Vec<u32>,
-    /// See [`Plan::selections`].
+    /// The hash buckets that were read, for views that were read in part. See [`Plan::selections`].
     pub(in crate::session) selections: BTreeMap<u32, ledger::Selection>,
-    /// The cause, if the batch closes a gap.
+    /// The cause of the gap, if the batch closes one.
     pub(in crate::session) cause: Option<GapCause>,
-    /// Whether the rows are only for the ledger.
+    /// Whether the rows only rebuild the ledger, and are not sent to the sink.
     pub(in crate::session) is_rebuild: bool,
-    /// See [`Plan::duplicates`].
+    /// The duplicated keys of each watched view, which must not be deleted. See
+    /// [`Plan::duplicates`].
     pub(in crate::session) duplicates: BTreeMap<u32, DuplicateKeys>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct LedgerState {
-    /// As of the last claim or commit; `None` if the sink has no ledger.
+    /// The ledger's status as of the last claim or commit; `None` if the sink has no ledger.
     status: Option<Status>,
-    /// As of the last time that the sink was opened.
+    /// The ledger's status when the sink was last opened.
     opened: Option<Status>,
     /// The views with rows that were delivered before a column was added.
     added_columns: BTreeSet<u32>,
-    /// The tag in the stored checkpoint.
+    /// The ledger tag in the stored checkpoint.
     pub(super) stored_tag: Option<String>,
-    /// Views whose resync may have begun. It is repeated until it commits.
+    /// The views whose resync may have begun. An interrupted resync is repeated until it commits.
     pub(super) resyncing: BTreeSet<usize>,
-    /// Whether the last gap is not in the stored checkpoint yet.
+    /// Whether the most recently closed gap has yet to be recorded in the stored checkpoint.
     pub(super) has_unrecorded_gap: bool,
 }
 
 impl Writer {
-    /// If the ledger is valid, the time after which a resync must read.
+    /// Returns the newest timestamp in the ledger, after which a resync must read. Returns `None`
+    /// if the ledger is not valid.
     pub(in crate::session) fn ledger_latest(&self) -> Option<Timestamp> {
         match self.ledger.status {
             Some(Status::Valid { latest }) => Some(latest),
@@ -51,7 +54,8 @@ impl Writer {
         }
     }
 
-    /// Whether the sink should have a valid ledger, and has none.
+    /// Returns whether the sink keeps a ledger, but the ledger is missing or does not match the
+    /// checkpoint.
     pub(in crate::session) fn lacks_ledger(&self) -> bool {
         matches!(
             self.ledger.status,
@@ -59,8 +63,8 @@ impl Writer {
         )
     }
 
-    /// The views whose added columns may have values that were never delivered. A receiver that stores rows
-    /// is left out, because its resync is part of the schema change.
+    /// Returns the views whose added columns may have values that were never delivered. Returns
+    /// none for a receiver that stores rows, because its resync is part of the schema change.
     pub(in crate::session) fn views_with_added_columns(&self) -> Vec<usize> {
         if self.ledger_latest().is_none() || self.spec.declares(Keyword::StoresState) {
             return Vec::new();
@@ -69,8 +73,9 @@ impl Writer {
         views.map(|view| *view as usize).collect()
     }
 
-    /// Whether the stored tag belongs to a ledger that this worker does not update. Writes without
-    /// rows keep it, so that a start on the wrong machine does no harm.
+    /// Returns whether the stored checkpoint refers to a ledger that this worker does not update.
+    /// Writes without rows preserve that reference, so that a start on the wrong machine does not
+    /// invalidate the ledger.
     pub(in crate::session) fn has_foreign_tag(&self) -> bool {
         self.ledger.stored_tag.is_some() && self.ledger_latest().is_none()
     }
@@ -83,14 +88,14 @@ impl Writer {
         self.ledger.resyncing.contains(&view)
     }
 
-    /// Continues with a view's ordinary changes although it has a gap.
+    /// Cancels a view's pending resync, so that its ordinary changes continue despite the gap.
     pub(in crate::session) fn forget_resync(&mut self, view: usize) {
         self.ledger.resyncing.remove(&view);
         self.former.remove(&(view as u32));
     }
 
-    /// Adopts the ledger of the checkpoint that is about to be claimed. Before the first commit, none
-    /// is expected.
+    /// Adopts the ledger that belongs to the checkpoint that is about to be claimed. A missing
+    /// ledger is normal before the first commit.
     pub(in crate::session) fn adopt_ledger(
         &mut self,
         committed: Option<Frontier>,
@@ -121,8 +126,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes the ledger invalid with the next write. The next snapshot of all views starts a new one.
-    /// Returns whether the stored checkpoint has a tag.
+    /// Invalidates the ledger by removing its tag from the next checkpoint. The next snapshot of
+    /// all views starts a new ledger. Returns whether the stored checkpoint has a tag to remove.
     pub(in crate::session) fn discard_ledger(&mut self) -> bool {
         if self.ledger_latest().is_some() {
             self.ledger.status = Some(Status::Mismatched);
@@ -130,7 +135,7 @@ impl Writer {
         self.ledger.stored_tag.take().is_some()
     }
 
-    /// Notes that the ledger gets the changes below `upper`.
+    /// Advances the ledger's newest timestamp to cover the changes below `upper`.
     pub(super) fn advance_ledger(&mut self, upper: Frontier) {
         if let Some(Status::Valid { latest }) = &mut self.ledger.status {
             *latest = upper.saturating_sub(1).max(*latest);
@@ -161,7 +166,8 @@ impl Writer {
         })
     }
 
-    /// The names of the views whose resync is still pending after a write.
+    /// Returns the names of the views whose resync is still pending after the write that `info`
+    /// describes.
     pub(super) fn pending_resyncs(&self, info: &BatchInfo) -> BTreeSet<String> {
         let views = self.ledger.resyncing.iter().filter(|view| {
             !info.snapshot_of.contains(&(**view as u32))
@@ -172,7 +178,7 @@ impl Writer {
             .collect()
     }
 
-    /// The stored checkpoint is now `text`, from some attempt at `in_flight`.
+    /// Updates the ledger state after an attempt at `in_flight` has stored the checkpoint `text`.
     pub(super) fn ledger_committed(
         &mut self,
         text: &str,
@@ -208,7 +214,7 @@ impl Writer {
         }
     }
 
-    /// The gap that a batch closes, if any.
+    /// Returns the gap that a batch closes, if any.
     pub(super) fn gap(&self, in_flight: &InFlight, reload: &Reload) -> Option<Gap> {
         let info = &in_flight.info;
         let segments = in_flight.segments.iter();

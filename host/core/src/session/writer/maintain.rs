@@ -1,4 +1,4 @@
-//! Maintenance of the sink, between writes.
+//! Runs the sink's periodic maintenance between writes.
 
 use std::collections::VecDeque;
 
@@ -8,8 +8,9 @@ use crate::session::command::{Command, Notice};
 use crate::session::{Now, SessionError};
 
 impl Writer {
-    /// When maintenance may start, if nothing is in flight then. It must wait until this worker has
-    /// committed a batch, because before that another worker may have taken the epoch.
+    /// Returns when maintenance may next start, or `None` while a call is in flight. Maintenance
+    /// also waits for this worker's first committed batch, because until then another worker may
+    /// have claimed a newer epoch.
     pub(in crate::session) fn next_maintenance(&self) -> Option<Now> {
         let interval = self.config.maintenance_interval?;
         if !self.has_committed || !self.is_ready() {
@@ -26,8 +27,8 @@ impl Writer {
         }
     }
 
-    /// A failure is only reported. After a trap, the next write finds that the sink is closed, and
-    /// the sink is opened again.
+    /// Handles the result of maintenance. A failure is reported, but does not stop the session.
+    /// After a trap, the next write finds the sink closed and reopens it.
     pub(in crate::session) fn handle_maintained(
         &mut self,
         now: Now,

@@ -1,4 +1,4 @@
-//! Takes the results of the sink's calls.
+//! Handles the results of the sink's `open`, `write` and `checkpoint` calls.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,8 +22,8 @@ impl Writer {
             other => return self.unexpected("SinkOpened", other),
         };
         match (result, pending) {
-            // The write was not applied. The retry needs no wait: that came before the sink was
-            // opened.
+            // The checkpoint is unchanged, so the write was not applied. Retry immediately, because
+            // the backoff already elapsed before the sink was reopened.
             (Ok(stored), Some(in_flight)) if stored == self.expected => {
                 self.not_applied(in_flight, out)
             }

@@ -1,4 +1,4 @@
-//! Retries calls of the sink.
+//! Retries failed sink calls with backoff.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use crate::session::command::{Command, Notice};
 use crate::session::{Now, OnFailure, SessionError};
 
 impl Writer {
-    /// Schedules `then` after a failed call, or gives up.
+    /// Schedules the retry `then` after a failed sink call, or gives up if the error is permanent
+    /// or the retries are exhausted.
     pub(super) fn retry(
         &mut self,
         now: Now,
@@ -37,8 +38,9 @@ impl Writer {
         let wait = self
             .retries
             .next_wait(&self.config.retry, now, asked, jitter);
-        // Stopping would release the holds, and so turn an outage into a new snapshot. A target that
-        // asks to wait is available, and gets as long without holds.
+        // Keep retrying beyond the budget, because stopping would release the history holds and
+        // turn an outage into a new snapshot. A target that asks for a later retry is not down, so
+        // it gets the extra time even without holds.
         let limit = asked.map_or(self.outage_limit, |_| self.throttle_limit);
         let outlasts = self.committed.is_some()
             && self.config.on_failure == OnFailure::Stall

@@ -1,4 +1,4 @@
-//! What a text found in the target means for a write in flight.
+//! Determines the outcome of a write in flight from the checkpoint text that the target holds.
 
 use std::collections::VecDeque;
 
@@ -11,34 +11,30 @@ use crate::session::command::{Command, Notice};
 use crate::session::{Now, SessionError};
 use crate::types::Frontier;
 
-/// What is known about a checkpoint found in the target, compared with ours.
+/// How the checkpoint in the target relates to this worker's write in flight.
 #[derive(Debug, PartialEq)]
 enum Found {
-    /// What we expected: our write was not applied.
+    /// The checkpoint is unchanged, so the write was not applied.
     Expected,
-    /// Ours, at or past what we wanted.
+    /// This worker wrote the checkpoint, and its frontier is at or past the write's frontier.
     Committed {
-        /// The stored text.
         text: String,
     },
-    /// Ours, from an earlier attempt that landed late.
+    /// This worker wrote the checkpoint in an earlier attempt, which was applied late.
     Earlier {
-        /// The stored text.
         text: String,
-        /// Its frontier.
         frontier: Option<Frontier>,
     },
-    /// That of a command, which gives the sink back.
+    /// An operator command wrote the checkpoint. Commands release the sink when they finish.
     Command {
-        /// Its epoch.
         epoch: u64,
     },
-    /// Somebody else's: stop.
+    /// The checkpoint is missing, invalid, outdated or from another worker.
     Stop(SessionError),
 }
 
 impl Writer {
-    /// Decides what a stored text means for the write in flight.
+    /// Commits, retries or abandons the write in flight, depending on the `stored` checkpoint text.
     pub(super) fn settle(
         &mut self,
         now: Now,
@@ -60,8 +56,8 @@ impl Writer {
                 self.retry(now, "write", error, Then::Write(in_flight), out)
             }
             Found::Earlier { text, frontier } => {
-                // A faulty sink could report an earlier checkpoint every time. That must not become an
-                // endless loop.
+                // Count this against the retry budget, so that a faulty sink that always reports an
+                // earlier checkpoint cannot cause an endless loop.
                 if !self.retries.again(&self.config.retry, now) {
                     let error = SinkError::Retryable(Failure {
                         code: "not-applied".into(),
@@ -96,14 +92,14 @@ impl Writer {
                     Outcome::Taken
                 }
             }
-            // Losing the race for an epoch, to another claim or to a commit of the worker before
-            // us, is no failure yet. The checkpoint is read again a little later.
+            // A claim can lose the race against another claim or against a commit of the previous
+            // worker. Read the checkpoint again after a backoff instead of failing.
             Found::Stop(
                 SessionError::Fenced { found, .. } | SessionError::CheckpointWentBack { found, .. },
             ) if in_flight.purpose == Purpose::Claim => {
                 out.push_back(Command::Tell(Notice::ClaimLost { epoch: found }));
-                // The worker before us commits until we have the epoch. However often it comes first, it
-                // is no rival.
+                // The previous worker keeps committing until this claim succeeds. It is not
+                // competing for the epoch, so losing to it does not use the retry budget.
                 if found < self.epoch {
                     self.retries.reset();
                 }
@@ -140,7 +136,8 @@ impl Writer {
         }
     }
 
-    /// Whether a command has finished without changing what this worker had committed.
+    /// Returns whether an operator command has released the sink without changing the state that
+    /// this worker had committed.
     fn is_returned_unchanged(&self, stored: Option<&str>) -> bool {
         let parse = |text: Option<&str>| Checkpoint::parse(text?, &self.config.sink_id).ok();
         let both = parse(stored).zip(parse(self.expected.as_deref()));
@@ -152,8 +149,8 @@ impl Writer {
         })
     }
 
-    /// Gives up a failed write whose rows are gone. A new claim fences its attempts that could still
-    /// land, and the next snapshot gets a new generation.
+    /// Abandons a failed write whose rows are no longer available. A new claim then fences any of
+    /// its attempts that could still be applied, and the next snapshot gets a new generation.
     pub(in crate::session) fn abandon(&mut self) -> Outcome {
         match std::mem::replace(&mut self.state, State::Unopened) {
             State::Writing(in_flight) => self.done_segments.extend(in_flight.segments),
@@ -163,14 +160,16 @@ impl Writer {
         Outcome::Taken
     }
 
-    /// Opens the sink again after the next lookup, and takes a new epoch unless a successor has one.
+    /// Makes the writer reopen the sink after the next lookup and claim a new epoch, unless another
+    /// worker has taken over.
     pub(in crate::session) fn reclaim(&mut self) {
         self.state = State::Unopened;
         self.has_abandoned = true;
     }
 
-    /// After an abandoned write, refuses to take the sink back from another worker. After a command, refuses to
-    /// bring back a sink that it has retired.
+    /// Checks that this worker may claim the sink again. After an abandoned write, it must not take
+    /// the sink back from another worker. After an operator command, it must not revive a sink that
+    /// the command has retired.
     pub(super) fn check_reclaim(&self, found: Option<&Checkpoint>) -> Result<(), SessionError> {
         if self.follows_command && found.is_none() {
             return Err(SessionError::CheckpointLost);
@@ -188,7 +187,8 @@ impl Writer {
         })
     }
 
-    /// Compares whole texts first, and reads their content only if they differ.
+    /// Classifies the stored checkpoint. The text is parsed only if it equals neither the expected
+    /// text nor the text of the write in flight.
     fn compare(&self, stored: Option<&str>, in_flight: &InFlight) -> Found {
         if stored == Some(&in_flight.next_text) {
             return Found::Committed {
@@ -244,8 +244,8 @@ impl Writer {
         mut in_flight: Box<InFlight>,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        // Only progress resets the retries at once: a sink that commits without rows and then fails
-        // would otherwise be retried for ever.
+        // Reset the retry budget immediately only after real progress. Otherwise a sink that
+        // alternates between empty commits and failures would be retried forever.
         match in_flight.is_progress() {
             true => self.retries.reset(),
             false => self.retries.reset_if_old(&self.config.retry, now),
@@ -259,8 +259,8 @@ impl Writer {
         self.state = State::Ready;
         match in_flight.purpose {
             Purpose::Claim => {
-                // An earlier worker may have raised the generation, but it did not commit its
-                // snapshot.
+                // An earlier worker may have raised the generation without committing its snapshot,
+                // so the next snapshot must raise it again.
                 self.has_raised_generation = false;
                 self.watched = None;
                 self.follows_command = false;
@@ -290,8 +290,9 @@ impl Writer {
         Outcome::Nothing
     }
 
-    /// The contents of these views now come from the objects in `written`. Since then, the names
-    /// may have moved to other objects.
+    /// Records that a committed snapshot has replaced the target's rows of `views` with rows from
+    /// the objects in `written`. A view's name may have moved to yet another object during the
+    /// write.
     fn replaced(&mut self, views: &[u32], written: &[ViewIdentity]) {
         for view in views {
             let index = *view as usize;

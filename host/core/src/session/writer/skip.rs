@@ -7,7 +7,8 @@ use crate::session::command::{Command, DeadLetter, Notice};
 use crate::session::{OnFailure, SessionError};
 
 impl Writer {
-    /// The retry budget is spent.
+    /// Handles exhausted retries: skips the batch if the policy and the batch allow it, and
+    /// otherwise fails.
     pub(super) fn give_up(
         &mut self,
         error: SessionError,
@@ -22,7 +23,8 @@ impl Writer {
                 in_flight.give_up = Some(error);
                 self.not_applied(in_flight, out)
             }
-            // The instance is gone. A new one shows whether the write was applied.
+            // The sink instance has trapped. Open a new instance to learn whether the write was
+            // applied.
             Then::Open(Some(mut in_flight))
                 if in_flight.can_be_skipped() && in_flight.give_up.is_none() =>
             {
@@ -42,7 +44,8 @@ impl Writer {
         })
     }
 
-    /// The write in flight was certainly not applied: tries it again, or skips it.
+    /// Handles a write that is known not to have been applied: resends it, or skips it if its
+    /// retries are exhausted.
     pub(super) fn not_applied(
         &mut self,
         mut in_flight: Box<InFlight>,
@@ -69,7 +72,8 @@ impl Writer {
         self.retries.reset();
         in_flight.info = self.nothing(info.lower, info.upper);
         in_flight.purpose = Purpose::Skip;
-        // The batch is never confirmed in the ledger, so its keys stay in doubt.
+        // Keep the previous ledger tag. The skipped batch then stays unconfirmed in the ledger,
+        // which treats the state of its keys as unknown.
         in_flight.tag.clone_from(&self.ledger.stored_tag);
         (in_flight.plan, in_flight.prepared) = (None, None);
         self.send_again(in_flight, out)
@@ -77,14 +81,14 @@ impl Writer {
 }
 
 impl InFlight {
-    /// Whether this is progress: rows are written, or given up for good.
+    /// Returns whether committing this write counts as progress, because it delivers or skips rows.
     pub(super) fn is_progress(&self) -> bool {
         self.info.rows > 0 || self.purpose == Purpose::Skip
     }
 
-    /// An operator may allow that the target misses a batch, but not that it misses a snapshot. A
-    /// write without rows has nothing to skip. A ledger must have recorded the batch, or the next
-    /// resync would not know of the rows that a replay sends.
+    /// Returns whether the skip policy applies to this write. Snapshots and writes without rows are
+    /// never skipped. If there is a ledger, it must have recorded the batch, or the next resync
+    /// would not know about the rows that a dead-letter replay sends.
     fn can_be_skipped(&self) -> bool {
         let is_recorded = self.plan.is_none() || self.prepared.is_some();
         self.purpose == Purpose::Batch

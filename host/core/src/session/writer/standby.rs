@@ -1,4 +1,4 @@
-//! Waits while another worker or a command writes to the target.
+//! Waits while another worker or an operator command writes to the target.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,38 +8,41 @@ use crate::checkpoint::Checkpoint;
 use crate::session::Now;
 use crate::session::command::{Command, Notice};
 
-/// A command that has written nothing for so long was interrupted.
+/// An operator command that has not changed the checkpoint for this long is assumed to have been
+/// interrupted.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(60);
 
-/// How often the checkpoint of a command is read.
+/// How often the checkpoint is read while an operator command holds the sink.
 const COMMAND_LOOK: Duration = Duration::from_secs(1);
 
 impl Writer {
-    /// Whether this worker waits for another one or for a command.
+    /// Returns whether this worker is standing by for another worker or an operator command.
     pub(in crate::session) fn is_watching(&self) -> bool {
         self.watched.is_some()
     }
 
-    /// Whether the sink is being opened by a worker that stops if it finds no checkpoint.
+    /// Returns whether the sink is being opened to poll a checkpoint that must exist. The worker
+    /// stops if the checkpoint is missing.
     pub(in crate::session) fn polls_checkpoint(&self) -> bool {
         self.is_opening_to_claim() && (self.follows_command || self.is_watching())
     }
 
-    /// Whether this worker waits, at least for a while, if it finds a command's checkpoint now.
+    /// Returns whether this worker would keep waiting if it found that an operator command holds
+    /// the sink. Only the first half of the timeout counts, which leaves a safety margin.
     pub(in crate::session) fn waits_for_command(&self, now: Now) -> bool {
         let waited = |(_, since): &(String, Now)| now.saturating_sub(*since);
         self.watched.as_ref().map(waited) < Some(COMMAND_PATIENCE / 2)
     }
 
-    /// Whether this worker has tried to claim the sink.
+    /// Returns whether this worker has tried to claim the sink.
     pub(in crate::session) fn has_epoch(&self) -> bool {
         self.epoch > 0
     }
 
-    /// Whether this worker has to wait, because the checkpoint that was found may be that of a
-    /// worker that goes on, or of a command. It is read again later: once it has stayed the same for
-    /// long enough, the other one counts as gone. If it is not, it is fenced like any other, so that
-    /// a wrong guess costs time and no data.
+    /// Returns whether this worker must wait because `found` may belong to a live worker or
+    /// operator command, and if so schedules another read of the checkpoint. Once the checkpoint
+    /// has stayed unchanged for the takeover timeout, its writer is assumed dead. A writer that is
+    /// in fact alive is fenced by the claim, so a wrong guess costs time but no data.
     pub(in crate::session) fn stands_by(
         &mut self,
         now: Now,
