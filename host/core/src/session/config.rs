@@ -205,7 +205,7 @@ impl SessionConfig {
     /// Returns how long another worker's checkpoint must stay unchanged before this worker takes
     /// over. The minimum is three idle intervals, because a healthy idle worker commits once per
     /// interval.
-    pub(super) fn patience(&self) -> Option<Duration> {
+    pub(super) fn takeover_timeout(&self) -> Option<Duration> {
         let interval = self.idle_interval();
         let least = interval.saturating_mul(3);
         self.take_over_after.map(|after| after.max(least))

@@ -25,7 +25,7 @@ enum State {
     Closed,
     Connecting,
     Idle,
-    Running(Phase, Then),
+    Running(Phase, OnResult),
     Sizing(Option<Size>),
     Selecting,
     Fetching {
@@ -40,7 +40,7 @@ enum State {
 
 /// The action to take with a queued statement's result.
 #[derive(Clone, Copy, Debug)]
-enum Then {
+enum OnResult {
     Continue,
     Respond,
     Fetch,
@@ -87,7 +87,7 @@ impl<E: Into<SessionError>> From<E> for SourceError {
 pub(super) struct Connection {
     index: usize,
     state: State,
-    queue: VecDeque<(String, Phase, Then)>,
+    queue: VecDeque<(String, Phase, OnResult)>,
 }
 
 impl Connection {
@@ -114,7 +114,7 @@ impl Connection {
     /// Returns the queued statements that will be sent next as [`SourceCommand::Run`].
     pub(super) fn next_statements(&self) -> Vec<String> {
         let queued = self.queue.iter();
-        let run = queued.take_while(|(_, _, then)| !matches!(then, Then::Stream));
+        let run = queued.take_while(|(_, _, on_result)| !matches!(on_result, OnResult::Stream));
         run.map(|(sql, ..)| sql.clone()).collect()
     }
 
@@ -143,12 +143,12 @@ impl Connection {
 
     /// Runs a statement and discards its rows.
     pub(super) fn execute(&mut self, sql: String, phase: Phase, out: &mut VecDeque<Command>) {
-        self.enqueue(sql, phase, Then::Continue, out);
+        self.enqueue(sql, phase, OnResult::Continue, out);
     }
 
     /// Runs a statement whose rows come back as [`Step::Response`].
     pub(super) fn query(&mut self, sql: String, phase: Phase, out: &mut VecDeque<Command>) {
-        self.enqueue(sql, phase, Then::Respond, out);
+        self.enqueue(sql, phase, OnResult::Respond, out);
     }
 
     /// Runs a [`statements::size`] query on an idle connection. The query is sent as a FETCH,
@@ -161,17 +161,23 @@ impl Connection {
 
     /// Runs a query whose rows are streamed as in a FETCH, with the same timeout as [`Self::size`].
     pub(super) fn select(&mut self, sql: String, out: &mut VecDeque<Command>) {
-        self.enqueue(sql, Phase::Declare, Then::Stream, out);
+        self.enqueue(sql, Phase::Declare, OnResult::Stream, out);
     }
 
     /// Declares a cursor and fetches it to its end.
     pub(super) fn subscribe(&mut self, [begin, declare]: [String; 2], out: &mut VecDeque<Command>) {
         self.execute(begin, Phase::Declare, out);
-        self.enqueue(declare, Phase::Declare, Then::Fetch, out);
+        self.enqueue(declare, Phase::Declare, OnResult::Fetch, out);
     }
 
-    fn enqueue(&mut self, sql: String, phase: Phase, then: Then, out: &mut VecDeque<Command>) {
-        self.queue.push_back((sql, phase, then));
+    fn enqueue(
+        &mut self,
+        sql: String,
+        phase: Phase,
+        on_result: OnResult,
+        out: &mut VecDeque<Command>,
+    ) {
+        self.queue.push_back((sql, phase, on_result));
         self.connect(out);
         if self.is_idle() {
             self.run_next(out);
@@ -179,17 +185,17 @@ impl Connection {
     }
 
     fn run_next(&mut self, out: &mut VecDeque<Command>) -> Step {
-        let Some((sql, phase, then)) = self.queue.pop_front() else {
+        let Some((sql, phase, on_result)) = self.queue.pop_front() else {
             self.state = State::Idle;
             return Step::Idle;
         };
-        if matches!(then, Then::Stream) {
+        if matches!(on_result, OnResult::Stream) {
             let silence = statements::SIZE_TIMEOUT;
             self.send(SourceCommand::Fetch { sql, silence }, out);
             self.state = State::Selecting;
         } else {
             self.send(SourceCommand::Run { sql }, out);
-            self.state = State::Running(phase, then);
+            self.state = State::Running(phase, on_result);
         }
         Step::Pending
     }
@@ -221,20 +227,21 @@ impl Connection {
                 result.map_err(|error| failed(Phase::SetUp, error))?;
                 let settings = statements::session_settings(config.cluster.as_deref());
                 for sql in settings.into_iter().rev() {
-                    self.queue.push_front((sql, Phase::SetUp, Then::Continue));
+                    self.queue
+                        .push_front((sql, Phase::SetUp, OnResult::Continue));
                 }
                 Ok(self.run_next(out))
             }
-            (State::Running(phase, then), SourceEvent::Ran(result)) => {
+            (State::Running(phase, on_result), SourceEvent::Ran(result)) => {
                 self.state = State::Idle;
                 let table = result.map_err(|error| failed(phase, error))?;
-                Ok(match then {
-                    Then::Continue | Then::Stream => self.run_next(out),
-                    Then::Respond => {
+                Ok(match on_result {
+                    OnResult::Continue | OnResult::Stream => self.run_next(out),
+                    OnResult::Respond => {
                         self.run_next(out);
                         Step::Response(table)
                     }
-                    Then::Fetch => {
+                    OnResult::Fetch => {
                         self.fetch(now, false, out);
                         Step::Pending
                     }

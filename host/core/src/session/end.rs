@@ -44,7 +44,10 @@ impl Session {
     /// resumed from the earlier frontier would repeat changes. The claim stores the new frontier
     /// and the pending reloads atomically.
     pub(super) fn rewind_if_ahead(&mut self, found: &mut Checkpoint) {
-        let Some(frontier) = found.frontier.filter(|it| self.reader.must_rewind(*it)) else {
+        let Some(frontier) = found
+            .frontier
+            .filter(|frontier| self.reader.must_rewind(*frontier))
+        else {
             return;
         };
         let sends_events = self.spec.sends_events();
@@ -52,12 +55,16 @@ impl Session {
         let latest = self.writer.ledger_latest().filter(|_| resyncs);
         for index in 0..self.config.views.len() {
             let name = self.writer.identities()[index].name.clone();
-            let then = found.views.iter().find(|then| then.name == name).cloned();
-            self.writer.keep_identity(index, then);
+            let previous = found
+                .views
+                .iter()
+                .find(|previous| previous.name == name)
+                .cloned();
+            self.writer.keep_identity(index, previous);
             if resyncs {
                 self.reader.expired.add_gap(index, GapCause::Swap);
-                found.annotate(|it| {
-                    it.resync.insert(name);
+                found.annotate(|annotations| {
+                    annotations.resync.insert(name);
                 });
             } else if !sends_events || !self.reader.expired.contains(index) {
                 self.reader.expired.add_snapshot(index);

@@ -17,10 +17,10 @@ impl Session {
     /// Handles the result of a catalog lookup. If the sink is not open yet, sets the views to open
     /// it with. An open sink continues if its views are unchanged, and is otherwise reopened.
     pub(super) fn identify(&mut self) -> Result<(), CatalogError> {
-        let seen = self.first_sight()?;
+        let configured = self.configured_views()?;
         let Some(views) = self.writer.views().filter(|_| !self.writer.is_unopened()) else {
             self.must_reopen = false;
-            self.writer.identify(seen);
+            self.writer.identify(configured);
             return Ok(());
         };
         let claimed = &self.writer.origin;
@@ -28,17 +28,20 @@ impl Session {
             self.must_reopen = true;
             return Ok(());
         }
-        let then = self.writer.identities().to_vec();
-        let objects = self.reader.objects().iter().zip(&then).zip(seen);
-        let now = objects.map(|((found, then), seen)| {
-            found
-                .object
-                .reconcile(then, seen.view, self.config.envelope, self.config.identity)
+        let previous = self.writer.identities().to_vec();
+        let objects = self.reader.objects().iter().zip(&previous).zip(configured);
+        let current = objects.map(|((found, previous), configured)| {
+            found.object.reconcile(
+                previous,
+                configured.view,
+                self.config.envelope,
+                self.config.identity,
+            )
         });
-        match now.collect::<Result<Vec<_>, _>>() {
-            Ok(now) if now.iter().map(|now| &now.view).eq(views.iter()) => {
-                self.apply(&then, &now);
-                self.writer.identify(now);
+        match current.collect::<Result<Vec<_>, _>>() {
+            Ok(current) if current.iter().map(|current| &current.view).eq(views.iter()) => {
+                self.apply(&previous, &current);
+                self.writer.identify(current);
                 // Only a claim may move the frontier back.
                 let from = self.reader.backlog.lower.max(self.writer.committed());
                 self.reopens_to_rewind = from.is_some_and(|from| {
@@ -59,37 +62,40 @@ impl Session {
     }
 
     /// Builds the views from the catalog and the configuration alone, ignoring any checkpoint.
-    fn first_sight(&self) -> Result<Vec<Reconciled>, CatalogError> {
-        let mut seen: Vec<Reconciled> = Vec::new();
+    fn configured_views(&self) -> Result<Vec<Reconciled>, CatalogError> {
+        let mut configured: Vec<Reconciled> = Vec::new();
         for (found, config) in self.reader.objects().iter().zip(&self.config.views) {
             let view = found.view(config.name.as_deref(), &config.key, self.config.envelope)?;
-            if seen.iter().any(|other| other.view.name == view.name) {
+            if configured.iter().any(|other| other.view.name == view.name) {
                 return Err(CatalogError::SameName(view.name));
             }
-            seen.push(Reconciled {
+            configured.push(Reconciled {
                 identity: found.object.identity(&view, self.config.envelope),
                 view,
                 changes: Vec::new(),
             });
         }
-        Ok(seen)
+        Ok(configured)
     }
 
     /// Compares the configured views with the stored checkpoint, schedules the snapshots and
     /// resyncs that the differences require, and returns the views to use from now on.
     fn reconcile(&mut self, stored: &Checkpoint) -> Result<Vec<Reconciled>, CatalogError> {
-        let seen = self.first_sight()?;
-        let objects = self.reader.objects().iter().zip(seen);
+        let configured = self.configured_views()?;
+        let objects = self.reader.objects().iter().zip(configured);
         let lookup = Lookup {
             environment: self.reader.environment(),
             views: objects
-                .map(|(found, seen)| (&found.object, seen.view))
+                .map(|(found, configured)| (&found.object, configured.view))
                 .collect(),
         };
         let admission = admit(stored, lookup, &self.spec.settings.schema, &self.config)?;
-        let mut now = admission.views;
-        let is_superseded = self.writer.claim.is_some_and(|it| it.needs_snapshot);
-        let recorded = stored.annotations().binding.and_then(|it| it.release);
+        let mut current = admission.views;
+        let is_superseded = self.writer.claim.is_some_and(|claim| claim.needs_snapshot);
+        let recorded = stored
+            .annotations()
+            .binding
+            .and_then(|binding| binding.release);
         // A checkpoint without a server release only suggests that keys may be formatted
         // differently. A leased sink is exempt from the resulting snapshot, because it may be
         // unable to clear its target and would then stop.
@@ -97,15 +103,15 @@ impl Session {
         let is_exempt = recorded.is_none() && component.iter().any(|component| component.leased);
         let release = Origin::of(self.reader.objects()).release;
         let release = release.filter(|_| self.writer.tracks_release() && !is_exempt);
-        for view in &mut now {
+        for view in &mut current {
             self.reader.forecast().classify(stored, view);
             let respells =
-                |now| spelling::respells(&view.view, self.config.envelope, recorded, now);
+                |current| spelling::respells(&view.view, self.config.envelope, recorded, current);
             let is_stale = is_superseded || release.is_some_and(respells);
             if is_stale && stored.frontier.is_some() && !view.needs_snapshot() {
                 // Force a snapshot, because a resync would trust a ledger that is stale.
                 view.changes
-                    .retain(|it| !matches!(it, Change::Swapped { .. }));
+                    .retain(|change| !matches!(change, Change::Swapped { .. }));
                 view.changes.push(if is_superseded {
                     Change::SnapshotAsked
                 } else {
@@ -116,41 +122,43 @@ impl Session {
         for view in &admission.removed {
             self.report(view, Change::Removed);
         }
-        self.apply(&stored.views, &now);
+        self.apply(&stored.views, &current);
         let pending = stored.annotations().resync;
-        for (index, now) in now.iter().enumerate() {
-            if pending.contains(&now.view.name) {
+        for (index, current) in current.iter().enumerate() {
+            if pending.contains(&current.view.name) {
                 self.reader.expired.add_gap(index, GapCause::Interrupted);
             }
         }
-        Ok(now)
+        Ok(current)
     }
 
     /// Reports the views' changes, and schedules the snapshots and resyncs that they require.
-    fn apply(&mut self, then: &[ViewIdentity], now: &[Reconciled]) {
-        for (index, now) in now.iter().enumerate() {
+    fn apply(&mut self, previous: &[ViewIdentity], current: &[Reconciled]) {
+        for (index, current) in current.iter().enumerate() {
             let is_swap = |change: &Change| matches!(change, Change::Swapped { .. });
-            let is_swapped = now.changes.iter().any(is_swap);
+            let is_swapped = current.changes.iter().any(is_swap);
             if is_swapped {
                 self.reader.expired.add_gap(index, GapCause::Swap);
             }
-            if now.needs_snapshot() {
+            if current.needs_snapshot() {
                 self.reader.expired.add_snapshot(index);
             }
-            if is_swapped || now.needs_snapshot() {
-                let then = then.iter().find(|then| then.name == now.view.name);
-                self.writer.keep_identity(index, then.cloned());
+            if is_swapped || current.needs_snapshot() {
+                let previous = previous
+                    .iter()
+                    .find(|previous| previous.name == current.view.name);
+                self.writer.keep_identity(index, previous.cloned());
             }
-            for change in &now.changes {
-                self.report(&now.identity, change.clone());
+            for change in &current.changes {
+                self.report(&current.identity, change.clone());
             }
         }
     }
 
     fn report(&mut self, view: &ViewIdentity, change: Change) {
-        let told = (view.id.clone(), change.clone());
-        if !self.told.contains(&told) {
-            self.told.push(told);
+        let entry = (view.id.clone(), change.clone());
+        if !self.reported_changes.contains(&entry) {
+            self.reported_changes.push(entry);
             let object = view.object.clone();
             self.commands
                 .push_back(Command::Tell(Notice::ObjectChanged { object, change }));
@@ -195,7 +203,7 @@ impl Session {
                 self.reader.look_up_again(&mut self.commands);
                 return Ok(());
             }
-            let now = self.reconcile(found)?;
+            let current = self.reconcile(found)?;
             if found.component != self.config.component_digest {
                 self.commands
                     .push_back(Command::Tell(Notice::ComponentChanged {
@@ -203,7 +211,7 @@ impl Session {
                         to: self.config.component_digest.clone(),
                     }));
             }
-            if self.writer.identify(now) {
+            if self.writer.identify(current) {
                 // The sink was opened with new columns that the policy leaves out, so it is opened
                 // again.
                 self.writer.open(&mut self.commands);
@@ -218,13 +226,13 @@ impl Session {
             None => self.reader.check_not_over(self.config.up_to)?,
             Some(frontier) => {
                 if !self.has_reached(frontier, found.as_ref())?
-                    || self.looks_before_rewind(frontier)
+                    || self.refresh_lookup_before_rewind(frontier)
                 {
                     self.writer.forget_opened();
                     return Ok(());
                 }
                 if frontier >= self.config.end() && !self.continues_after_end(found.as_ref())? {
-                    self.writer.nothing_left(frontier);
+                    self.writer.mark_complete(frontier);
                     self.end(Outcome::Finished);
                     return Ok(());
                 }
@@ -245,14 +253,14 @@ impl Session {
     /// Starts a fresh catalog lookup if `from` appears to need a rewind, and returns whether it
     /// did. After a slow start, the last lookup can be older than the checkpoint, which then only
     /// seems to be ahead of the objects.
-    fn looks_before_rewind(&mut self, from: Frontier) -> bool {
+    fn refresh_lookup_before_rewind(&mut self, from: Frontier) -> bool {
         let mut objects = self.reader.objects().iter();
-        let looks = objects.any(|found| found.object.check_reached(from).is_err())
+        let needs_lookup = objects.any(|found| found.object.check_reached(from).is_err())
             && self.rewinds_from.replace(from) != Some(from);
-        if looks {
+        if needs_lookup {
             self.reader.look_up_again(&mut self.commands);
         }
-        looks
+        needs_lookup
     }
 
     /// Returns whether the objects have reached the committed frontier `from`. If not, starts a
@@ -263,14 +271,14 @@ impl Session {
         from: Frontier,
         stored: Option<&Checkpoint>,
     ) -> Result<bool, CatalogError> {
-        let committed = stored.map_or(self.writer.identities(), |it| &it.views);
+        let committed = stored.map_or(self.writer.identities(), |checkpoint| &checkpoint.views);
         match self.reader.check_not_ahead(from, committed) {
             Ok(()) => {
-                self.ahead = None;
+                self.ahead_frontier = None;
                 Ok(true)
             }
             // If the frontier differs from the last check, another worker is still committing.
-            Err(_) if self.ahead.replace(from) != Some(from) => {
+            Err(_) if self.ahead_frontier.replace(from) != Some(from) => {
                 self.reader.look_up_again(&mut self.commands);
                 Ok(false)
             }

@@ -45,7 +45,7 @@ use crate::release::Role;
 use crate::statements;
 use crate::types::{CLOSED, Frontier, Timestamp, View};
 use duplicates::{Duplicates, Overflow};
-use lookup::{Lookup, Wanted};
+use lookup::{KeyRequest, Lookup};
 use row::{KeyColumns, KeyId, OwnedRow, values};
 
 /// The column positions in both the view's subscription and the duplicates subscription. The data
@@ -116,7 +116,8 @@ pub(super) struct KeyWatch {
     /// The keys that were upserted at the current timestamp. Tracked only if distinct keys can
     /// print as the same text.
     puts: Option<HashSet<KeyId>>,
-    /// For each data column of the stream, its position in the object. Empty until a lookup needs it.
+    /// For each data column of the stream, its position in the object. Empty until a lookup needs
+    /// it.
     sources: Vec<Option<usize>>,
     queue: VecDeque<(Timestamp, OwnedRow)>,
     ready: VecDeque<Output>,
@@ -203,12 +204,12 @@ impl KeyWatch {
         if may_start && self.mode.supplies_rows() {
             let keys = self.duplicates.keys().map(|(key, id)| (key.clone(), id));
             for (key, id) in keys.collect::<BTreeMap<_, _>>() {
-                self.lookup.add(Wanted {
+                self.lookup.add(KeyRequest {
                     id,
                     key,
                     needs_letter: self.duplicates.change(id).needs_letter,
                     remains: true,
-                    ..Wanted::default()
+                    ..KeyRequest::default()
                 });
             }
         }
@@ -361,8 +362,8 @@ impl KeyWatch {
 
     /// Sets the ordinal for the substitute of the last [`Output::Replaced`] row.
     pub(super) fn set_ordinal(&mut self, ordinal: u32) {
-        if let Some(wanted) = self.lookup.last_mut() {
-            wanted.ordinal = Some(ordinal);
+        if let Some(request) = self.lookup.last_mut() {
+            request.ordinal = Some(ordinal);
         }
     }
 

@@ -80,13 +80,13 @@ pub struct Session {
     writer: Writer,
     commands: VecDeque<Command>,
     /// The number of dead letters that are not durable yet.
-    letters: usize,
+    pending_dead_letters: usize,
     /// Whether storing a dead letter has failed. No write may follow, because it could commit past
     /// the lost row.
-    has_lost_letter: bool,
+    has_lost_dead_letter: bool,
     /// The object changes that were already reported, by catalog id, so that a later lookup does
     /// not report them again.
-    told: Vec<(String, Change)>,
+    reported_changes: Vec<(String, Change)>,
     /// Whether the sink must be reopened once the write in flight has finished, for example because
     /// the views have changed.
     must_reopen: bool,
@@ -102,7 +102,7 @@ pub struct Session {
     read_before_lookup: Option<(u64, Vec<String>)>,
     /// A committed frontier that was found to be ahead of the objects. Finding the same frontier
     /// ahead again after a fresh lookup is an error.
-    ahead: Option<Frontier>,
+    ahead_frontier: Option<Frontier>,
     /// The frontier in the checkpoint that was last read, which a standby would resume from.
     stored: Option<Frontier>,
     /// The timestamp from which the driver's holds keep the objects' history readable.
@@ -163,10 +163,10 @@ impl Session {
             spec,
             config,
             commands: VecDeque::new(),
-            letters: 0,
-            has_lost_letter: false,
-            told: Vec::new(),
-            ahead: None,
+            pending_dead_letters: 0,
+            has_lost_dead_letter: false,
+            reported_changes: Vec::new(),
+            ahead_frontier: None,
             stored: None,
             held_from: None,
             has_flushed_progress: false,
@@ -188,10 +188,10 @@ impl Session {
     /// Returns the next command to execute. A write is held back until earlier dead letters are
     /// durable, because its commit advances the frontier past their rows.
     pub fn poll_command(&mut self) -> Option<Command> {
-        let is_ready = |c: &Command| self.letters == 0 || !c.is_write();
+        let is_ready = |c: &Command| self.pending_dead_letters == 0 || !c.is_write();
         let next = self.commands.iter().position(is_ready)?;
         let command = self.commands.remove(next)?;
-        self.letters += usize::from(matches!(
+        self.pending_dead_letters += usize::from(matches!(
             command,
             Command::DeadLetter(_) | Command::ClearViolations(_)
         ));
@@ -331,9 +331,11 @@ impl Session {
                 self.after_writing(outcome);
             }
             Event::SpillFailed(message) => self.fail(SessionError::Spill(message)),
-            Event::DeadLettered(Ok(())) => self.letters = self.letters.saturating_sub(1),
+            Event::DeadLettered(Ok(())) => {
+                self.pending_dead_letters = self.pending_dead_letters.saturating_sub(1);
+            }
             Event::DeadLettered(Err(message)) | Event::DeadLetterFailed(message) => {
-                self.has_lost_letter = true;
+                self.has_lost_dead_letter = true;
                 self.fail(SessionError::DeadLetter(message));
             }
             Event::Shutdown => {
@@ -420,7 +422,7 @@ impl Session {
         }
         // After a lost dead letter, drop every queued write, including a retry that the writer
         // queued after the failure.
-        if self.has_lost_letter && self.commands.iter().any(Command::is_write) {
+        if self.has_lost_dead_letter && self.commands.iter().any(Command::is_write) {
             self.commands.retain(|command| !command.is_write());
             self.writer.stop();
         }

@@ -31,8 +31,8 @@ pub struct SourcePolicy {
     /// Whether the sink receives a key violation as a delete with count 2, even in snapshots. The
     /// marker lets the sink keep a row that other data depends on.
     pub marks_violations: bool,
-    /// Whether the target can lose commits together with their checkpoint, as a cache does. The worker
-    /// then continues from whatever the target holds instead of stopping.
+    /// Whether the target can lose commits together with their checkpoint, as a cache does. The
+    /// worker then continues from whatever the target holds instead of stopping.
     pub is_target_volatile: bool,
     /// What to do when evaluating a view produces an error.
     pub on_view_error: OnViewError,
@@ -97,7 +97,7 @@ impl SourcePolicy {
     #[doc(hidden)]
     pub fn to_spec(&self, config: &SessionConfig) -> SinkSpec {
         let (settings, mut keywords) = self.origin.clone();
-        keywords.retain(|it| *it == Keyword::StoresState);
+        keywords.retain(|keyword| *keyword == Keyword::StoresState);
         keywords.extend(self.marks_violations.then_some(Keyword::KeyViolations));
         keywords.extend(self.is_target_volatile.then_some(Keyword::Volatile));
         keywords.extend(self.pairs_rows.then_some(Keyword::PreviousRows));

@@ -13,8 +13,8 @@ const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
 /// How often Materialize advances frontiers, for all subscriptions at the same moment.
 const SOURCE_TICK: Duration = Duration::from_secs(1);
 
-/// The times at which a sink may start a commit that only advances its frontier: once in each period,
-/// at a random phase.
+/// The times at which a sink may start a commit that only advances its frontier: once in each
+/// period, at a random phase.
 #[derive(Debug)]
 pub(super) struct IdleSlots {
     period: Duration,

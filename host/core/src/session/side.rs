@@ -62,7 +62,10 @@ impl Side {
     /// Opens a transaction that keeps these objects readable at a common timestamp.
     pub(super) fn hold(&mut self, objects: &[ResolvedObject], out: &mut VecDeque<Command>) {
         self.disconnect(out);
-        let targets: Vec<_> = objects.iter().flat_map(|it| it.hold_targets()).collect();
+        let targets: Vec<_> = objects
+            .iter()
+            .flat_map(|found| found.hold_targets())
+            .collect();
         // These statements refer to the objects, so their errors are classified like the errors of
         // a DECLARE.
         for sql in statements::snapshot_hold(&targets, self.isolation) {

@@ -85,13 +85,13 @@ enum State {
     Maintaining,
     Waiting {
         until: Now,
-        then: Then,
+        then: NextCall,
     },
     Stopped,
 }
 
 #[derive(Debug)]
-enum Then {
+enum NextCall {
     Open(Option<Box<InFlight>>),
     Claim,
     Write(Box<InFlight>),
@@ -266,9 +266,9 @@ impl Writer {
         let in_flight = match &self.state {
             State::Writing(f) | State::ReadingBack(f) | State::Opening(Some(f)) => Some(f),
             State::Waiting { then, .. } => match then {
-                Then::Open(f) => f.as_ref(),
-                Then::Write(f) | Then::Deferred(f) | Then::ReadBack(f) => Some(f),
-                Then::Claim => None,
+                NextCall::Open(f) => f.as_ref(),
+                NextCall::Write(f) | NextCall::Deferred(f) | NextCall::ReadBack(f) => Some(f),
+                NextCall::Claim => None,
             },
             State::Unopened
             | State::Opening(None)
@@ -298,13 +298,15 @@ impl Writer {
 
     /// Sets the views, and the identities that later checkpoints record for them. Returns whether
     /// the views differ from the previous ones, in which case the sink must be reopened.
-    pub(super) fn identify(&mut self, now: Vec<Reconciled>) -> bool {
-        let (views, identities): (Vec<_>, Vec<_>) =
-            now.into_iter().map(|now| (now.view, now.identity)).unzip();
-        let is_other = self.views.as_deref().is_some_and(|known| *known != *views);
+    pub(super) fn identify(&mut self, current: Vec<Reconciled>) -> bool {
+        let (views, identities): (Vec<_>, Vec<_>) = current
+            .into_iter()
+            .map(|entry| (entry.view, entry.identity))
+            .unzip();
+        let has_changed = self.views.as_deref().is_some_and(|known| *known != *views);
         self.views = Some(views.into());
         self.identities = identities;
-        is_other
+        has_changed
     }
 
     /// Returns the identities of the views, which are empty until the first lookup.
@@ -314,8 +316,8 @@ impl Writer {
 
     /// Keeps a view's previous identity in the checkpoint until a snapshot has replaced the
     /// previous object's rows in the target.
-    pub(super) fn keep_identity(&mut self, view: usize, then: Option<ViewIdentity>) {
-        self.former.entry(view as u32).or_insert(then);
+    pub(super) fn keep_identity(&mut self, view: usize, previous: Option<ViewIdentity>) {
+        self.former.entry(view as u32).or_insert(previous);
     }
 
     pub(super) fn views(&self) -> Option<Arc<[View]>> {
@@ -341,7 +343,7 @@ impl Writer {
 
     /// Records the committed frontier of a target that is already complete, without claiming an
     /// epoch.
-    pub(super) fn nothing_left(&mut self, committed: Frontier) {
+    pub(super) fn mark_complete(&mut self, committed: Frontier) {
         self.committed = Some(committed);
     }
 
@@ -368,13 +370,13 @@ impl Writer {
             return Outcome::Nothing;
         };
         match then {
-            Then::Open(pending) => self.reopen(pending, out),
+            NextCall::Open(pending) => self.reopen(pending, out),
             // Reopening the sink reads the checkpoint that the other worker has written.
-            Then::Claim => self.reopen(None, out),
-            Then::Write(in_flight) | Then::Deferred(in_flight) => {
+            NextCall::Claim => self.reopen(None, out),
+            NextCall::Write(in_flight) | NextCall::Deferred(in_flight) => {
                 return self.send_again(in_flight, out);
             }
-            Then::ReadBack(in_flight) => {
+            NextCall::ReadBack(in_flight) => {
                 out.push_back(Command::ReadCheckpoint);
                 self.state = State::ReadingBack(in_flight);
             }

@@ -1,7 +1,7 @@
 //! Decides which changes are withheld, and what replaces them.
 
 use super::duplicates::KeyState;
-use super::lookup::Wanted;
+use super::lookup::KeyRequest;
 use super::row::{OwnedRow, values};
 use super::{CHANGE, DATA, KeyWatch, Output, WatchMode, position};
 use crate::decode::Fields;
@@ -20,13 +20,13 @@ impl KeyWatch {
             return Output::Row(row, Role::Change);
         }
         if self.lookup.get_mut(id).is_none() {
-            self.lookup.add(Wanted {
+            self.lookup.add(KeyRequest {
                 id,
                 key: self.stream_key.key(&row),
                 needs_letter: self.duplicates.change(id).needs_letter,
                 needs_before: true,
                 remains: state == KeyState::Duplicated,
-                ..Wanted::default()
+                ..KeyRequest::default()
             });
         }
         Output::Row(row, Role::Withheld)
@@ -80,26 +80,26 @@ impl KeyWatch {
             return Output::Row(row, Role::Withheld);
         }
         let is_duplicated = state == KeyState::Duplicated;
-        if let Some(wanted) = self.lookup.get_mut(id) {
+        if let Some(request) = self.lookup.get_mut(id) {
             // Several distinct server keys print as this text, so a single change does not show
             // whether a row remains.
-            (wanted.remains, wanted.needs_before) = (is_duplicated, !is_duplicated);
+            (request.remains, request.needs_before) = (is_duplicated, !is_duplicated);
             return Output::Row(row, Role::Withheld);
         }
         // A single delete removes one of the key's two rows, so one row remains.
         let remains = is_duplicated || is_delete;
-        self.lookup.add(Wanted {
+        self.lookup.add(KeyRequest {
             id,
             key: self.stream_key.key(&row),
             needs_before: !remains,
             remains,
-            ..Wanted::default()
+            ..KeyRequest::default()
         });
         Output::Replaced(row)
     }
 
     /// Queues the rows that replace the withheld changes of a key.
-    pub(super) fn substitute(&mut self, found: Wanted, names: &[String]) {
+    pub(super) fn substitute(&mut self, found: KeyRequest, names: &[String]) {
         if self.sources.is_empty() {
             let names = names.iter().skip(DATA);
             self.sources = names.map(|name| position(&self.object, name)).collect();
@@ -108,7 +108,8 @@ impl KeyWatch {
         let role = Role::Substitute(found.ordinal.unwrap_or(SUBSTITUTE_ORDINAL));
         let mut buffer = itoa::Buffer::new();
         let printed = buffer.format(time);
-        let head = |change: &'static str| [printed, "f", change].map(|it| Some(it.as_bytes()));
+        let head =
+            |change: &'static str| [printed, "f", change].map(|field| Some(field.as_bytes()));
         let whole = |change: &'static str, row: &OwnedRow| {
             let data = sources.iter().map(|at| row.get((*at)?));
             Output::Row(OwnedRow::new(head(change).into_iter().chain(data)), role)

@@ -200,7 +200,9 @@ impl Duplicates {
 
     /// Returns the duplicated keys, in no particular order.
     pub(super) fn keys(&self) -> impl Iterator<Item = (&Key, KeyId)> {
-        self.duplicated.iter().map(|(id, it)| (&it.key, *id))
+        self.duplicated
+            .iter()
+            .map(|(id, duplicate)| (&duplicate.key, *id))
     }
 }
 

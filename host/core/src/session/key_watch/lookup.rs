@@ -45,7 +45,7 @@ const RANGE_BITMAP_BYTES: usize = 512;
 
 /// A key to look up, and its rows once they are found.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct KeyRequest {
     pub(super) id: KeyId,
     pub(super) key: Key,
     /// The ordinal of the withheld change that the found row replaces.
@@ -60,7 +60,7 @@ pub(super) struct Wanted {
     pub(super) after: Option<OwnedRow>,
 }
 
-impl Wanted {
+impl KeyRequest {
     fn is_found(&self) -> bool {
         self.after.is_some() || (self.before.is_some() && !self.remains)
     }
@@ -102,7 +102,7 @@ pub(super) struct Lookup {
     state: State,
     time: Timestamp,
     filter: Filter,
-    wanted: Vec<Wanted>,
+    requests: Vec<KeyRequest>,
     positions: HashMap<KeyId, usize>,
     /// The indexes of the requests that the current pass reads or returns. Earlier requests are
     /// complete.
@@ -131,7 +131,7 @@ impl Lookup {
             state: State::Idle,
             time: 0,
             filter: Filter::Keys,
-            wanted: Vec::new(),
+            requests: Vec::new(),
             positions: HashMap::new(),
             pass: 0..0,
             max_keys: usize::MAX,
@@ -140,45 +140,45 @@ impl Lookup {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.wanted.is_empty()
+        self.requests.is_empty()
     }
 
     pub(super) fn is_scanning(&self) -> bool {
         matches!(self.state, State::ScanningBefore | State::ScanningAfter)
     }
 
-    pub(super) fn get_mut(&mut self, id: KeyId) -> Option<&mut Wanted> {
-        self.wanted.get_mut(*self.positions.get(&id)?)
+    pub(super) fn get_mut(&mut self, id: KeyId) -> Option<&mut KeyRequest> {
+        self.requests.get_mut(*self.positions.get(&id)?)
     }
 
-    pub(super) fn last_mut(&mut self) -> Option<&mut Wanted> {
-        self.wanted.last_mut()
+    pub(super) fn last_mut(&mut self) -> Option<&mut KeyRequest> {
+        self.requests.last_mut()
     }
 
     /// Adds a request for a key that has no request yet.
-    pub(super) fn add(&mut self, wanted: Wanted) {
-        self.positions.insert(wanted.id, self.wanted.len());
-        self.wanted.push(wanted);
+    pub(super) fn add(&mut self, request: KeyRequest) {
+        self.positions.insert(request.id, self.requests.len());
+        self.requests.push(request);
     }
 
     /// Sorts the requests by key text, unless some results have already been returned.
     pub(super) fn sort(&mut self) {
         if self.pass.start == 0 {
-            self.wanted.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+            self.requests.sort_unstable_by(|a, b| a.key.cmp(&b.key));
             self.positions
-                .extend(self.wanted.iter().map(|it| it.id).zip(0..));
+                .extend(self.requests.iter().map(|request| request.id).zip(0..));
         }
     }
 
     /// Starts a pass that reads the rows of the next keys at `time`.
     pub(super) fn start(&mut self, time: Timestamp, out: &mut VecDeque<Command>) {
         let end = self.pass.start.saturating_add(self.max_keys);
-        (self.time, self.pass.end) = (time, end.min(self.wanted.len()));
+        (self.time, self.pass.end) = (time, end.min(self.requests.len()));
         self.bytes = 0;
         let mut state = State::ScanningAfter;
-        for wanted in &mut self.wanted[self.pass.clone()] {
-            wanted.clear();
-            if wanted.needs_before {
+        for request in &mut self.requests[self.pass.clone()] {
+            request.clear();
+            if request.needs_before {
                 state = State::ScanningBefore;
             }
         }
@@ -196,9 +196,9 @@ impl Lookup {
     fn select(&mut self, out: &mut VecDeque<Command>) {
         let is_before = self.state == State::ScanningBefore;
         let time = self.time.saturating_sub(is_before.into());
-        let wanted = self.wanted[self.pass.clone()].iter();
-        let wanted = wanted.filter(|it| it.needs_before || !is_before);
-        let keys: Vec<_> = wanted.map(|it| &it.key).collect();
+        let requests = self.requests[self.pass.clone()].iter();
+        let requests = requests.filter(|request| request.needs_before || !is_before);
+        let keys: Vec<_> = requests.map(|request| &request.key).collect();
         let (relation, view) = (&self.relation, &self.view);
         let has_exact_key = view.key.iter().all(|at| is_exact(&view.columns[*at].ty));
         let sql = match self.filter {
@@ -229,13 +229,13 @@ impl Lookup {
             return;
         }
         let position = self.positions.get(&self.key_columns.id(row));
-        let Some(&position) = position.filter(|it| self.pass.contains(it)) else {
+        let Some(&position) = position.filter(|index| self.pass.contains(index)) else {
             return;
         };
-        let wanted = &mut self.wanted[position];
+        let request = &mut self.requests[position];
         let first = match self.state {
-            State::ScanningBefore if wanted.needs_before => &mut wanted.before,
-            State::ScanningAfter => &mut wanted.after,
+            State::ScanningBefore if request.needs_before => &mut request.before,
+            State::ScanningAfter => &mut request.after,
             _ => return,
         };
         let found = values(row, self.width);
@@ -246,11 +246,13 @@ impl Lookup {
         }
         let found = OwnedRow::new(found);
         self.bytes += found.memory_bytes();
-        self.bytes -= first.replace(found).map_or(0, |it| it.memory_bytes());
+        self.bytes -= first
+            .replace(found)
+            .map_or(0, |replaced| replaced.memory_bytes());
         // If the rows exceed the memory limit, postpone the last keys to the next pass.
         while self.bytes > self.max_bytes && self.pass.len() > 1 {
             self.pass.end -= 1;
-            self.bytes -= self.wanted[self.pass.end].clear();
+            self.bytes -= self.requests[self.pass.end].clear();
             self.max_keys = self.pass.len();
         }
     }
@@ -279,7 +281,10 @@ impl Lookup {
             self.select(out);
         } else if self.state == State::ScanningBefore {
             self.begin_scan(State::ScanningAfter, out);
-        } else if self.wanted[self.pass.clone()].iter().all(Wanted::is_found) {
+        } else if self.requests[self.pass.clone()]
+            .iter()
+            .all(KeyRequest::is_found)
+        {
             self.state = State::Found;
         } else if self.filter == Filter::Keys {
             self.filter = Filter::Range { index: 0, count: 1 };
@@ -305,16 +310,16 @@ impl Lookup {
 
     /// Returns the next key with its rows. After `None`, call [`Self::start`] to read any remaining
     /// keys.
-    pub(super) fn pop(&mut self) -> Option<Wanted> {
+    pub(super) fn pop(&mut self) -> Option<KeyRequest> {
         if self.state != State::Found {
             return None;
         }
-        let found = std::mem::take(&mut self.wanted[self.pass.next()?]);
+        let found = std::mem::take(&mut self.requests[self.pass.next()?]);
         if self.pass.is_empty() {
             self.state = State::Idle;
         }
-        if self.pass.start == self.wanted.len() {
-            (self.wanted, self.positions) = Default::default();
+        if self.pass.start == self.requests.len() {
+            (self.requests, self.positions) = Default::default();
             (self.pass, self.max_keys, self.filter) = (0..0, usize::MAX, Filter::Keys);
         }
         Some(found)

@@ -77,7 +77,11 @@ impl KeyColumns {
     pub(super) fn id(&self, row: &(impl Fields + ?Sized)) -> KeyId {
         let mut encoded = Vec::with_capacity(64);
         for value in self.0.iter().map(|at| row.get(*at)) {
-            encoded.extend(value.map_or(u64::MAX, |it| it.len() as u64).to_le_bytes());
+            encoded.extend(
+                value
+                    .map_or(u64::MAX, |bytes| bytes.len() as u64)
+                    .to_le_bytes(),
+            );
             encoded.extend_from_slice(value.unwrap_or_default());
         }
         xxh3_128(&encoded)

@@ -44,7 +44,7 @@ impl Script {
             index: None,
             frontiers: None,
             has_own_timeline: false,
-            columns: columns.clone().map(|it| (it, String::new())).into(),
+            columns: columns.clone().map(|column| (column, String::new())).into(),
         };
         let view = View {
             name: "t".into(),
@@ -141,7 +141,7 @@ impl Script {
     fn changes(&mut self, time: u64, changes: &[&str], keys: &[String]) {
         for (key, change) in keys
             .iter()
-            .flat_map(|key| changes.iter().map(move |it| (key, it)))
+            .flat_map(|key| changes.iter().map(move |change| (key, change)))
         {
             let row = row(&[&time.to_string(), "f", change, key, "new"]);
             assert!(!self.watch.passes(&row).unwrap());
@@ -289,7 +289,7 @@ fn a_lookup_that_finds_nothing_reads_all_buckets_and_never_deletes() {
 #[test]
 fn the_limit_counts_only_the_keys_that_are_duplicated_at_one_time() {
     let mut script = Script::new(WatchMode::Replace, ColumnType::Text);
-    let keys = ["a", "b", "c"].map(|it| it.repeat(MAX_BYTES / 3));
+    let keys = ["a", "b", "c"].map(|letter| letter.repeat(MAX_BYTES / 3));
     for (time, diff) in [(11, "1"), (12, "-1"), (13, "1")] {
         assert!(!script.watch.pauses(SUBSCRIPTION));
         script.transitions(time, diff, &keys[..2]).unwrap();

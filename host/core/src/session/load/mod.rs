@@ -123,7 +123,7 @@ pub(super) struct Load {
     /// The position of the row that the sink last requested.
     cursor: u64,
     /// The size limit of the sink's request, while the request has no response yet.
-    wanted: Option<usize>,
+    requested_bytes: Option<usize>,
     /// Whether the sink has requested a row that was already evicted. More rows are kept from then
     /// on, because it is likely to do so again.
     has_missed: bool,
@@ -158,7 +158,7 @@ impl Load {
             cache: Cache::new(first_id),
             furthest: 0,
             cursor: 0,
-            wanted: None,
+            requested_bytes: None,
             has_missed: false,
             spill_quota: config.spill_bytes.div_ceil(2),
             plan,
@@ -248,13 +248,13 @@ impl Load {
     pub(super) fn close(mut self, reason: &str, out: &mut VecDeque<Command>) {
         self.end_slice(out);
         self.cache.reset(0, out);
-        if self.wanted.is_some() {
+        if self.requested_bytes.is_some() {
             out.push_back(Command::Rows(Err(reason.into())));
         }
     }
 
     pub(super) fn request(&mut self, row: u64, max_bytes: usize, out: &mut VecDeque<Command>) {
-        (self.cursor, self.wanted) = (row, Some(max_bytes));
+        (self.cursor, self.requested_bytes) = (row, Some(max_bytes));
         if row < self.cache.start() {
             self.has_missed = true;
             self.end_slice(out);
@@ -285,7 +285,7 @@ impl Load {
 
         let (ahead, current) = (self.cache.bytes_from(self.cursor), self.current());
         let is_enough = |max: &mut usize| ahead > margin.min(*max as u64) || current.is_none();
-        if let Some(max_bytes) = self.wanted.take_if(is_enough) {
+        if let Some(max_bytes) = self.requested_bytes.take_if(is_enough) {
             out.push_back(Command::Rows(Ok(self.cache.get(self.cursor, max_bytes))));
         }
         self.cache.spill(memory, out);

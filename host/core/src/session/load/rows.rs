@@ -47,7 +47,7 @@ impl Load {
             .get_or_insert_with(|| Chunk::new(index as u32, view.columns.iter().map(|c| &c.ty)));
         let omitted = self.plan.omitted[index]
             .as_ref()
-            .filter(|it| !it.0.is_empty());
+            .filter(|duplicates| !duplicates.0.is_empty());
         let tally = &mut self.tally;
         let (before, mut violations) = (tally.position, None::<Chunk>);
         for row in rows {
@@ -66,7 +66,8 @@ impl Load {
             }
             open.timestamps[at] = self.plan.as_of;
             tally.multiplicity = tally.multiplicity.saturating_add(open.count(at));
-            let is_omitted = omitted.is_some_and(|it| it.0.contains(&keys::key(view, open, at)));
+            let is_omitted =
+                omitted.is_some_and(|duplicates| duplicates.0.contains(&keys::key(view, open, at)));
             if !self.plan.counts_first && (is_omitted || open.count(at) > 1) {
                 return Err(recount());
             }

@@ -26,11 +26,11 @@ impl ViewStream {
         if let Some(scan) = &mut self.scan {
             // If the history is about to expire, read the backlog in one piece, because only a
             // running subscription keeps it readable.
-            let is_fleeting = matches!(
+            let is_expiring = matches!(
                 self.readable,
                 Readable::Lost | Readable::For(Duration::ZERO)
             );
-            scan.fit(now, !is_fleeting);
+            scan.fit(now, !is_expiring);
             self.connection.subscribe(scan.statements(), out);
         }
     }
@@ -138,7 +138,8 @@ impl Reader {
         if as_of < frontiers.read {
             return Readable::Lost;
         }
-        // History beyond the retention is kept by a hold of another process, which may end any time.
+        // History beyond the retention is kept by a hold of another process, which may end any
+        // time.
         let age = Duration::from_millis(frontiers.write.saturating_sub(as_of))
             .saturating_add(now.saturating_sub(self.estimates.looked_up));
         Readable::For(found.object.retention.saturating_sub(age))
@@ -164,12 +165,15 @@ impl Reader {
     /// Returns whether any view holds or awaits a memory reservation.
     pub(super) fn has_reservation(&self) -> bool {
         let mut reservations = self.streams.iter().map(|stream| &stream.reservation);
-        reservations.any(|it| it.is_queued() || it.is_held())
+        reservations.any(|reservation| reservation.is_queued() || reservation.is_held())
     }
 
     /// Returns the next time at which a reservation expires or the load's backoff ends.
     pub(in crate::session) fn read_timeout(&self) -> Option<Now> {
-        let reservations = self.streams.iter().map(|it| it.reservation.timeout());
+        let reservations = self
+            .streams
+            .iter()
+            .map(|stream| stream.reservation.timeout());
         let load = self.loads.current.as_ref().map(|load| load.timeout());
         reservations.chain(load).flatten().min()
     }

@@ -98,7 +98,9 @@ impl Backlog {
 
     pub(super) fn clear(&mut self, out: &mut VecDeque<Command>) {
         let held = self.held.iter_mut();
-        let dropped = held.flat_map(|it| it.restart(Start::Snapshot)).collect();
+        let dropped = held
+            .flat_map(|buffer| buffer.restart(Start::Snapshot))
+            .collect();
         self.forget(dropped, out);
     }
 

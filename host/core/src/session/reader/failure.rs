@@ -38,7 +38,7 @@ impl Reader {
                 self.wait(now, wait, error, out);
                 return Outcome::Nothing;
             }
-            SourceError::Temporary(error) => return self.again(now, true, error, out),
+            SourceError::Temporary(error) => return self.retry_or_fail(now, true, error, out),
             SourceError::Final(SessionError::TooManyDuplicates(object)) => {
                 return self.await_unique_keys(now, view, object, out);
             }
@@ -55,10 +55,10 @@ impl Reader {
         }
         view_error::add_hint(
             &mut error,
-            self.objects.get(view).map(|it| it.object.sql_name()),
+            self.objects.get(view).map(|found| found.object.sql_name()),
         );
         let after_error = self.spec.preferred(Cause::ViewError);
-        let again = match class {
+        let is_retryable = match class {
             ErrorClass::StreamPoisoned if after_error != Recovery::Stop => {
                 if view < self.objects.len() && self.expire(view, GapCause::ViewError, after_error)
                 {
@@ -89,7 +89,7 @@ impl Reader {
             }
             ErrorClass::HistoryLost if self.retries.looked_up_again => self.history_lost(view, out),
             ErrorClass::ObjectDropped if self.spec.follows(&self.config) => true,
-            class => self.retries.may_pass(class, phase, &error),
+            class => self.retries.should_retry(class, phase, &error),
         };
         let failure = match class {
             ErrorClass::Transient if !self.retries.was_connected => {
@@ -97,7 +97,7 @@ impl Reader {
             }
             class => SessionError::Server { class, error },
         };
-        self.again(now, again, failure, out)
+        self.retry_or_fail(now, is_retryable, failure, out)
     }
 
     /// Starts over after a backoff that does not count against the retry budget.
@@ -141,7 +141,10 @@ impl Reader {
     }
 
     fn after_history_loss(&self, view: usize) -> Recovery {
-        let cause = self.objects.get(view).map(|it| self.forecast().expiry(it));
+        let cause = self
+            .objects
+            .get(view)
+            .map(|found| self.forecast().expiry(found));
         cause.map_or(Recovery::Stop, |cause| self.spec.preferred(cause))
     }
 
@@ -198,25 +201,25 @@ impl Reader {
         failure: SourceError,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let is_needless = !matches!(self.phase, Phase::Holding(_)) && !self.awaits_goal();
+        let is_optional = !matches!(self.phase, Phase::Holding(_)) && !self.awaits_goal();
         match failure {
             // The session can continue without the side connection: the polled frontiers are only
             // informational, and a running subscription retains its own history.
-            SourceError::Server(_, error) if is_needless => {
+            SourceError::Server(_, error) if is_optional => {
                 self.side.disconnect(out);
                 out.push_back(Command::Tell(Notice::MarginUnknown { error }));
                 Outcome::Nothing
             }
-            _ if is_needless => {
+            _ if is_optional => {
                 self.side.disconnect(out);
                 Outcome::Nothing
             }
             SourceError::Final(error) => Outcome::Failed(error),
-            SourceError::Temporary(error) => self.again(now, true, error, out),
+            SourceError::Temporary(error) => self.retry_or_fail(now, true, error, out),
             SourceError::Server(phase, mut error) => {
                 view_error::add_hint(
                     &mut error,
-                    self.objects.iter().map(|it| it.object.sql_name()),
+                    self.objects.iter().map(|found| found.object.sql_name()),
                 );
                 let class = match classify(phase, error.code.as_deref(), &error.message) {
                     // The holding transaction waited so long that its own timestamp expired, and a
@@ -230,25 +233,31 @@ impl Reader {
                     }
                     class => class,
                 };
-                let again = (class == ErrorClass::ObjectDropped && self.spec.follows(&self.config))
-                    || self.retries.may_pass(class, phase, &error);
-                self.again(now, again, SessionError::Server { class, error }, out)
+                let is_retryable = (class == ErrorClass::ObjectDropped
+                    && self.spec.follows(&self.config))
+                    || self.retries.should_retry(class, phase, &error);
+                self.retry_or_fail(
+                    now,
+                    is_retryable,
+                    SessionError::Server { class, error },
+                    out,
+                )
             }
         }
     }
 
     /// Restarts reading after a backoff if the error is retryable and the retry budget allows.
     /// Otherwise fails.
-    pub(super) fn again(
+    pub(super) fn retry_or_fail(
         &mut self,
         now: Now,
-        again: bool,
+        is_retryable: bool,
         failure: SessionError,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         self.disconnect(out);
         let jitter = self.retries.entropy.unit();
-        if !again {
+        if !is_retryable {
             self.phase = Phase::Stopped;
             return Outcome::Failed(failure);
         }
@@ -270,12 +279,12 @@ impl Reader {
         &mut self,
         now: Now,
         wait: Duration,
-        why: SessionError,
+        error: SessionError,
         out: &mut VecDeque<Command>,
     ) {
         self.disconnect(out);
         out.push_back(Command::Tell(Notice::Retrying {
-            error: why,
+            error,
             wait,
             failures: self.retries.budget.failures(),
             is_first: false,

@@ -20,17 +20,20 @@ pub(super) struct NameWatch {
 impl Reader {
     pub(super) fn watch_names(&mut self, out: &mut VecDeque<Command>) {
         let objects = self.objects.iter().flat_map(ResolvedObject::named);
-        // A view's columns are fixed when it is created, but a query's `*` is expanded at each lookup.
+        // A view's columns are fixed when it is created, but a query's `*` is expanded at each
+        // lookup.
         let alterable = self
             .objects
             .iter()
-            .filter(|it| it.kind == "TABLE" || it.object.is_query());
+            .filter(|found| found.kind == "TABLE" || found.object.is_query());
         let tables = alterable
             .flat_map(ResolvedObject::named)
-            .filter(|it| !it.is_computed());
+            .filter(|object| !object.is_computed());
         let names = WatchedNames {
-            names: objects.map(|it| it.full_name.clone()).collect(),
-            tables: tables.map(|it| (it.id.clone(), it.columns.len())).collect(),
+            names: objects.map(|object| object.full_name.clone()).collect(),
+            tables: tables
+                .map(|table| (table.id.clone(), table.columns.len()))
+                .collect(),
         };
         if self.context.watches_names && names != self.lookups.names.watched {
             self.lookups.names = NameWatch {
@@ -60,10 +63,10 @@ impl Reader {
     /// Returns whether the session, instead of finishing when its objects can no longer change,
     /// waits for other objects to take their names.
     pub(in crate::session) fn awaits_replacement(&self) -> bool {
-        let is_wanted =
+        let follows_replacements =
             self.spec.settings.runner == Runner::Supervisor || self.spec.follows(&self.config);
         let has_end = self.config.up_to.is_some() || self.context.is_once;
-        is_wanted && self.context.watches_names && !has_end
+        follows_replacements && self.context.watches_names && !has_end
     }
 
     /// Releases the connections and history holds, and keeps only the name watch.

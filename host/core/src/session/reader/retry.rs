@@ -58,7 +58,7 @@ impl SourceRetries {
 
     /// Returns whether reconnecting and repeating the lookup may resolve this error. Some classes
     /// of error get only one such retry, which this call uses up.
-    pub(super) fn may_pass(
+    pub(super) fn should_retry(
         &mut self,
         class: ErrorClass,
         phase: classify::Phase,

@@ -33,7 +33,8 @@ pub(super) struct Loads {
     started: u16,
     /// Whether any load has found duplicate keys, so that later loads count their rows first.
     has_duplicates: bool,
-    /// Whether the server has refused a slice, so that the next load uses neither buckets nor ranges.
+    /// Whether the server has refused a slice, so that the next load uses neither buckets nor
+    /// ranges.
     pub(super) was_refused: bool,
 }
 
@@ -46,7 +47,7 @@ pub(super) struct Sizes {
     /// because the bucket sums include row counts.
     compared: BTreeSet<usize>,
     result_limit: u64,
-    asked: Now,
+    queried_at: Now,
 }
 
 impl Sizes {
@@ -70,9 +71,9 @@ impl Reader {
             resyncs.clear();
         }
         let sizes = &mut plan.sizes;
-        sizes
-            .of_views
-            .retain(|view, size| resyncs.contains_key(view) && size.is_some_and(|it| it.rows > 0));
+        sizes.of_views.retain(|view, size| {
+            resyncs.contains_key(view) && size.is_some_and(|size| size.rows > 0)
+        });
         sizes.compared = sizes.of_views.keys().copied().collect();
         if sizes.compared == plan.snapshots {
             return self.start(now, &plan, as_of, out);
@@ -100,7 +101,7 @@ impl Reader {
         let size = match step {
             Ok(Step::Response(table)) => {
                 plan.sizes.result_limit = slice::result_limit(&table)?;
-                plan.sizes.asked = now;
+                plan.sizes.queried_at = now;
                 let object = &self.objects[view].object;
                 let sql =
                     statements::size(&statements::by_id(&object.id, &object.full_name), *as_of);
@@ -133,7 +134,7 @@ impl Reader {
             return Ok(());
         }
         if plan.sizes.compared.is_empty() {
-            self.estimates.scan_time = now.saturating_sub(plan.sizes.asked);
+            self.estimates.scan_time = now.saturating_sub(plan.sizes.queried_at);
         }
         let (mut plan, as_of) = (std::mem::take(plan), *as_of);
         if as_of.is_some() {
@@ -253,7 +254,7 @@ impl Reader {
             .loads
             .current
             .iter()
-            .flat_map(|it| it.selections.keys());
+            .flat_map(|load| load.selections.keys());
         partial.any(|view| !self.expired.resyncs().contains_key(&(*view as usize)))
     }
 

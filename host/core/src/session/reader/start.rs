@@ -118,8 +118,13 @@ impl Reader {
 
     /// Returns a recent timestamp that is not in the future, or 0 if all objects are constant.
     pub(in crate::session) fn present(&self) -> Timestamp {
-        let frontiers = self.objects.iter().filter_map(|it| it.object.frontiers);
-        let readable = frontiers.map(|it| it.read).filter(|read| *read != CLOSED);
+        let frontiers = self
+            .objects
+            .iter()
+            .filter_map(|found| found.object.frontiers);
+        let readable = frontiers
+            .map(|frontiers| frontiers.read)
+            .filter(|read| *read != CLOSED);
         readable.min().unwrap_or_default()
     }
 
@@ -145,10 +150,13 @@ impl Reader {
         let Phase::Holding(plan) = std::mem::replace(&mut self.phase, Phase::Stopped) else {
             return Outcome::Nothing;
         };
-        let mut objects = self.objects.iter().map(|it| &it.object);
+        let mut objects = self.objects.iter().map(|found| &found.object);
         if let Some(up_to) = self.config.up_to.filter(|up_to| *up_to <= as_of)
-            && let Some(object) =
-                objects.find(|it| it.frontiers.is_none_or(|it| it.write != CLOSED))
+            && let Some(object) = objects.find(|object| {
+                object
+                    .frontiers
+                    .is_none_or(|frontiers| frontiers.write != CLOSED)
+            })
         {
             let error = CatalogError::Over {
                 object: object.name(),
@@ -189,8 +197,10 @@ impl Reader {
                 // This wait does not use the retry budget. It ends when the source advances.
                 let shortest = self.config.retry.min_backoff.min(TICK);
                 let wait = Duration::from_millis(earliest - as_of).clamp(shortest, 60 * TICK);
-                let mut frontiers = self.objects.iter().map(|it| it.object.frontiers);
-                if wait <= TICK && frontiers.all(|it| it.is_some_and(|it| it.write == CLOSED)) {
+                let mut frontiers = self.objects.iter().map(|found| found.object.frontiers);
+                if wait <= TICK
+                    && frontiers.all(|known| known.is_some_and(|known| known.write == CLOSED))
+                {
                     // Constant objects are held at the server's wall-clock time, which always
                     // advances, so wait without reporting an error.
                     self.disconnect(out);

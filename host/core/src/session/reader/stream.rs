@@ -297,7 +297,7 @@ impl Reader {
                 self.retries.has_worked = true;
                 // Reset the retry budget only when all views have progressed. Otherwise a healthy
                 // view would reset it forever while another view keeps failing.
-                if self.backlog.held.iter().all(|it| it.closed().is_some()) {
+                if self.backlog.held.iter().all(|held| held.closed().is_some()) {
                     self.retries.recovered();
                 }
                 self.update_letters(view, out);

@@ -5,7 +5,7 @@ use crate::budget::MemoryBudget;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-pub(super) fn note(command: &Command) -> String {
+pub(super) fn describe(command: &Command) -> String {
     match command {
         Command::Reserve(_, demand) => format!("reserve {} KiB", demand.memory >> 10),
         _ => "release".into(),
@@ -31,8 +31,8 @@ fn resuming(write: &'static str) -> (Script, Vec<String>) {
     let mut script = Script::with_policy(config(), policy());
     script.catalog.frontiers = Some(["0", write]);
     assert_eq!(script.source(), ["open"]);
-    let told = claim(&mut script);
-    (script, told)
+    let commands = claim(&mut script);
+    (script, commands)
 }
 
 fn grant(script: &mut Script) -> String {
@@ -47,11 +47,11 @@ fn end_piece(script: &mut Script) -> Vec<String> {
 #[test]
 fn a_resume_reserves_only_for_a_backlog_and_only_until_it_has_caught_up() {
     assert!(resuming("1001000").1.is_empty());
-    let (mut script, told) = resuming("1020000");
-    assert_eq!(told, ["reserve 16 KiB"]);
+    let (mut script, commands) = resuming("1020000");
+    assert_eq!(commands, ["reserve 16 KiB"]);
     assert_eq!(grant(&mut script), "declare AS OF 999999");
-    let told = script.rows(&[progress(999_999), progress(1_010_000)]);
-    assert!(told.is_empty());
+    let commands = script.rows(&[progress(999_999), progress(1_010_000)]);
+    assert!(commands.is_empty());
     assert_eq!(script.rows(&[progress(1_020_000)]), ["release"]);
 }
 
@@ -60,9 +60,9 @@ fn the_windows_of_a_long_backlog_follow_the_rate_of_changes() {
     let (mut script, _) = resuming("3000000");
     assert_eq!(grant(&mut script), "declare AS OF 999999 UP TO 1030000");
     script.rows(&[progress(999_999)]);
-    let told = end_piece(&mut script);
+    let commands = end_piece(&mut script);
     assert_eq!(
-        told,
+        commands,
         [
             "fetch",
             "fetch to the end",
@@ -125,8 +125,8 @@ fn a_stalled_read_gives_up_its_reservation() {
 #[test]
 fn a_stop_or_a_lost_connection_releases_the_reservation() {
     let (mut script, _) = resuming("1020000");
-    let told = script.on(Event::Shutdown);
-    assert_eq!(told, ["disconnect", "release", "stop: shut down"]);
+    let commands = script.on(Event::Shutdown);
+    assert_eq!(commands, ["disconnect", "release", "stop: shut down"]);
     let (mut script, _) = resuming("1020000");
     grant(&mut script);
     assert_eq!(
@@ -142,6 +142,9 @@ fn a_snapshot_of_unknown_size_reserves_the_whole_pool() {
     script.on(Event::SinkOpened(Ok(None)));
     assert_eq!(script.on(Event::Written(Ok(()))), ["reserve 768 KiB"]);
     assert_eq!(grant(&mut script), "declare snapshot");
-    let told = script.rows(&[progress(100), put(100, 1), progress(101)]);
-    assert_eq!(told, ["write 100..101 with 1 rows as snapshot", "release"]);
+    let commands = script.rows(&[progress(100), put(100, 1), progress(101)]);
+    assert_eq!(
+        commands,
+        ["write 100..101 with 1 rows as snapshot", "release"]
+    );
 }

@@ -54,19 +54,19 @@ fn losing_the_race_to_another_claim_looks_again_and_takes_the_next_epoch() {
     let mut script = Script::opening(config());
     script.on(Event::SinkOpened(Ok(None)));
     let other = text(&checkpoint(1, None));
-    let told = script.on(Event::Written(Err(SinkError::Conflict(other.clone()))));
-    assert_eq!(told, ["claim lost to 1"]);
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(other.clone()))));
+    assert_eq!(commands, ["claim lost to 1"]);
     assert_eq!(script.later(), ["open"]);
     assert_eq!(script.on(Event::SinkOpened(Ok(other))), ["claim 2"]);
 }
 
 #[test]
-fn a_commit_of_the_worker_before_between_open_and_claim_is_taken_over() {
+fn a_predecessors_commit_between_open_and_claim_is_adopted() {
     let mut script = Script::opening(config());
     script.on(Event::SinkOpened(Ok(text(&checkpoint(3, Some(100))))));
     let moved = text(&checkpoint(3, Some(200)));
-    let told = script.on(Event::Written(Err(SinkError::Conflict(moved.clone()))));
-    assert_eq!(told, ["claim lost to 3"]);
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(moved.clone()))));
+    assert_eq!(commands, ["claim lost to 3"]);
     assert_eq!(script.later(), ["open"]);
     assert_eq!(script.on(Event::SinkOpened(Ok(moved))), ["claim 4"]);
     script.on(Event::Written(Ok(())));
@@ -80,8 +80,8 @@ fn a_busy_worker_does_not_keep_its_successor_out() {
     for frontier in 101..200 {
         assert_eq!(script.on(Event::SinkOpened(Ok(stored))), ["claim 4"]);
         stored = text(&checkpoint(3, Some(frontier)));
-        let told = script.on(Event::Written(Err(SinkError::Conflict(stored.clone()))));
-        assert_eq!(told, ["claim lost to 3"]);
+        let commands = script.on(Event::Written(Err(SinkError::Conflict(stored.clone()))));
+        assert_eq!(commands, ["claim lost to 3"]);
         assert_eq!(script.later(), ["open"]);
     }
 }
@@ -89,17 +89,17 @@ fn a_busy_worker_does_not_keep_its_successor_out() {
 #[test]
 fn a_race_for_the_epoch_that_is_lost_for_good_ends_fenced() {
     let mut script = Script::opening(config());
-    let mut told = Vec::new();
+    let mut commands = Vec::new();
     for epoch in 1..20 {
         script.on(Event::SinkOpened(Ok(text(&checkpoint(epoch, None)))));
         let other = text(&checkpoint(epoch + 1, None));
-        told = script.on(Event::Written(Err(SinkError::Conflict(other))));
-        if told.len() > 1 {
+        commands = script.on(Event::Written(Err(SinkError::Conflict(other))));
+        if commands.len() > 1 {
             break;
         }
         assert_eq!(script.later(), ["open"]);
     }
-    assert_eq!(told[1..], ["disconnect", "stop: fenced"]);
+    assert_eq!(commands[1..], ["disconnect", "stop: fenced"]);
 }
 
 fn standing_by(after: u64) -> SessionConfig {
@@ -112,8 +112,8 @@ fn standing_by(after: u64) -> SessionConfig {
 #[test]
 fn a_standby_takes_over_only_from_a_worker_that_commits_no_more() {
     let mut script = Script::opening(standing_by(60));
-    let told = script.on(Event::SinkOpened(Ok(text(&checkpoint(3, Some(100))))));
-    assert_eq!(told, ["standing by for 3"]);
+    let commands = script.on(Event::SinkOpened(Ok(text(&checkpoint(3, Some(100))))));
+    assert_eq!(commands, ["standing by for 3"]);
     for frontier in [200, 300] {
         let before = script.now;
         assert_eq!(script.later(), ["open"]);
@@ -127,14 +127,14 @@ fn a_standby_takes_over_only_from_a_worker_that_commits_no_more() {
 }
 
 #[test]
-fn a_standby_that_loses_the_claim_goes_on_waiting() {
+fn a_standby_that_loses_the_claim_keeps_waiting() {
     let mut script = Script::opening(standing_by(60));
     script.on(Event::SinkOpened(Ok(text(&checkpoint(3, Some(100))))));
     script.later();
     script.on(Event::SinkOpened(Ok(text(&checkpoint(3, Some(100))))));
     let other = text(&checkpoint(4, Some(100)));
-    let told = script.on(Event::Written(Err(SinkError::Conflict(other.clone()))));
-    assert_eq!(told, ["claim lost to 4"]);
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(other.clone()))));
+    assert_eq!(commands, ["claim lost to 4"]);
     assert_eq!(script.later(), ["open"]);
     assert_eq!(script.on(Event::SinkOpened(Ok(other.clone()))), [""; 0]);
     assert_eq!(script.later(), ["open"]);
@@ -170,8 +170,8 @@ fn a_trap_during_the_claim_opens_again_and_claims_the_same_epoch() {
     script.on(Event::SinkOpened(Ok(None)));
     let first = script.next();
     let trapped = SinkError::Trapped(failure("trap"));
-    let told = script.on(Event::Written(Err(trapped)));
-    assert_eq!(told, ["retry after sink-trapped"]);
+    let commands = script.on(Event::Written(Err(trapped)));
+    assert_eq!(commands, ["retry after sink-trapped"]);
     assert_eq!(script.later(), ["open"]);
     assert_eq!(script.on(Event::SinkOpened(Ok(None))), ["claim 1"]);
     assert_ne!(script.next(), first, "every attempt has its own text");
@@ -206,7 +206,7 @@ fn a_late_claim_of_ours_is_recognised_by_the_next_attempt() {
 }
 
 #[test]
-fn what_cannot_be_a_checkpoint_of_ours_stops_the_start() {
+fn an_invalid_or_foreign_checkpoint_stops_the_start() {
     let foreign = Checkpoint {
         sink_id: "other".into(),
         ..checkpoint(1, None)
@@ -249,7 +249,7 @@ fn a_checkpoint_of_another_object_stops_the_start() {
 }
 
 #[test]
-fn a_replacement_and_a_new_component_are_told_and_taken_up() {
+fn a_replacement_and_a_new_component_are_reported_and_accepted() {
     let mut stored = checkpoint(1, Some(100));
     stored.views[0].id = "u3".into();
     stored.component = "d0".into();
@@ -262,12 +262,12 @@ fn a_replacement_and_a_new_component_are_told_and_taken_up() {
 }
 
 #[test]
-fn open_is_tried_again_within_the_budget_and_then_fails_with_the_sinks_words() {
+fn open_is_retried_within_the_budget_and_then_fails_with_the_sinks_error() {
     let mut script = Script::opening(config());
     for _ in 0..10 {
         let refused = SinkError::Retryable(failure("unavailable"));
-        let told = script.on(Event::SinkOpened(Err(refused)));
-        assert_eq!(told, ["retry after sink-retryable"]);
+        let commands = script.on(Event::SinkOpened(Err(refused)));
+        assert_eq!(commands, ["retry after sink-retryable"]);
         assert_eq!(script.later(), ["open"]);
     }
     let refused = SinkError::Retryable(failure("unavailable"));
@@ -292,16 +292,16 @@ fn a_checkpoint_ahead_of_the_object_is_looked_at_again_and_refused_without_an_ep
     script.catalog.frontiers = Some(["10", "100"]);
     let stored = || text(&checkpoint(1, Some(1_000_000)));
     assert_eq!(script.source(), ["open"]);
-    let told = script.on(Event::SinkOpened(Ok(stored())));
-    assert_eq!(told, ["disconnect", "connect"]);
+    let commands = script.on(Event::SinkOpened(Ok(stored())));
+    assert_eq!(commands, ["disconnect", "connect"]);
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["open"]);
-    let told = script.on(Event::SinkOpened(Ok(stored())));
-    assert_eq!(told, ["disconnect", "stop: checkpoint-ahead"]);
+    let commands = script.on(Event::SinkOpened(Ok(stored())));
+    assert_eq!(commands, ["disconnect", "stop: checkpoint-ahead"]);
 }
 
 #[test]
-fn a_checkpoint_that_keeps_moving_ahead_is_of_a_worker_that_goes_on() {
+fn a_checkpoint_that_keeps_moving_ahead_belongs_to_a_live_worker() {
     let mut script = Script::new(config());
     script.catalog.frontiers = Some(["10", "100"]);
     for frontier in [1_000_000, 2_000_000, 3_000_000] {
@@ -316,15 +316,15 @@ fn a_checkpoint_that_keeps_moving_ahead_is_of_a_worker_that_goes_on() {
 }
 
 #[test]
-fn a_target_that_holds_all_that_is_wanted_is_left_alone() {
+fn a_target_that_has_reached_up_to_is_not_claimed() {
     for frontier in [200, 300] {
         let mut script = Script::opening(SessionConfig {
             up_to: Some(200),
             ..config()
         });
         let stored = text(&checkpoint(1, Some(frontier)));
-        let told = script.on(Event::SinkOpened(Ok(stored)));
-        assert_eq!(told, ["disconnect", "stop: finished"]);
+        let commands = script.on(Event::SinkOpened(Ok(stored)));
+        assert_eq!(commands, ["disconnect", "stop: finished"]);
         assert_eq!(script.session.committed(), Some(frontier));
     }
 }
@@ -337,6 +337,6 @@ fn an_end_before_the_beginning_is_refused_without_an_epoch() {
     });
     script.catalog.frontiers = Some(["10", "100"]);
     assert_eq!(script.source(), ["open"]);
-    let told = script.on(Event::SinkOpened(Ok(None)));
-    assert_eq!(told, ["disconnect", "stop: up-to-passed"]);
+    let commands = script.on(Event::SinkOpened(Ok(None)));
+    assert_eq!(commands, ["disconnect", "stop: up-to-passed"]);
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn of_command(holds: bool, epoch: u64) -> Option<String> {
+fn command_checkpoint(holds: bool, epoch: u64) -> Option<String> {
     text(&Checkpoint {
         nonce: Checkpoint::nonce_of_command(holds, 1, 1),
         ..checkpoint(epoch, Some(100))
@@ -11,12 +11,12 @@ fn of_command(holds: bool, epoch: u64) -> Option<String> {
 
 /// Returns a script whose worker (epoch 2) tried to commit, found the command's checkpoint `found`,
 /// and is reopening the sink.
-fn taken(found: Option<String>) -> Script {
+fn taken_by_command(found: Option<String>) -> Script {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[put(100, 1), progress(101)]);
     assert!(script.write.is_some());
-    let told = script.on(Event::Written(Err(SinkError::Conflict(found))));
-    assert_eq!(told, ["taken by command 3", "disconnect", "connect"]);
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(found))));
+    assert_eq!(commands, ["taken by command 3", "disconnect", "connect"]);
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["open"]);
     script
@@ -24,16 +24,16 @@ fn taken(found: Option<String>) -> Script {
 
 #[test]
 fn a_worker_waits_as_long_as_a_command_holds_the_sink_and_repeats_what_was_not_committed() {
-    let held = of_command(true, 3);
-    let mut script = taken(held.clone());
-    let told = script.on(Event::SinkOpened(Ok(held.clone())));
-    assert_eq!(told, ["standing by for 3"]);
+    let held = command_checkpoint(true, 3);
+    let mut script = taken_by_command(held.clone());
+    let commands = script.on(Event::SinkOpened(Ok(held.clone())));
+    assert_eq!(commands, ["standing by for 3"]);
     for _ in 0..5 {
         assert_eq!(script.later(), ["open"]);
         assert_eq!(script.on(Event::SinkOpened(Ok(held.clone()))), [""; 0]);
     }
     assert_eq!(script.later(), ["open"]);
-    let released = of_command(false, 3);
+    let released = command_checkpoint(false, 3);
     assert_eq!(script.on(Event::SinkOpened(Ok(released))), ["claim 4"]);
     script.on(Event::Written(Ok(())));
     assert_eq!(script.source(), ["declare AS OF 99", "fetch"]);
@@ -41,24 +41,24 @@ fn a_worker_waits_as_long_as_a_command_holds_the_sink_and_repeats_what_was_not_c
 
 #[test]
 fn a_sink_that_is_retired_before_the_worker_looks_again_stays_retired() {
-    let mut script = taken(of_command(true, 3));
-    let told = script.on(Event::SinkOpened(Ok(None))).join("; ");
+    let mut script = taken_by_command(command_checkpoint(true, 3));
+    let commands = script.on(Event::SinkOpened(Ok(None))).join("; ");
     assert!(
-        told.contains("checkpoint-lost") && !told.contains("claim"),
-        "{told}"
+        commands.contains("checkpoint-lost") && !commands.contains("claim"),
+        "{commands}"
     );
 }
 
 #[test]
 fn a_command_that_was_interrupted_keeps_the_sink_for_a_minute() {
-    let held = of_command(true, 3);
-    let mut script = taken(held.clone());
+    let held = command_checkpoint(true, 3);
+    let mut script = taken_by_command(held.clone());
     let since = script.now;
     script.on(Event::SinkOpened(Ok(held.clone())));
     loop {
         assert_eq!(script.later(), ["open"]);
-        let told = script.on(Event::SinkOpened(Ok(held.clone())));
-        if told == ["claim 4"] {
+        let commands = script.on(Event::SinkOpened(Ok(held.clone())));
+        if commands == ["claim 4"] {
             break;
         }
     }
@@ -72,9 +72,9 @@ fn a_snapshot_that_was_asked_for_is_taken_and_not_forgotten_in_a_crash() {
         ..checkpoint(3, Some(100))
     };
     asked.views[0].needs_snapshot = true;
-    let mut script = taken(text(&asked));
-    let told = script.on(Event::SinkOpened(Ok(text(&asked))));
-    assert_eq!(told, ["snapshot asked", "claim 4"]);
+    let mut script = taken_by_command(text(&asked));
+    let commands = script.on(Event::SinkOpened(Ok(text(&asked))));
+    assert_eq!(commands, ["snapshot asked", "claim 4"]);
     assert!(script.next_checkpoint().views[0].needs_snapshot);
     assert_eq!(script.on(Event::Written(Ok(()))), ["raise generation to 2"]);
     assert!(script.next_checkpoint().views[0].needs_snapshot);

@@ -21,8 +21,8 @@ fn writing(guarantee: Guarantee) -> Script {
         ..config()
     };
     let mut script = Script::resumed(config, 100);
-    let told = script.rows(&[put(150, 1), progress(200)]);
-    assert_eq!(told, ["write 100..200 with 1 rows"]);
+    let commands = script.rows(&[put(150, 1), progress(200)]);
+    assert_eq!(commands, ["write 100..200 with 1 rows"]);
     script
 }
 
@@ -31,8 +31,8 @@ fn the_batch_grows_and_is_committed_as_one() {
     let mut script = writing(Guarantee::AtLeastOnce);
     assert!(script.on(deferral()).is_empty());
     assert!(script.rows(&[progress(240)]).is_empty());
-    let told = script.rows(&[put(250, 2), progress(300)]);
-    assert_eq!(told, ["write 100..300 with 2 rows"]);
+    let commands = script.rows(&[put(250, 2), progress(300)]);
+    assert_eq!(commands, ["write 100..300 with 2 rows"]);
     assert_eq!(script.next_checkpoint().frontier, Some(300));
     script.on(deferral());
     assert_eq!(script.later(), ["write 100..300 with 2 rows"]);
@@ -40,7 +40,7 @@ fn the_batch_grows_and_is_committed_as_one() {
 }
 
 #[test]
-fn it_stops_growing_after_a_minute_and_is_a_failure_after_ten() {
+fn a_deferred_batch_stops_growing_after_a_minute_and_fails_after_ten() {
     let mut script = writing(Guarantee::AtLeastOnce);
     script.on(deferral());
     script.later();
@@ -49,12 +49,12 @@ fn it_stops_growing_after_a_minute_and_is_a_failure_after_ten() {
     assert!(script.rows(&[put(250, 2), progress(300)]).is_empty());
     assert_eq!(script.later(), ["write 100..200 with 1 rows"]);
     script.now += Duration::from_secs(540);
-    let told = script.on(deferral());
-    assert!(told[0].starts_with("retry"), "{told:?}");
+    let commands = script.on(deferral());
+    assert!(commands[0].starts_with("retry"), "{commands:?}");
 }
 
 #[test]
-fn it_does_not_grow_for_other_sinks_or_if_an_attempt_can_still_land() {
+fn a_deferred_batch_does_not_grow_for_keyed_sinks_or_if_an_attempt_can_still_land() {
     let mut unsure = writing(Guarantee::AtLeastOnce);
     unsure.on(Event::Written(Err(SinkError::Unknown(failure("timeout")))));
     let stored = unsure.write.as_ref().unwrap().expected.clone();
@@ -68,7 +68,7 @@ fn it_does_not_grow_for_other_sinks_or_if_an_attempt_can_still_land() {
 }
 
 #[test]
-fn a_shutdown_waits_for_it() {
+fn a_shutdown_waits_for_a_deferred_write() {
     let mut script = writing(Guarantee::AtLeastOnce);
     script.on(deferral());
     script.on(Event::Shutdown);
@@ -80,14 +80,14 @@ fn a_shutdown_waits_for_it() {
 fn a_shutdown_does_not_wait_for_a_retry_after_its_deadline() {
     let mut script = writing(Guarantee::AtLeastOnce);
     script.on(deferral_for(60_000));
-    let told = script.on(Event::Shutdown);
-    assert!(told.last().unwrap().starts_with("stop"), "{told:?}");
+    let commands = script.on(Event::Shutdown);
+    assert!(commands.last().unwrap().starts_with("stop"), "{commands:?}");
 }
 
 #[test]
 fn a_failure_ends_the_session_at_once() {
     let mut script = writing(Guarantee::AtLeastOnce);
     script.on(deferral());
-    let told = script.on(Event::DeadLetterFailed("the disk is full".into()));
-    assert!(told.last().unwrap().starts_with("stop"), "{told:?}");
+    let commands = script.on(Event::DeadLetterFailed("the disk is full".into()));
+    assert!(commands.last().unwrap().starts_with("stop"), "{commands:?}");
 }

@@ -8,14 +8,14 @@ fn a_request_to_stop_waits_for_the_write_in_flight() {
     script.rows(&[put(110, 1), progress(120)]);
     assert_eq!(script.on(Event::Shutdown), ["disconnect"]);
     assert!(script.rows(&[put(125, 1), progress(130)]).is_empty());
-    let told = script.on(Event::Written(Ok(())));
-    assert_eq!(told, ["committed 120", "stop: shut down"]);
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["committed 120", "stop: shut down"]);
     assert_eq!(script.session.poll_timeout(), None);
     assert!(script.on(Event::Shutdown).is_empty());
 }
 
 #[test]
-fn with_nothing_in_flight_the_end_is_at_once() {
+fn a_shutdown_is_immediate_with_nothing_in_flight() {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[progress(120)]);
     assert_eq!(
@@ -29,11 +29,11 @@ fn an_unknown_write_is_read_back_before_the_end() {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[put(110, 1), progress(120)]);
     script.on(Event::Shutdown);
-    let told = script.on(Event::Written(Err(SinkError::Unknown(failure("timeout")))));
-    assert_eq!(told, ["retry after sink-unknown", "read back"]);
+    let commands = script.on(Event::Written(Err(SinkError::Unknown(failure("timeout")))));
+    assert_eq!(commands, ["retry after sink-unknown", "read back"]);
     let landed = Some(script.next());
-    let told = script.on(Event::CheckpointRead(Ok(landed)));
-    assert_eq!(told, ["committed 120", "stop: shut down"]);
+    let commands = script.on(Event::CheckpointRead(Ok(landed)));
+    assert_eq!(commands, ["committed 120", "stop: shut down"]);
 }
 
 #[test]
@@ -52,8 +52,8 @@ fn a_write_that_fails_after_the_request_is_not_tried_again() {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[put(110, 1), progress(120)]);
     script.on(Event::Shutdown);
-    let told = script.on(Event::Written(Err(SinkError::Retryable(failure("503")))));
-    assert_eq!(told, ["retry after sink-retryable", "stop: shut down"]);
+    let commands = script.on(Event::Written(Err(SinkError::Retryable(failure("503")))));
+    assert_eq!(commands, ["retry after sink-retryable", "stop: shut down"]);
 }
 
 #[test]
@@ -66,12 +66,12 @@ fn a_rewind_after_the_request_does_not_connect_again() {
         frontier: Some(115),
         ..script.next_checkpoint()
     };
-    let told = script.on(Event::Written(Err(SinkError::Conflict(text(&earlier)))));
-    assert_eq!(told, ["stop: shut down"]);
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(text(&earlier)))));
+    assert_eq!(commands, ["stop: shut down"]);
 }
 
 #[test]
-fn while_connecting_looking_up_or_waiting_the_end_is_at_once() {
+fn a_shutdown_is_immediate_during_a_connect_a_lookup_or_a_backoff() {
     let mut script = Script::new(config());
     script.drain();
     assert_eq!(
@@ -96,7 +96,7 @@ fn while_connecting_looking_up_or_waiting_the_end_is_at_once() {
 }
 
 #[test]
-fn while_the_sink_opens_no_epoch_is_taken_any_more() {
+fn a_shutdown_while_the_sink_opens_prevents_the_claim() {
     let mut script = Script::opening(config());
     assert_eq!(script.on(Event::Shutdown), ["disconnect"]);
     assert_eq!(script.on(Event::SinkOpened(Ok(None))), ["stop: shut down"]);
@@ -116,18 +116,18 @@ fn a_failure_of_the_stream_lets_the_write_in_flight_end() {
     script.rows(&[put(110, 1), progress(120)]);
     let poisoned = server_error("XX000", "Evaluation error: division by zero");
     assert_eq!(script.on(fetched(Err(poisoned))), ["disconnect"]);
-    let told = script.on(Event::Written(Ok(())));
-    assert_eq!(told, ["committed 120", "stop: stream-poisoned"]);
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["committed 120", "stop: stream-poisoned"]);
 }
 
 #[test]
-fn the_first_failure_is_the_one_that_is_told() {
+fn the_first_failure_is_reported() {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[put(110, 1), progress(120)]);
     let poisoned = server_error("XX000", "Evaluation error: division by zero");
     script.on(fetched(Err(poisoned)));
-    let told = script.on(Event::Written(Err(SinkError::Permanent(failure("schema")))));
-    assert_eq!(told, ["stop: stream-poisoned"]);
+    let commands = script.on(Event::Written(Err(SinkError::Permanent(failure("schema")))));
+    assert_eq!(commands, ["stop: stream-poisoned"]);
 }
 
 #[test]
@@ -136,8 +136,8 @@ fn being_fenced_outweighs_a_request_to_stop() {
     script.rows(&[put(110, 1), progress(120)]);
     script.on(Event::Shutdown);
     let other = text(&checkpoint(9, Some(500)));
-    let told = script.on(Event::Written(Err(SinkError::Conflict(other))));
-    assert_eq!(told, ["stop: fenced"]);
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(other))));
+    assert_eq!(commands, ["stop: fenced"]);
 }
 
 #[test]
@@ -148,12 +148,12 @@ fn a_full_disk_stops_after_the_write_in_flight() {
         script.on(Event::SpillFailed("no space".into())),
         ["disconnect"]
     );
-    let told = script.on(Event::Written(Ok(())));
-    assert_eq!(told, ["committed 120", "stop: spill"]);
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["committed 120", "stop: spill"]);
 }
 
 #[test]
-fn a_sink_that_never_answers_is_not_waited_for_for_ever() {
+fn a_shutdown_times_out_if_the_sink_never_responds() {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[put(110, 1), progress(120)]);
     let asked = script.now;

@@ -15,26 +15,26 @@ fn committed() -> (Script, Vec<String>) {
         100,
     );
     script.rows(&[put(150, 1), progress(200)]);
-    let told = script.on(Event::Written(Ok(())));
-    (script, told)
+    let commands = script.on(Event::Written(Ok(())));
+    (script, commands)
 }
 
 #[test]
-fn it_follows_the_first_commit_and_then_comes_once_an_interval() {
-    let (mut script, told) = committed();
-    assert_eq!(told, ["committed 200", "maintain 200"]);
+fn maintenance_follows_the_first_commit_and_then_runs_once_per_interval() {
+    let (mut script, commands) = committed();
+    assert_eq!(commands, ["committed 200", "maintain 200"]);
     // Rows that arrive during maintenance are written only after it has finished.
     assert!(script.rows(&[put(250, 1), progress(300)]).is_empty());
-    let told = script.on(Event::Maintained(Ok(())));
-    assert_eq!(told, ["write 200..300 with 1 rows"]);
+    let commands = script.on(Event::Maintained(Ok(())));
+    assert_eq!(commands, ["write 200..300 with 1 rows"]);
     assert_eq!(script.on(Event::Written(Ok(()))), ["committed 300"]);
     script.now += INTERVAL;
-    let told = script.on(Event::Timeout);
-    assert!(told.contains(&"maintain 300".into()), "{told:?}");
+    let commands = script.on(Event::Timeout);
+    assert!(commands.contains(&"maintain 300".into()), "{commands:?}");
 }
 
 #[test]
-fn it_is_not_asked_of_a_sink_that_has_none_nor_before_a_commit() {
+fn maintenance_does_not_run_without_an_interval_or_before_a_commit() {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[put(150, 1), progress(200)]);
     assert_eq!(script.on(Event::Written(Ok(()))), ["committed 200"]);
@@ -44,12 +44,15 @@ fn it_is_not_asked_of_a_sink_that_has_none_nor_before_a_commit() {
     };
     let mut script = Script::resumed(maintained, 100);
     script.now += INTERVAL;
-    let told = script.on(Event::Timeout);
-    assert!(!told.iter().any(|t| t.starts_with("maintain")), "{told:?}");
+    let commands = script.on(Event::Timeout);
+    assert!(
+        !commands.iter().any(|t| t.starts_with("maintain")),
+        "{commands:?}"
+    );
 }
 
 #[test]
-fn a_failure_is_told_and_the_next_write_goes_on() {
+fn a_maintenance_failure_is_reported_and_writing_continues() {
     for error in [
         SinkError::Retryable(failure("busy")),
         SinkError::Permanent(failure("broken")),
@@ -58,10 +61,10 @@ fn a_failure_is_told_and_the_next_write_goes_on() {
         SinkError::Conflict(None),
     ] {
         let (mut script, _) = committed();
-        let told = script.on(Event::Maintained(Err(error)));
-        assert_eq!(told, ["maintenance failed"]);
-        let told = script.rows(&[put(250, 1), progress(300)]);
-        assert_eq!(told, ["write 200..300 with 1 rows"]);
+        let commands = script.on(Event::Maintained(Err(error)));
+        assert_eq!(commands, ["maintenance failed"]);
+        let commands = script.rows(&[put(250, 1), progress(300)]);
+        assert_eq!(commands, ["write 200..300 with 1 rows"]);
     }
 }
 
@@ -72,18 +75,21 @@ fn after_a_trap_the_next_write_opens_the_sink_again() {
     script.rows(&[put(250, 1), progress(300)]);
     let expected = script.write.as_ref().unwrap().expected.clone();
     let closed = SinkError::Trapped(failure("not-open"));
-    let told = script.on(Event::Written(Err(closed)));
-    assert_eq!(told, ["retry after sink-trapped"]);
+    let commands = script.on(Event::Written(Err(closed)));
+    assert_eq!(commands, ["retry after sink-trapped"]);
     assert_eq!(script.later(), ["open"]);
-    let told = script.on(Event::SinkOpened(Ok(expected)));
-    assert_eq!(told, ["write 200..300 with 1 rows"]);
+    let commands = script.on(Event::SinkOpened(Ok(expected)));
+    assert_eq!(commands, ["write 200..300 with 1 rows"]);
 }
 
 #[test]
-fn a_shutdown_waits_for_it() {
+fn a_shutdown_waits_for_maintenance() {
     let (mut script, _) = committed();
-    let told = script.on(Event::Shutdown);
-    assert!(!told.iter().any(|t| t.starts_with("stop")), "{told:?}");
-    let told = script.on(Event::Maintained(Ok(())));
-    assert_eq!(told, ["stop: shut down"]);
+    let commands = script.on(Event::Shutdown);
+    assert!(
+        !commands.iter().any(|t| t.starts_with("stop")),
+        "{commands:?}"
+    );
+    let commands = script.on(Event::Maintained(Ok(())));
+    assert_eq!(commands, ["stop: shut down"]);
 }

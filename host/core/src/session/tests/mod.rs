@@ -280,40 +280,40 @@ impl Script {
         loop {
             self.now = self.session.poll_timeout().expect("nothing is due");
             self.session.handle(self.now, Event::Timeout);
-            let told = self.commands();
-            let only_looks = !self.side.is_empty() && told.is_empty();
-            self.answer_side();
-            if !only_looks {
-                return told;
+            let commands = self.commands();
+            let only_polls = !self.side.is_empty() && commands.is_empty();
+            self.respond_on_side();
+            if !only_polls {
+                return commands;
             }
         }
     }
 
     fn drain(&mut self) -> Vec<String> {
-        let mut told = self.commands();
+        let mut commands = self.commands();
         while !self.side.is_empty() {
-            self.answer_side();
-            told.extend(self.commands());
+            self.respond_on_side();
+            commands.extend(self.commands());
         }
-        told
+        commands
     }
 
     fn commands(&mut self) -> Vec<String> {
-        let mut told = Vec::new();
+        let mut commands = Vec::new();
         while let Some(command) = self.session.poll_command() {
             let is_kept = matches!(command, Command::DeadLetter(_)) && !self.is_disk_slow;
-            told.push(self.note(command));
+            commands.push(self.describe(command));
             if is_kept {
                 self.session.handle(self.now, Event::DeadLettered(Ok(())));
             }
         }
-        told.retain(|text| !text.is_empty());
-        told
+        commands.retain(|text| !text.is_empty());
+        commands
     }
 
     /// Responds to the next command on the side connection. The responses include the object's name
     /// and the current time, but no frontiers.
-    fn answer_side(&mut self) {
+    fn respond_on_side(&mut self) {
         let event = match self.side.pop_front() {
             Some(SourceCommand::Connect) => SourceEvent::Connected(Ok(())),
             Some(SourceCommand::Run { sql }) if sql.contains("WHERE id IN ('u7')") => {
@@ -337,7 +337,7 @@ impl Script {
 
     /// Records a command and returns a short description of it. The description is empty for
     /// commands that the tests ignore.
-    fn note(&mut self, command: Command) -> String {
+    fn describe(&mut self, command: Command) -> String {
         match command {
             Command::Source {
                 connection: 1,
@@ -349,13 +349,13 @@ impl Script {
             Command::Source { command, .. } => match command {
                 SourceCommand::Connect => "connect".into(),
                 SourceCommand::Run { sql } => {
-                    let note = match sql.split_once(" AS OF ") {
+                    let description = match sql.split_once(" AS OF ") {
                         Some((_, as_of)) => format!("declare AS OF {as_of}"),
                         None if sql.starts_with("DECLARE") => "declare snapshot".into(),
                         None => String::new(),
                     };
                     self.sql = Some(sql);
-                    note
+                    description
                 }
                 SourceCommand::Fetch { sql, .. } if sql.contains("timeout") => "fetch".into(),
                 SourceCommand::Fetch { .. } => "fetch to the end".into(),
@@ -363,15 +363,15 @@ impl Script {
             },
             Command::HoldHistory(targets) => format!("hold {}", targets.len()),
             Command::Catalog { .. } => "catalog".into(),
-            command @ (Command::Reserve(..) | Command::Release(_)) => budget::note(&command),
+            command @ (Command::Reserve(..) | Command::Release(_)) => budget::describe(&command),
             Command::WatchNames(_) => "watch names".into(),
             Command::WriteWithLedger(write, plan) => {
-                self.note(Command::Write(write)) + &format!(", ledger {:?}", plan.mode)
+                self.describe(Command::Write(write)) + &format!(", ledger {:?}", plan.mode)
             }
             Command::OpenSink { .. } => "open".into(),
             Command::Write(write) => {
                 let info = &write.info;
-                let mut note = if info.lower == info.upper {
+                let mut description = if info.lower == info.upper {
                     match self.session.writer.has_claimed() {
                         false => format!("claim {}", info.epoch),
                         true => format!("raise generation to {}", info.generation),
@@ -380,13 +380,13 @@ impl Script {
                     format!("write {}..{}", info.lower, info.upper)
                 };
                 if info.rows > 0 {
-                    note += &format!(" with {} rows", info.rows);
+                    description += &format!(" with {} rows", info.rows);
                 }
                 if !info.snapshot_of.is_empty() {
-                    note += " as snapshot";
+                    description += " as snapshot";
                 }
                 self.write = Some(*write);
-                note
+                description
             }
             Command::Rows(Ok(segments)) => format!(
                 "{} rows",
@@ -449,18 +449,18 @@ impl Script {
     /// Responds to the session's statements until none is pending, and returns the descriptions of
     /// the resulting commands.
     fn source(&mut self) -> Vec<String> {
-        let mut told = self.drain();
-        if told.last().is_some_and(|last| last == "connect") {
-            told = self.on(connected(Ok(())));
+        let mut commands = self.drain();
+        if commands.last().is_some_and(|last| last == "connect") {
+            commands = self.on(connected(Ok(())));
         }
         while let Some(sql) = self.sql.take() {
-            let table = self.answer(&sql);
-            told.extend(self.on(ran(Ok(table))));
+            let table = self.response_to(&sql);
+            commands.extend(self.on(ran(Ok(table))));
         }
-        told
+        commands
     }
 
-    fn answer(&self, sql: &str) -> Table {
+    fn response_to(&self, sql: &str) -> Table {
         let row = |values: &[&str]| values.iter().map(|v| Some((*v).to_string())).collect();
         let catalog = &self.catalog;
         let rows = if sql.contains("mz_object_fully_qualified_names") && catalog.exists {

@@ -25,13 +25,13 @@ struct World {
 }
 
 impl World {
-    fn tick(&mut self, dice: &mut Dice) {
-        self.clock += 1 + dice.below(3);
+    fn tick(&mut self, rng: &mut Rng) {
+        self.clock += 1 + rng.below(3);
         for key in 0..4 {
-            if dice.below(3) > 0 {
+            if rng.below(3) > 0 {
                 continue;
             }
-            let name = if self.state.contains_key(&key) && dice.below(3) == 0 {
+            let name = if self.state.contains_key(&key) && rng.below(3) == 0 {
                 self.state.remove(&key);
                 None
             } else {
@@ -89,9 +89,9 @@ impl World {
     }
 }
 
-struct Dice(Entropy);
+struct Rng(Entropy);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, n: u64) -> u64 {
         self.0.next() % n
     }
@@ -159,20 +159,20 @@ impl Worker {
     }
 
     /// Performs one random step: a timeout, a response from the server or a response from the sink.
-    fn step(&mut self, world: &mut World, dice: &mut Dice, faults: bool) {
-        match dice.below(8) {
+    fn step(&mut self, world: &mut World, rng: &mut Rng, faults: bool) {
+        match rng.below(8) {
             0 => {
                 if let Some(at) = self.script.session.poll_timeout() {
                     self.script.now = at.max(self.script.now);
                     self.on(Event::Timeout);
                 }
             }
-            1..=4 => self.source_step(world, dice, faults),
-            _ => self.sink_step(world, dice, faults),
+            1..=4 => self.source_step(world, rng, faults),
+            _ => self.sink_step(world, rng, faults),
         }
     }
 
-    fn source_step(&mut self, world: &World, dice: &mut Dice, faults: bool) {
+    fn source_step(&mut self, world: &World, rng: &mut Rng, faults: bool) {
         match self.source.front() {
             Some(SourceCommand::Connect) => {
                 self.source.pop_front();
@@ -188,20 +188,20 @@ impl Worker {
                         rows: VecDeque::from([progress(as_of)]),
                     });
                 }
-                let table = self.script.answer(sql);
+                let table = self.script.response_to(sql);
                 self.source.pop_front();
                 self.on(ran(Ok(table)));
             }
-            Some(SourceCommand::Fetch { .. }) if faults && dice.below(12) == 0 => {
+            Some(SourceCommand::Fetch { .. }) if faults && rng.below(12) == 0 => {
                 self.source.pop_front();
                 self.on(fetched(Err(broken())));
             }
-            Some(SourceCommand::Fetch { .. }) => self.fetch_step(world, dice),
+            Some(SourceCommand::Fetch { .. }) => self.fetch_step(world, rng),
             _ => {}
         }
     }
 
-    fn fetch_step(&mut self, world: &World, dice: &mut Dice) {
+    fn fetch_step(&mut self, world: &World, rng: &mut Rng) {
         let stream = self.stream.as_mut().expect("a FETCH has a cursor");
         if stream.rows.is_empty() {
             let row = |time, key, name: Option<&str>| {
@@ -229,24 +229,24 @@ impl Worker {
             stream.rows.push_back(progress(upper));
             stream.upper = Some(upper);
         }
-        let some = 1 + dice.below(stream.rows.len() as u64) as usize;
+        let some = 1 + rng.below(stream.rows.len() as u64) as usize;
         let rows: Vec<_> = stream.rows.drain(..some).collect();
         let names = ["mz_timestamp", "mz_progressed", "mz_state", "id", "name"].map(String::from);
         self.script
             .session
             .handle_rows(self.script.now, 0, &names, rows);
         self.collect();
-        if dice.below(3) == 0 && matches!(self.source.front(), Some(SourceCommand::Fetch { .. })) {
+        if rng.below(3) == 0 && matches!(self.source.front(), Some(SourceCommand::Fetch { .. })) {
             self.source.pop_front();
             self.on(fetched(Ok(())));
         }
     }
 
-    fn sink_step(&mut self, world: &mut World, dice: &mut Dice, faults: bool) {
+    fn sink_step(&mut self, world: &mut World, rng: &mut Rng, faults: bool) {
         let Some(command) = self.sink.pop_front() else {
             return;
         };
-        let fault = if faults { dice.below(10) } else { 9 };
+        let fault = if faults { rng.below(10) } else { 9 };
         let retryable = || SinkError::Retryable(failure("503"));
         let event = match command {
             Command::OpenSink { .. } if fault == 0 => Event::SinkOpened(Err(retryable())),
@@ -254,7 +254,7 @@ impl Worker {
             Command::ReadCheckpoint if fault == 0 => Event::CheckpointRead(Err(retryable())),
             Command::ReadCheckpoint => Event::CheckpointRead(Ok(world.stored.clone())),
             Command::Write(write) => {
-                let lost = if dice.below(2) == 0 {
+                let lost = if rng.below(2) == 0 {
                     SinkError::Unknown(failure("timeout"))
                 } else {
                     SinkError::Trapped(failure("trap"))
@@ -290,20 +290,20 @@ impl Worker {
     }
 }
 
-fn live(seed: u64) -> u32 {
-    let mut dice = Dice(Entropy::new(seed));
+fn simulate(seed: u64) -> u32 {
+    let mut rng = Rng(Entropy::new(seed));
     let mut world = World::default();
-    world.tick(&mut dice);
-    let mut workers = vec![Worker::new(dice.0.next())];
+    world.tick(&mut rng);
+    let mut workers = vec![Worker::new(rng.0.next())];
     for _ in 0..3000 {
-        match dice.below(200) {
-            0..=20 => world.tick(&mut dice),
+        match rng.below(200) {
+            0..=20 => world.tick(&mut rng),
             // Start another worker while the existing workers may still be running or paused.
-            21 if workers.len() < 3 => workers.push(Worker::new(dice.0.next())),
+            21 if workers.len() < 3 => workers.push(Worker::new(rng.0.next())),
             // Crash a worker. Its pending write may still reach the target later.
             22 => {
-                let gone = dice.below(workers.len() as u64) as usize;
-                let mut gone = std::mem::replace(&mut workers[gone], Worker::new(dice.0.next()));
+                let gone = rng.below(workers.len() as u64) as usize;
+                let mut gone = std::mem::replace(&mut workers[gone], Worker::new(rng.0.next()));
                 if let Some(Command::Write(write)) = gone.sink.pop_front() {
                     world.late.push(*write);
                 }
@@ -311,24 +311,24 @@ fn live(seed: u64) -> u32 {
             23..=28 if !world.late.is_empty() => {
                 let write = world
                     .late
-                    .swap_remove(dice.below(world.late.len() as u64) as usize);
+                    .swap_remove(rng.below(world.late.len() as u64) as usize);
                 let _ = world.apply(&write);
             }
             _ => {
-                let one = dice.below(workers.len() as u64) as usize;
+                let one = rng.below(workers.len() as u64) as usize;
                 let worker = &mut workers[one];
-                worker.step(&mut world, &mut dice, true);
+                worker.step(&mut world, &mut rng, true);
                 worker.check_end();
                 if worker.outcome.is_some() {
-                    *worker = Worker::new(dice.0.next());
+                    *worker = Worker::new(rng.0.next());
                 }
             }
         }
     }
     // Once the faults stop, a single worker must catch up completely.
-    let mut last = Worker::new(dice.0.next());
+    let mut last = Worker::new(rng.0.next());
     for _ in 0..2000 {
-        last.step(&mut world, &mut dice, false);
+        last.step(&mut world, &mut rng, false);
         if last.script.session.committed() == Some(world.clock + 1) {
             break;
         }
@@ -344,7 +344,7 @@ fn live(seed: u64) -> u32 {
 fn whatever_happens_the_target_equals_the_view_at_the_committed_frontier() {
     let mut commits = 0;
     for seed in 0..200 {
-        let result = std::panic::catch_unwind(|| live(seed));
+        let result = std::panic::catch_unwind(|| simulate(seed));
         commits += result.unwrap_or_else(|_| panic!("seed {seed}"));
     }
     assert!(commits > 2000, "only {commits} commits had rows");

@@ -1,6 +1,6 @@
 //! Tests with objects that are replaced, dropped or unknown.
 
-use super::stream::lost;
+use super::stream::lose_connection;
 use super::*;
 
 /// Returns a configuration that follows a replacement object with the same name.
@@ -16,21 +16,21 @@ fn refollows(guarantee: Guarantee) -> SessionConfig {
 }
 
 #[test]
-fn a_reconnect_notices_a_swap_and_takes_a_replacement_up() {
+fn a_reconnect_accepts_a_replacement_and_stops_at_a_swap() {
     let mut script = Script::resumed(config(), 100);
-    lost(&mut script);
+    lose_connection(&mut script);
     script.catalog.id = "u9";
     assert_eq!(
         script.source(),
         ["replaced u7 by u9", "declare AS OF 99", "fetch"]
     );
-    lost(&mut script);
+    lose_connection(&mut script);
     script.catalog.shard = "s9";
     assert_eq!(script.source(), ["disconnect", "stop: object-replaced"]);
 }
 
 #[test]
-fn a_swap_under_a_running_stream_is_noticed_at_the_next_look() {
+fn a_swap_under_a_running_stream_is_detected_at_the_next_poll() {
     let mut script = Script::resumed(config(), 100);
     (script.catalog.id, script.catalog.shard) = ("u9", "s9");
     script.now = script.session.poll_timeout().unwrap();
@@ -40,12 +40,12 @@ fn a_swap_under_a_running_stream_is_noticed_at_the_next_look() {
 }
 
 #[test]
-fn a_running_stream_goes_over_to_another_object_when_that_is_allowed() {
+fn a_running_stream_switches_to_another_object_if_allowed() {
     let mut script = Script::resumed(refollows(Guarantee::Convergent), 100);
     (script.catalog.id, script.catalog.shard) = ("u9", "s9");
     let dropped = server_error("42704", "relation 'materialize.public.t' was dropped");
-    let told = script.on(fetched(Err(dropped)));
-    assert_eq!(told, ["disconnect", "retry after object-dropped"]);
+    let commands = script.on(fetched(Err(dropped)));
+    assert_eq!(commands, ["disconnect", "retry after object-dropped"]);
     assert_eq!(script.later(), ["connect"]);
     script.on(connected(Ok(())));
     assert_eq!(
@@ -65,9 +65,9 @@ fn replaced(guarantee: Guarantee, time: Result<&'static str, ServerError>) -> Ve
     script.later();
     script.on(connected(Ok(())));
     script.source();
-    let mut told = script.on(Event::Written(Ok(())));
-    told.extend(script.source());
-    told
+    let mut commands = script.on(Event::Written(Ok(())));
+    commands.extend(script.source());
+    commands
 }
 
 #[test]
@@ -87,9 +87,9 @@ fn without_a_ledger_a_repeated_snapshot_of_events_is_later_than_any_interrupted_
     // Another worker may be sending a snapshot of the previous object at time 200.
     script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
     script.on(Event::Written(Ok(())));
-    let mut told = script.on(Event::Written(Ok(())));
-    told.extend(script.source());
-    assert_eq!(told, ["disconnect", "retry after stands-still"]);
+    let mut commands = script.on(Event::Written(Ok(())));
+    commands.extend(script.source());
+    assert_eq!(commands, ["disconnect", "retry after stands-still"]);
     script.later();
     script.catalog.time = Ok("201");
     script.on(connected(Ok(())));
@@ -103,9 +103,9 @@ fn events_of_a_snapshot_have_a_later_time_than_those_of_an_earlier_worker() {
     script.source();
     // The earlier worker committed nothing, but may have sent events of the previous object.
     script.on(Event::SinkOpened(Ok(text(&checkpoint(1, None)))));
-    let mut told = script.on(Event::Written(Ok(())));
-    told.extend(script.source());
-    assert_eq!(told, ["disconnect", "retry after stands-still"]);
+    let mut commands = script.on(Event::Written(Ok(())));
+    commands.extend(script.source());
+    assert_eq!(commands, ["disconnect", "retry after stands-still"]);
     script.later();
     script.catalog.time = Ok("101");
     script.on(connected(Ok(())));
@@ -113,14 +113,14 @@ fn events_of_a_snapshot_have_a_later_time_than_those_of_an_earlier_worker() {
 }
 
 #[test]
-fn a_time_for_a_snapshot_that_is_over_is_no_lost_history() {
+fn an_expired_snapshot_timestamp_does_not_count_as_lost_history() {
     let over = server_error("22000", "could not find a valid timestamp for the query");
-    let told = replaced(Guarantee::Convergent, Err(over));
-    assert_eq!(told, ["disconnect", "retry after connection"]);
+    let commands = replaced(Guarantee::Convergent, Err(over));
+    assert_eq!(commands, ["disconnect", "retry after connection"]);
 }
 
 #[test]
-fn an_object_that_is_dropped_under_a_running_stream_ends_it_once_it_is_looked_for() {
+fn a_dropped_object_stops_the_session_at_the_next_lookup() {
     let mut script = Script::resumed(config(), 100);
     script.catalog.exists = false;
     let dropped = server_error("42704", "relation 'materialize.public.t' was dropped");

@@ -36,14 +36,14 @@ fn poison() -> ServerError {
 }
 
 #[test]
-fn it_includes_the_current_timestamp_and_does_not_chase_later_changes() {
+fn a_single_run_includes_the_current_timestamp_and_ignores_later_changes() {
     let mut script = resumed(config());
     script.rows(&[put(150, 1), progress(200)]);
     assert_eq!(script.on(Event::Written(Ok(()))), ["committed 200"]);
     script.rows(&[put(200, 1), progress(201)]);
     script.rows(&[put(250, 1), progress(300)]);
-    let told = script.on(Event::Written(Ok(())));
-    assert_eq!(told, ["committed 201", "disconnect", "stop: finished"]);
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["committed 201", "disconnect", "stop: finished"]);
 }
 
 #[test]
@@ -61,8 +61,8 @@ fn an_idle_view_waits_for_no_interval_and_maintenance_comes_last() {
         ["committed 201", "write 201..300"]
     );
     script.rows(&[progress(400)]);
-    let told = script.on(Event::Written(Ok(())));
-    assert_eq!(told, ["committed 300", "maintain 300", "disconnect"]);
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["committed 300", "maintain 300", "disconnect"]);
     assert_eq!(script.on(Event::Maintained(Ok(()))), ["stop: finished"]);
 }
 
@@ -79,12 +79,12 @@ fn a_broken_or_missing_view_fails_before_the_claim() {
 #[test]
 fn an_error_in_the_history_gets_one_read_at_the_present() {
     let mut script = resumed(config());
-    let told = script.on(fetched(Err(poison())));
-    assert_eq!(told, ["view failed", "disconnect", "connect"]);
+    let commands = script.on(fetched(Err(poison())));
+    assert_eq!(commands, ["view failed", "disconnect", "connect"]);
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["raise generation to 2"]);
     script.on(Event::Written(Ok(())));
     assert_eq!(script.source(), ["declare AS OF 200", "fetch"]);
-    let told = script.on(fetched(Err(poison())));
-    assert_eq!(told, ["disconnect", "stop: stream-poisoned"]);
+    let commands = script.on(fetched(Err(poison())));
+    assert_eq!(commands, ["disconnect", "stop: stream-poisoned"]);
 }

@@ -167,8 +167,8 @@ fn an_inferred_key_cannot_change_silently() {
     let mut script = Script::new(config);
     script.catalog.keys = "([1])";
     script.source();
-    let told = script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
-    assert_eq!(told, ["disconnect", "stop: configuration-changed"]);
+    let commands = script.on(Event::SinkOpened(Ok(text(&checkpoint(1, Some(100))))));
+    assert_eq!(commands, ["disconnect", "stop: configuration-changed"]);
 }
 
 #[test]
@@ -209,8 +209,8 @@ fn temporary_errors_are_retried_within_the_budget_once_a_connection_has_worked()
         ("28P01", "invalid password"),
     ] {
         let retries = |script: &mut Script| {
-            let told = script.on(connected(Err(server_error(code, message))));
-            told.last().unwrap().starts_with("retry")
+            let commands = script.on(connected(Err(server_error(code, message))));
+            commands.last().unwrap().starts_with("retry")
         };
         assert!(!retries(&mut Script::new(config())), "{code}");
         let mut script = Script::resumed(config(), 100);
@@ -283,9 +283,9 @@ fn a_worker_between_refreshes_survives_a_lost_heartbeat_and_notices_its_successo
 }
 
 #[test]
-fn a_refresh_during_such_a_snapshot_restarts_it() {
-    let told = snapshot_before_refresh().rows(&[put(150, 1), progress(5000)]);
-    assert_eq!(told, ["disconnect", "retry after refreshed"]);
+fn a_refresh_during_the_snapshot_of_a_scheduled_view_restarts_it() {
+    let commands = snapshot_before_refresh().rows(&[put(150, 1), progress(5000)]);
+    assert_eq!(commands, ["disconnect", "retry after refreshed"]);
 }
 
 #[test]
@@ -324,13 +324,13 @@ fn a_following_sink_that_has_run_before_waits_for_a_missing_view() {
         script.session = Session::with_spec(policy.to_spec(&config()), config(), context, 7);
         script.session.start(Duration::ZERO);
         script.catalog.exists = false;
-        let told = script.source();
+        let commands = script.source();
         if !waits {
-            assert_eq!(told, ["disconnect", "stop: unknown-object"]);
+            assert_eq!(commands, ["disconnect", "stop: unknown-object"]);
             continue;
         }
         for _ in 0..30 {
-            assert_eq!(reconnect(&mut script), told);
+            assert_eq!(reconnect(&mut script), commands);
         }
         script.catalog.exists = true;
         assert_eq!(reconnect(&mut script), ["open"]);

@@ -3,9 +3,9 @@
 use super::*;
 
 /// Makes the mock server close the connection, and lets the session reconnect.
-pub(super) fn lost(script: &mut Script) {
-    let told = script.on(fetched(Err(broken())));
-    assert_eq!(told, ["disconnect", "retry after connection"]);
+pub(super) fn lose_connection(script: &mut Script) {
+    let commands = script.on(fetched(Err(broken())));
+    assert_eq!(commands, ["disconnect", "retry after connection"]);
     assert_eq!(script.later(), ["connect"]);
     script.on(connected(Ok(())));
 }
@@ -15,34 +15,34 @@ fn the_first_progress_row_commits_nothing() {
     let mut script = Script::snapshot(config());
     assert!(script.rows(&[progress(10), put(10, 1)]).is_empty());
     assert_eq!(script.session.read_frontier(), None);
-    let told = script.rows(&[progress(11)]);
-    assert_eq!(told, ["write 10..11 with 1 rows as snapshot"]);
+    let commands = script.rows(&[progress(11)]);
+    assert_eq!(commands, ["write 10..11 with 1 rows as snapshot"]);
 }
 
 #[test]
 fn an_empty_snapshot_is_committed_at_once() {
     let mut script = Script::snapshot(config());
-    let told = script.rows(&[progress(10), progress(11)]);
-    assert_eq!(told, ["write 10..11 as snapshot"]);
+    let commands = script.rows(&[progress(10), progress(11)]);
+    assert_eq!(commands, ["write 10..11 as snapshot"]);
 }
 
 #[test]
-fn what_follows_the_snapshot_is_a_batch_of_its_own() {
+fn changes_after_the_snapshot_form_a_separate_batch() {
     let mut script = Script::snapshot(config());
-    let told = script.rows(&[progress(10), put(10, 1), put(12, 2), progress(20)]);
-    assert_eq!(told, ["write 10..11 with 1 rows as snapshot"]);
-    let told = script.on(Event::Written(Ok(())));
-    assert_eq!(told, ["committed 11", "write 11..20 with 1 rows"]);
+    let commands = script.rows(&[progress(10), put(10, 1), put(12, 2), progress(20)]);
+    assert_eq!(commands, ["write 10..11 with 1 rows as snapshot"]);
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["committed 11", "write 11..20 with 1 rows"]);
 }
 
 #[test]
 fn a_snapshot_that_is_cut_off_starts_again_from_nothing() {
     let mut script = Script::snapshot(config());
     script.rows(&[progress(10), put(10, 1)]);
-    lost(&mut script);
+    lose_connection(&mut script);
     assert_eq!(script.source(), ["declare snapshot", "fetch"]);
-    let told = script.rows(&[progress(20), put(20, 2), progress(21)]);
-    assert_eq!(told, ["write 20..21 with 1 rows as snapshot"]);
+    let commands = script.rows(&[progress(20), put(20, 2), progress(21)]);
+    assert_eq!(commands, ["write 20..21 with 1 rows as snapshot"]);
     // No row of the first attempt was written, so the claimed generation can still be used.
     assert_eq!(script.write.as_ref().unwrap().info.generation, 1);
 }
@@ -64,8 +64,8 @@ fn a_stream_that_breaks_a_rule_ends_it_and_nothing_of_it_is_committed() {
     ] {
         let mut script = Script::resumed(config(), 100);
         script.rows(&[put(110, 1)]);
-        let told = script.rows(&[bad.clone(), progress(120)]);
-        assert_eq!(told, ["disconnect", "stop: stream-broken"], "{bad:?}");
+        let commands = script.rows(&[bad.clone(), progress(120)]);
+        assert_eq!(commands, ["disconnect", "stop: stream-broken"], "{bad:?}");
         assert_eq!(script.session.committed(), Some(100));
     }
     // A result without the `mz_state` column is a protocol violation too.
@@ -80,35 +80,35 @@ fn a_stream_that_breaks_a_rule_ends_it_and_nothing_of_it_is_committed() {
 #[test]
 fn rows_after_the_last_progress_row_are_not_committed_when_the_fetch_fails() {
     let mut script = Script::resumed(config(), 100);
-    let told = script.rows(&[put(110, 1), progress(120), put(130, 2)]);
-    assert_eq!(told, ["write 100..120 with 1 rows"]);
+    let commands = script.rows(&[put(110, 1), progress(120), put(130, 2)]);
+    assert_eq!(commands, ["write 100..120 with 1 rows"]);
     script.on(Event::Written(Ok(())));
-    lost(&mut script);
+    lose_connection(&mut script);
     assert_eq!(script.source(), ["declare AS OF 119", "fetch"]);
-    let told = script.rows(&[progress(119), put(130, 2), progress(140)]);
-    assert_eq!(told, ["write 120..140 with 1 rows"]);
+    let commands = script.rows(&[progress(119), put(130, 2), progress(140)]);
+    assert_eq!(commands, ["write 120..140 with 1 rows"]);
 }
 
 #[test]
-fn a_reconnect_during_a_write_goes_on_after_what_is_being_written() {
+fn a_reconnect_during_a_write_resumes_after_the_batch_in_flight() {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[put(110, 1), progress(120)]);
-    lost(&mut script);
+    lose_connection(&mut script);
     assert_eq!(script.source(), ["declare AS OF 119", "fetch"]);
     assert!(
         script
             .rows(&[progress(119), put(125, 2), progress(130)])
             .is_empty()
     );
-    let told = script.on(Event::Written(Ok(())));
-    assert_eq!(told, ["committed 120", "write 120..130 with 1 rows"]);
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["committed 120", "write 120..130 with 1 rows"]);
 }
 
 #[test]
 fn a_reconnect_during_the_snapshots_write_does_not_read_it_again() {
     let mut script = Script::snapshot(config());
     script.rows(&[progress(10), put(10, 1), progress(11)]);
-    lost(&mut script);
+    lose_connection(&mut script);
     assert_eq!(script.source(), ["declare AS OF 10", "fetch"]);
     script.on(Event::Written(Err(SinkError::Retryable(failure("503")))));
     assert_eq!(script.later(), ["write 10..11 with 1 rows as snapshot"]);
@@ -121,8 +121,8 @@ fn quiet_hours_move_the_checkpoint_at_the_idle_interval() {
     assert_eq!(script.session.poll_timeout(), Some(Duration::from_secs(10)));
     assert_eq!(script.later(), ["write 100..200"]);
     assert_eq!(script.on(Event::Written(Ok(()))), ["committed 200"]);
-    let look_at_the_history = Some(Duration::from_secs(60));
-    assert_eq!(script.session.poll_timeout(), look_at_the_history);
+    let next_catalog_poll = Some(Duration::from_secs(60));
+    assert_eq!(script.session.poll_timeout(), next_catalog_poll);
     assert!(script.rows(&[progress(300)]).is_empty());
     assert_eq!(script.session.poll_timeout(), Some(Duration::from_secs(20)));
 }
@@ -131,8 +131,8 @@ fn quiet_hours_move_the_checkpoint_at_the_idle_interval() {
 fn a_change_in_a_quiet_hour_does_not_wait_for_the_idle_interval() {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[progress(200)]);
-    let told = script.rows(&[put(210, 1), progress(220)]);
-    assert_eq!(told, ["write 100..220 with 1 rows"]);
+    let commands = script.rows(&[put(210, 1), progress(220)]);
+    assert_eq!(commands, ["write 100..220 with 1 rows"]);
 }
 
 #[test]
@@ -173,12 +173,12 @@ fn an_overdue_idle_commit_waits_for_its_slot_but_rows_do_not() {
     script.now = Duration::from_secs(30);
     assert!(script.rows(&[progress(200)]).is_empty());
     assert!(script.session.poll_timeout().unwrap() <= Duration::from_secs(31));
-    let told = script.rows(&[put(210, 1), progress(220)]);
-    assert_eq!(told, ["write 100..220 with 1 rows"]);
+    let commands = script.rows(&[put(210, 1), progress(220)]);
+    assert_eq!(commands, ["write 100..220 with 1 rows"]);
 }
 
 #[test]
-fn commits_keep_their_distance() {
+fn commits_respect_the_commit_interval() {
     let config = SessionConfig {
         commit_interval: Duration::from_secs(60),
         ..config()
@@ -215,30 +215,33 @@ fn a_large_range_is_split_between_timestamps_and_each_part_committed() {
         large(103),
         progress(110),
     ];
-    let told = script.rows(&rows);
-    assert_eq!(told, ["write 100..102 with 1 rows"]);
-    let told = script.on(Event::Written(Ok(())));
-    assert_eq!(told, ["committed 102", "write 102..103 with 3 rows"]);
-    let told = script.on(Event::Written(Ok(())));
-    assert_eq!(told, ["committed 103", "write 103..110 with 1 rows"]);
+    let commands = script.rows(&rows);
+    assert_eq!(commands, ["write 100..102 with 1 rows"]);
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["committed 102", "write 102..103 with 3 rows"]);
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["committed 103", "write 103..110 with 1 rows"]);
 }
 
 #[test]
-fn an_early_empty_fetch_is_proved_before_it_ends_anything() {
+fn an_early_empty_fetch_ends_the_stream_only_after_a_confirming_fetch() {
     let mut script = Script::snapshot(config());
     script.rows(&[progress(10), put(10, 1)]);
     assert_eq!(script.on(fetched(Ok(()))), ["fetch"]);
     assert_eq!(script.on(fetched(Ok(()))), ["fetch to the end"]);
-    let told = script.on(fetched(Ok(())));
-    assert_eq!(told, ["disconnect", "write 10..11 with 1 rows as snapshot"]);
-    let told = script.on(Event::Written(Ok(())));
+    let commands = script.on(fetched(Ok(())));
     assert_eq!(
-        told,
+        commands,
+        ["disconnect", "write 10..11 with 1 rows as snapshot"]
+    );
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(
+        commands,
         ["committed 11", format!("write 11..{}", u64::MAX).as_str()]
     );
-    let told = script.on(Event::Written(Ok(())));
+    let commands = script.on(Event::Written(Ok(())));
     assert_eq!(
-        told,
+        commands,
         [format!("committed {}", u64::MAX).as_str(), "stop: finished"]
     );
 }
@@ -271,8 +274,8 @@ fn a_stream_that_ends_before_it_started_is_an_error_and_not_silence() {
 fn a_finished_checkpoint_has_nothing_to_do() {
     let mut script = Script::opening(config());
     let done = text(&checkpoint(1, Some(u64::MAX)));
-    let told = script.on(Event::SinkOpened(Ok(done)));
-    assert_eq!(told, ["disconnect", "stop: finished"]);
+    let commands = script.on(Event::SinkOpened(Ok(done)));
+    assert_eq!(commands, ["disconnect", "stop: finished"]);
 }
 
 #[test]
@@ -285,30 +288,30 @@ fn broken_rules_stop_the_stream() {
         vec![change(120, "insert", 1, Some("x"))],
     ] {
         let mut script = Script::resumed(config(), 100);
-        let told = script.rows(&rows);
-        assert_eq!(told, ["disconnect", "stop: stream-broken"], "{rows:?}");
+        let commands = script.rows(&rows);
+        assert_eq!(commands, ["disconnect", "stop: stream-broken"], "{rows:?}");
     }
 }
 
 #[test]
 fn a_resume_that_starts_elsewhere_stops() {
     let mut script = Script::resumed(config(), 100);
-    lost(&mut script);
+    lose_connection(&mut script);
     script.source();
-    let told = script.rows(&[progress(100)]);
-    assert_eq!(told, ["disconnect", "stop: stream-broken"]);
+    let commands = script.rows(&[progress(100)]);
+    assert_eq!(commands, ["disconnect", "stop: stream-broken"]);
 }
 
 #[test]
 fn a_reconnect_has_a_budget_that_only_progress_gives_back() {
     let mut script = Script::resumed(config(), 100);
     for _ in 0..10 {
-        lost(&mut script);
+        lose_connection(&mut script);
         script.source();
         script.rows(&[progress(99)]);
     }
-    let told = script.on(fetched(Err(broken())));
-    assert_eq!(told, ["disconnect", "stop: connection"]);
+    let commands = script.on(fetched(Err(broken())));
+    assert_eq!(commands, ["disconnect", "stop: connection"]);
 
     let config = SessionConfig {
         idle_commit_interval: Duration::from_secs(3600),
@@ -317,42 +320,42 @@ fn a_reconnect_has_a_budget_that_only_progress_gives_back() {
     };
     let mut script = Script::resumed(config, 100);
     for time in 0..30 {
-        lost(&mut script);
+        lose_connection(&mut script);
         script.source();
         script.rows(&[progress(99), progress(101 + time)]);
     }
 }
 
 #[test]
-fn before_the_first_connection_a_failure_is_told_at_once() {
+fn a_failure_of_the_first_connection_is_reported_immediately() {
     let mut script = Script::new(config());
     script.drain();
-    let told = script.on(connected(Err(broken())));
-    assert_eq!(told, ["disconnect", "stop: connection"]);
+    let commands = script.on(connected(Err(broken())));
+    assert_eq!(commands, ["disconnect", "stop: connection"]);
 }
 
 #[test]
 fn credentials_are_renewed_once() {
     let expired = || server_error("28000", "authentication expired");
     let mut script = Script::resumed(config(), 100);
-    let told = script.on(fetched(Err(expired())));
-    assert_eq!(told, ["disconnect", "retry after credentials-expired"]);
+    let commands = script.on(fetched(Err(expired())));
+    assert_eq!(commands, ["disconnect", "retry after credentials-expired"]);
     script.later();
-    let told = script.on(connected(Err(expired())));
-    assert_eq!(told, ["disconnect", "stop: credentials-expired"]);
+    let commands = script.on(connected(Err(expired())));
+    assert_eq!(commands, ["disconnect", "stop: credentials-expired"]);
 }
 
 #[test]
 fn lost_history_is_looked_into_once_and_then_stops() {
     let gone = || server_error("22000", "could not find a valid timestamp for the query");
     let mut script = Script::resumed(config(), 100);
-    let told = script.on(fetched(Err(gone())));
-    assert_eq!(told, ["disconnect", "retry after history-lost"]);
+    let commands = script.on(fetched(Err(gone())));
+    assert_eq!(commands, ["disconnect", "retry after history-lost"]);
     script.later();
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["declare AS OF 99", "fetch"]);
-    let told = script.on(fetched(Err(gone())));
-    assert_eq!(told, ["disconnect", "stop: history-lost"]);
+    let commands = script.on(fetched(Err(gone())));
+    assert_eq!(commands, ["disconnect", "stop: history-lost"]);
 }
 
 #[test]
@@ -360,18 +363,18 @@ fn a_first_snapshot_that_loses_its_time_is_retried_within_the_budget() {
     let gone = || server_error("22000", "could not find a valid timestamp for the query");
     let mut script = Script::snapshot(config());
     for _ in 0..config().retry.attempts {
-        let told = script.on(fetched(Err(gone())));
-        assert_eq!(told, ["disconnect", "retry after history-lost"]);
+        let commands = script.on(fetched(Err(gone())));
+        assert_eq!(commands, ["disconnect", "retry after history-lost"]);
         script.later();
         script.on(connected(Ok(())));
         assert_eq!(script.source(), ["declare snapshot", "fetch"]);
     }
-    let told = script.on(fetched(Err(gone())));
-    assert_eq!(told, ["disconnect", "stop: history-lost"]);
+    let commands = script.on(fetched(Err(gone())));
+    assert_eq!(commands, ["disconnect", "stop: history-lost"]);
 }
 
 #[test]
-fn an_index_made_meanwhile_is_named_rather_than_lost_history() {
+fn a_new_index_is_reported_instead_of_lost_history() {
     let mut script = Script::resumed(config(), 100);
     let gone = server_error("22000", "could not find a valid timestamp for the query");
     script.on(fetched(Err(gone)));
@@ -389,8 +392,8 @@ fn a_failed_declare_goes_back_to_the_look_up_once() {
     script.on(Event::Written(Ok(())));
     script.sql = None;
     script.on(ran(Ok(Table::default())));
-    let told = script.on(ran(Err(unknown())));
-    assert_eq!(told, ["disconnect", "retry after server-error"]);
+    let commands = script.on(ran(Err(unknown())));
+    assert_eq!(commands, ["disconnect", "retry after server-error"]);
     assert_eq!(script.later(), ["connect"]);
     script.catalog.exists = false;
     script.on(connected(Ok(())));
@@ -412,8 +415,11 @@ fn errors_that_a_retry_repeats_stop_at_once() {
         ),
     ] {
         let mut script = Script::resumed(config(), 100);
-        let told = script.on(fetched(Err(server_error(code, message))));
-        assert_eq!(told, ["disconnect".to_string(), format!("stop: {name}")]);
+        let commands = script.on(fetched(Err(server_error(code, message))));
+        assert_eq!(
+            commands,
+            ["disconnect".to_string(), format!("stop: {name}")]
+        );
     }
 }
 
@@ -422,13 +428,13 @@ fn an_unknown_error_is_retried_until_the_budget_is_spent() {
     for code in ["99999", "XX000", "28000"] {
         let unseen = || server_error(code, "an error nobody has seen before");
         let mut script = Script::resumed(config(), 100);
-        let mut told = script.on(fetched(Err(unseen())));
+        let mut commands = script.on(fetched(Err(unseen())));
         for _ in 0..config().retry.attempts {
-            assert_eq!(told, ["disconnect", "retry after server-error"]);
+            assert_eq!(commands, ["disconnect", "retry after server-error"]);
             script.later();
-            told = script.on(connected(Err(unseen())));
+            commands = script.on(connected(Err(unseen())));
         }
-        assert_eq!(told, ["disconnect", "stop: server-error"]);
+        assert_eq!(commands, ["disconnect", "stop: server-error"]);
     }
 }
 
@@ -436,11 +442,11 @@ fn an_unknown_error_is_retried_until_the_budget_is_spent() {
 fn a_permanent_error_stops_after_one_more_lookup() {
     let denied = || server_error("42501", "permission denied");
     let mut script = Script::resumed(config(), 100);
-    let told = script.on(fetched(Err(denied())));
-    assert_eq!(told, ["disconnect", "retry after server-error"]);
+    let commands = script.on(fetched(Err(denied())));
+    assert_eq!(commands, ["disconnect", "retry after server-error"]);
     script.later();
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["declare AS OF 99", "fetch"]);
-    let told = script.on(fetched(Err(denied())));
-    assert_eq!(told, ["disconnect", "stop: server-error"]);
+    let commands = script.on(fetched(Err(denied())));
+    assert_eq!(commands, ["disconnect", "stop: server-error"]);
 }

@@ -15,8 +15,8 @@ fn after_loss(found: Option<String>) -> Script {
     script.on(Event::Written(Ok(())));
     script.source();
     script.rows(&[progress(99), put(100, 1), progress(101)]);
-    let told = script.on(Event::Written(Err(SinkError::Conflict(found))));
-    assert_eq!(told, ["target lost data", "disconnect", "connect"]);
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(found))));
+    assert_eq!(commands, ["target lost data", "disconnect", "connect"]);
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["open"]);
     script

@@ -5,13 +5,13 @@ use super::*;
 /// Returns a script that has resumed at 100 and has a write of `[100, 200)` in flight.
 fn writing() -> Script {
     let mut script = Script::resumed(config(), 100);
-    let told = script.rows(&[put(150, 1), put(160, 2), progress(200)]);
-    assert_eq!(told, ["write 100..200 with 2 rows"]);
+    let commands = script.rows(&[put(150, 1), put(160, 2), progress(200)]);
+    assert_eq!(commands, ["write 100..200 with 2 rows"]);
     script
 }
 
 /// Returns the checkpoint text of another attempt by the script's worker, modified by `change`.
-fn like_ours(script: &Script, change: impl FnOnce(&mut Checkpoint)) -> Option<String> {
+fn own_checkpoint(script: &Script, change: impl FnOnce(&mut Checkpoint)) -> Option<String> {
     let mut checkpoint = script.next_checkpoint();
     checkpoint.nonce += "0";
     change(&mut checkpoint);
@@ -24,19 +24,19 @@ fn a_write_that_succeeds_at_once_is_not_tried_again() {
     let first = script.next();
     assert_eq!(script.on(Event::Written(Ok(()))), ["committed 200"]);
     assert_eq!(script.session.committed(), Some(200));
-    let told = script.rows(&[put(210, 1), progress(300)]);
-    assert_eq!(told, ["write 200..300 with 1 rows"]);
+    let commands = script.rows(&[put(210, 1), progress(300)]);
+    assert_eq!(commands, ["write 200..300 with 1 rows"]);
     assert_eq!(script.write.as_ref().unwrap().expected, Some(first));
 }
 
 #[test]
 fn an_unknown_write_that_landed_is_found_by_reading_back() {
     let mut script = writing();
-    let told = script.on(Event::Written(Err(SinkError::Unknown(failure("timeout")))));
-    assert_eq!(told, ["retry after sink-unknown", "read back"]);
+    let commands = script.on(Event::Written(Err(SinkError::Unknown(failure("timeout")))));
+    assert_eq!(commands, ["retry after sink-unknown", "read back"]);
     let landed = Some(script.next());
-    let told = script.on(Event::CheckpointRead(Ok(landed)));
-    assert_eq!(told, ["committed 200"]);
+    let commands = script.on(Event::CheckpointRead(Ok(landed)));
+    assert_eq!(commands, ["committed 200"]);
 }
 
 #[test]
@@ -47,17 +47,17 @@ fn an_unknown_write_that_did_not_land_is_sent_again_with_a_new_text() {
         script.write.as_ref().unwrap().expected.clone(),
     );
     script.on(Event::Written(Err(SinkError::Unknown(failure("timeout")))));
-    let told = script.on(Event::CheckpointRead(Ok(expected.clone())));
-    assert_eq!(told, ["retry after sink-unknown"]);
+    let commands = script.on(Event::CheckpointRead(Ok(expected.clone())));
+    assert_eq!(commands, ["retry after sink-unknown"]);
     assert_eq!(script.later(), ["write 100..200 with 2 rows"]);
     assert_ne!(script.next(), first);
     assert_eq!(script.write.as_ref().unwrap().expected, expected);
     // If the first attempt is applied late, the conflict returns its text, which the session
     // recognises as its own commit.
-    let told = script.on(Event::Written(Err(SinkError::Conflict(Some(
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(Some(
         first.clone(),
     )))));
-    assert_eq!(told, ["committed 200"]);
+    assert_eq!(commands, ["committed 200"]);
     script.rows(&[put(210, 1), progress(300)]);
     assert_eq!(script.write.as_ref().unwrap().expected, Some(first));
 }
@@ -66,13 +66,13 @@ fn an_unknown_write_that_did_not_land_is_sent_again_with_a_new_text() {
 fn the_read_back_itself_is_tried_again() {
     let mut script = writing();
     script.on(Event::Written(Err(SinkError::Unknown(failure("timeout")))));
-    let told = script.on(Event::CheckpointRead(Err(SinkError::Retryable(failure(
+    let commands = script.on(Event::CheckpointRead(Err(SinkError::Retryable(failure(
         "x",
     )))));
-    assert_eq!(told, ["retry after sink-retryable"]);
+    assert_eq!(commands, ["retry after sink-retryable"]);
     assert_eq!(script.later(), ["read back"]);
-    let told = script.on(Event::CheckpointRead(Err(SinkError::Trapped(failure("x")))));
-    assert_eq!(told, ["retry after sink-trapped"]);
+    let commands = script.on(Event::CheckpointRead(Err(SinkError::Trapped(failure("x")))));
+    assert_eq!(commands, ["retry after sink-trapped"]);
     assert_eq!(script.later(), ["open"]);
     let landed = Some(script.next());
     assert_eq!(script.on(Event::SinkOpened(Ok(landed))), ["committed 200"]);
@@ -85,8 +85,8 @@ fn a_trapped_write_is_settled_by_what_open_finds() {
     script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
     assert_eq!(script.later(), ["open"]);
     // The write was not applied. It is resent immediately, because the backoff has already elapsed.
-    let told = script.on(Event::SinkOpened(Ok(expected)));
-    assert_eq!(told, ["write 100..200 with 2 rows"]);
+    let commands = script.on(Event::SinkOpened(Ok(expected)));
+    assert_eq!(commands, ["write 100..200 with 2 rows"]);
     let landed = Some(script.next());
     script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
     script.later();
@@ -98,34 +98,34 @@ fn a_trap_spends_one_attempt_of_the_budget() {
     let mut script = writing();
     let expected = script.write.as_ref().unwrap().expected.clone();
     for attempt in 0..10 {
-        let told = script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
-        assert_eq!(told, ["retry after sink-trapped"], "attempt {attempt}");
+        let commands = script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
+        assert_eq!(commands, ["retry after sink-trapped"], "attempt {attempt}");
         assert_eq!(script.later(), ["open"]);
         script.on(Event::SinkOpened(Ok(expected.clone())));
     }
-    let told = script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
-    assert_eq!(told, ["disconnect", "stop: sink-trapped"]);
+    let commands = script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
+    assert_eq!(commands, ["disconnect", "stop: sink-trapped"]);
 }
 
 #[test]
-fn an_unknown_outcome_keeps_the_sinks_words_when_the_budget_is_spent() {
+fn an_unknown_outcome_keeps_the_sinks_error_when_the_budget_is_spent() {
     let mut script = writing();
     let expected = script.write.as_ref().unwrap().expected.clone();
-    let mut told = Vec::new();
+    let mut commands = Vec::new();
     for _ in 0..11 {
         script.on(Event::Written(Err(SinkError::Unknown(failure("timeout")))));
-        told = script.on(Event::CheckpointRead(Ok(expected.clone())));
-        if told.len() == 1 {
+        commands = script.on(Event::CheckpointRead(Ok(expected.clone())));
+        if commands.len() == 1 {
             script.later();
         }
     }
-    assert_eq!(told, ["disconnect", "stop: sink-unknown"]);
+    assert_eq!(commands, ["disconnect", "stop: sink-unknown"]);
 }
 
 #[test]
 fn a_higher_epoch_fences() {
     let mut script = writing();
-    let other = like_ours(&script, |c| c.epoch += 1);
+    let other = own_checkpoint(&script, |c| c.epoch += 1);
     assert_eq!(
         script.on(Event::Written(Err(SinkError::Conflict(other)))),
         ["disconnect", "stop: fenced"]
@@ -135,7 +135,7 @@ fn a_higher_epoch_fences() {
 #[test]
 fn an_equal_epoch_of_another_worker_fences() {
     let mut script = writing();
-    let other = like_ours(&script, |c| c.nonce = "another-1".into());
+    let other = own_checkpoint(&script, |c| c.nonce = "another-1".into());
     assert_eq!(
         script.on(Event::Written(Err(SinkError::Conflict(other)))),
         ["disconnect", "stop: fenced"]
@@ -143,14 +143,14 @@ fn an_equal_epoch_of_another_worker_fences() {
 }
 
 #[test]
-fn a_lower_epoch_or_an_older_frontier_of_ours_is_a_target_from_the_past() {
+fn a_lower_epoch_or_an_older_frontier_means_the_checkpoint_went_back() {
     for change in [
         (|c: &mut Checkpoint| c.epoch = 1) as fn(&mut Checkpoint),
         |c| c.frontier = Some(50),
         |c| c.frontier = None,
     ] {
         let mut script = writing();
-        let other = like_ours(&script, change);
+        let other = own_checkpoint(&script, change);
         assert_eq!(
             script.on(Event::Written(Err(SinkError::Conflict(other)))),
             ["disconnect", "stop: checkpoint-went-back"]
@@ -180,23 +180,23 @@ fn an_unreadable_checkpoint_stops() {
 #[test]
 fn an_attempt_of_ours_with_a_frontier_in_between_rewinds_to_it() {
     let mut script = writing();
-    let earlier = like_ours(&script, |c| c.frontier = Some(155));
-    let told = script.on(Event::Written(Err(SinkError::Conflict(earlier.clone()))));
-    assert_eq!(told, ["disconnect", "connect"]);
+    let earlier = own_checkpoint(&script, |c| c.frontier = Some(155));
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(earlier.clone()))));
+    assert_eq!(commands, ["disconnect", "connect"]);
     assert_eq!(script.session.committed(), Some(155));
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["declare AS OF 154", "fetch"]);
-    let told = script.rows(&[progress(154), put(160, 2), progress(200)]);
-    assert_eq!(told, ["write 155..200 with 1 rows"]);
+    let commands = script.rows(&[progress(154), put(160, 2), progress(200)]);
+    assert_eq!(commands, ["write 155..200 with 1 rows"]);
     assert_eq!(script.write.as_ref().unwrap().expected, earlier);
 }
 
 #[test]
-fn an_attempt_of_ours_with_the_same_frontier_is_built_upon_at_once() {
+fn an_earlier_attempt_with_the_same_frontier_causes_an_immediate_resend() {
     let mut script = writing();
-    let earlier = like_ours(&script, |c| c.frontier = Some(100));
-    let told = script.on(Event::Written(Err(SinkError::Conflict(earlier.clone()))));
-    assert_eq!(told, ["write 100..200 with 2 rows"]);
+    let earlier = own_checkpoint(&script, |c| c.frontier = Some(100));
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(earlier.clone()))));
+    assert_eq!(commands, ["write 100..200 with 2 rows"]);
     assert_eq!(script.write.as_ref().unwrap().expected, earlier);
 }
 
@@ -204,11 +204,11 @@ fn an_attempt_of_ours_with_the_same_frontier_is_built_upon_at_once() {
 fn attempts_of_ours_that_are_found_again_and_again_spend_the_budget() {
     let mut script = writing();
     for found in 0..=100 {
-        let earlier = like_ours(&script, |c| c.frontier = Some(100));
-        let told = script.on(Event::Written(Err(SinkError::Conflict(earlier))));
+        let earlier = own_checkpoint(&script, |c| c.frontier = Some(100));
+        let commands = script.on(Event::Written(Err(SinkError::Conflict(earlier))));
         match found {
-            100 => assert_eq!(told, ["disconnect", "stop: sink-retryable"]),
-            _ => assert_eq!(told, ["write 100..200 with 2 rows"]),
+            100 => assert_eq!(commands, ["disconnect", "stop: sink-retryable"]),
+            _ => assert_eq!(commands, ["write 100..200 with 2 rows"]),
         }
     }
 }
@@ -218,8 +218,8 @@ fn forty_times_429_with_retry_after_and_then_a_success_commits() {
     let mut script = writing();
     for _ in 0..40 {
         let before = script.now;
-        let told = script.on(Event::Written(Err(SinkError::Retryable(throttled(2500)))));
-        assert_eq!(told, ["retry after sink-retryable"]);
+        let commands = script.on(Event::Written(Err(SinkError::Retryable(throttled(2500)))));
+        assert_eq!(commands, ["retry after sink-retryable"]);
         assert_eq!(script.later(), ["write 100..200 with 2 rows"]);
         assert_eq!(script.now - before, Duration::from_millis(2500));
     }
@@ -244,7 +244,7 @@ fn a_success_gives_the_whole_budget_back() {
 /// each batch.
 fn commits_and_traps(rows_each_time: u64, times: u64) -> (Script, Vec<String>) {
     let mut script = Script::resumed(config(), 100);
-    let mut told = Vec::new();
+    let mut commands = Vec::new();
     for time in (1..=times).map(|n| 100 * (n + 1)) {
         let rows = (0..rows_each_time).map(|id| put(time - 50, id as i64));
         let rows: Vec<_> = rows.chain([progress(time)]).collect();
@@ -252,8 +252,8 @@ fn commits_and_traps(rows_each_time: u64, times: u64) -> (Script, Vec<String>) {
             // A batch without rows is written only after the idle interval.
             script.later();
         }
-        told = script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
-        if told.len() > 1 {
+        commands = script.on(Event::Written(Err(SinkError::Trapped(failure("trap")))));
+        if commands.len() > 1 {
             break;
         }
         assert_eq!(script.later(), ["open"]);
@@ -261,20 +261,20 @@ fn commits_and_traps(rows_each_time: u64, times: u64) -> (Script, Vec<String>) {
         let found = script.on(Event::SinkOpened(Ok(landed)));
         assert_eq!(found, [format!("committed {time}")]);
     }
-    (script, told)
+    (script, commands)
 }
 
 #[test]
 fn a_sink_that_commits_nothing_and_then_fails_spends_the_budget() {
-    let (script, told) = commits_and_traps(0, 20);
-    assert_eq!(told, ["disconnect", "stop: sink-trapped"]);
+    let (script, commands) = commits_and_traps(0, 20);
+    assert_eq!(commands, ["disconnect", "stop: sink-trapped"]);
     assert_eq!(script.session.committed(), Some(1100));
 }
 
 #[test]
 fn rows_that_were_committed_give_the_budget_back_although_the_sink_failed_then() {
-    let (script, told) = commits_and_traps(1, 40);
-    assert_eq!(told, ["retry after sink-trapped"]);
+    let (script, commands) = commits_and_traps(1, 40);
+    assert_eq!(commands, ["retry after sink-trapped"]);
     assert_eq!(script.session.committed(), Some(4100));
 }
 
@@ -292,8 +292,8 @@ fn a_failure_long_ago_does_not_count_although_there_were_no_rows_since() {
     }
     script.rows(&[put(time - 50, 1), progress(time)]);
     for _ in 0..10 {
-        let told = script.on(Event::Written(Err(SinkError::Retryable(failure("503")))));
-        assert_eq!(told, ["retry after sink-retryable"]);
+        let commands = script.on(Event::Written(Err(SinkError::Retryable(failure("503")))));
+        assert_eq!(commands, ["retry after sink-retryable"]);
         script.later();
     }
 }
@@ -305,8 +305,8 @@ fn a_spent_budget_stops_with_the_last_failure() {
         script.on(Event::Written(Err(SinkError::Retryable(failure("503")))));
         script.later();
     }
-    let told = script.on(Event::Written(Err(SinkError::Retryable(failure("503")))));
-    assert_eq!(told, ["disconnect", "stop: sink-retryable"]);
+    let commands = script.on(Event::Written(Err(SinkError::Retryable(failure("503")))));
+    assert_eq!(commands, ["disconnect", "stop: sink-retryable"]);
 }
 
 #[test]
@@ -316,8 +316,11 @@ fn permanent_failures_and_limits_stop_at_once() {
         (SinkError::Limit(failure("memory")), "sink-limit"),
     ] {
         let mut script = writing();
-        let told = script.on(Event::Written(Err(error)));
-        assert_eq!(told, ["disconnect".to_string(), format!("stop: {code}")]);
+        let commands = script.on(Event::Written(Err(error)));
+        assert_eq!(
+            commands,
+            ["disconnect".to_string(), format!("stop: {code}")]
+        );
     }
 }
 
@@ -330,8 +333,8 @@ fn a_conflict_with_exactly_what_was_expected_does_not_loop_for_ever() {
         script.later();
     }
     let expected = script.write.as_ref().unwrap().expected.clone();
-    let told = script.on(Event::Written(Err(SinkError::Conflict(expected))));
-    assert_eq!(told, ["disconnect", "stop: sink-retryable"]);
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(expected))));
+    assert_eq!(commands, ["disconnect", "stop: sink-retryable"]);
 }
 
 #[test]
@@ -349,7 +352,7 @@ fn only_an_upsert_batch_over_several_timestamps_is_netted() {
 }
 
 #[test]
-fn an_answer_to_a_question_that_was_not_asked_is_an_internal_error() {
+fn an_unsolicited_response_is_an_internal_error() {
     let mut script = Script::resumed(config(), 100);
     assert_eq!(
         script.on(Event::Written(Ok(()))),

@@ -35,7 +35,7 @@ impl Writer {
             rows: taken.segments.iter().map(|s| s.rows as u64).sum(),
             bytes: taken.segments.iter().map(|s| s.bytes as u64).sum(),
             snapshot_of: taken.snapshot_of,
-            ..self.nothing(lower, taken.upper)
+            ..self.empty_batch(lower, taken.upper)
         };
         let mut in_flight = self.in_flight(Purpose::Batch, info, Some(taken.upper));
         in_flight.segments = taken.segments;
@@ -65,7 +65,7 @@ impl Writer {
         self.epoch = found.as_ref().map_or(1, |found| found.epoch + 1);
         // If another sink has written to the target, treat its rows as generation 1, so that the
         // first snapshot replaces them.
-        let inherited = u64::from(self.claim.is_some_and(|it| it.needs_snapshot));
+        let inherited = u64::from(self.claim.is_some_and(|claim| claim.needs_snapshot));
         self.generation = found.as_ref().map_or(inherited, |found| found.generation);
         self.annotations = found
             .as_ref()
@@ -107,7 +107,7 @@ impl Writer {
             // that starts after a crash during the snapshot takes a higher generation.
             self.generation += 1;
         }
-        self.write_nothing(Purpose::Claim, out)
+        self.write_empty(Purpose::Claim, out)
     }
 
     /// Returns whether the stored checkpoint already records these pending snapshots and resyncs,
@@ -129,7 +129,7 @@ impl Writer {
         } else {
             self.announced.extend(snapshots);
             self.generation += u64::from(!planted::is(Planted::GenerationNotRaisedAgain));
-            self.write_nothing(Purpose::Generation, out)?;
+            self.write_empty(Purpose::Generation, out)?;
         }
         Ok(false)
     }
@@ -139,22 +139,22 @@ impl Writer {
         &mut self,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
-        self.write_nothing(Purpose::Heartbeat, out)
+        self.write_empty(Purpose::Heartbeat, out)
     }
 
-    fn write_nothing(
+    fn write_empty(
         &mut self,
         purpose: Purpose,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         let at = self.committed.unwrap_or(0);
-        let info = self.nothing(at, at);
+        let info = self.empty_batch(at, at);
         let in_flight = self.in_flight(purpose, info, self.committed);
         self.send(Box::new(in_flight), out)
     }
 
     /// Returns the metadata of a batch without rows.
-    pub(super) fn nothing(&self, lower: Frontier, upper: Frontier) -> BatchInfo {
+    pub(super) fn empty_batch(&self, lower: Frontier, upper: Frontier) -> BatchInfo {
         BatchInfo {
             lower,
             upper,
@@ -169,17 +169,21 @@ impl Writer {
 
     /// Returns the view identities to store in the checkpoint of the write that `info` describes.
     pub(super) fn next_views(&self, info: &BatchInfo) -> Vec<ViewIdentity> {
-        let views = self.identities.iter().zip(0..).filter_map(|(now, view)| {
-            if info.snapshot_of.contains(&view) {
-                return Some(now.clone());
-            }
-            let mut identity = match self.former.get(&view) {
-                Some(former) if !planted::is(Planted::FormerForgotten) => former.clone()?,
-                _ => now.clone(),
-            };
-            identity.needs_snapshot |= self.announced.contains(&(view as usize));
-            Some(identity)
-        });
+        let views = self
+            .identities
+            .iter()
+            .zip(0..)
+            .filter_map(|(current, view)| {
+                if info.snapshot_of.contains(&view) {
+                    return Some(current.clone());
+                }
+                let mut identity = match self.former.get(&view) {
+                    Some(former) if !planted::is(Planted::FormerForgotten) => former.clone()?,
+                    _ => current.clone(),
+                };
+                identity.needs_snapshot |= self.announced.contains(&(view as usize));
+                Some(identity)
+            });
         views.collect()
     }
 

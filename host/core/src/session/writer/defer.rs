@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{InFlight, Outcome, Purpose, State, Then, Writer};
+use super::{InFlight, NextCall, Outcome, Purpose, State, Writer};
 use crate::batch::{Failure, SinkError};
 use crate::cut::Taken;
 use crate::ledger::Mode;
@@ -43,16 +43,16 @@ impl Writer {
         mut in_flight: Box<InFlight>,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let first = in_flight.deferral.map_or(now, |it| it.first);
+        let first = in_flight.deferral.map_or(now, |deferral| deferral.first);
         if failure.code != DEFERRED || now.saturating_sub(first) >= DEFERRAL_TIME {
             let error = SinkError::Retryable(failure);
-            return self.retry(now, "write", error, Then::Write(in_flight), out);
+            return self.retry(now, "write", error, NextCall::Write(in_flight), out);
         }
         in_flight.deferral = Some(Deferral { first, last: now });
         let wait = Duration::from_millis(failure.retry_after_ms.unwrap_or(0).into());
         self.state = State::Waiting {
             until: now.saturating_add(wait.clamp(MIN_WAIT, MAX_WAIT)),
-            then: Then::Deferred(in_flight),
+            then: NextCall::Deferred(in_flight),
         };
         Outcome::Nothing
     }
@@ -61,7 +61,7 @@ impl Writer {
         matches!(
             self.state,
             State::Waiting {
-                then: Then::Deferred(_),
+                then: NextCall::Deferred(_),
                 ..
             }
         )
@@ -71,7 +71,7 @@ impl Writer {
     /// to add. Returns `None` if no batch can grow.
     pub(in crate::session) fn next_extension(&self, lower: Frontier) -> Option<(Now, usize)> {
         let State::Waiting {
-            then: Then::Deferred(in_flight),
+            then: NextCall::Deferred(in_flight),
             ..
         } = &self.state
         else {
@@ -103,7 +103,7 @@ impl Writer {
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         let State::Waiting {
-            then: Then::Deferred(mut in_flight),
+            then: NextCall::Deferred(mut in_flight),
             ..
         } = std::mem::replace(&mut self.state, State::Stopped)
         else {

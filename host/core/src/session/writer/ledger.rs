@@ -254,7 +254,7 @@ impl Writer {
             Report::Restart(why) => {
                 let error = SessionError::Ledger(why);
                 if !self.retries.again(&self.config.retry, now) {
-                    return self.spent(error);
+                    return self.retries_exhausted(error);
                 }
                 out.push_back(Command::Tell(Notice::Retrying {
                     error,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Outcome, State, Then, Writer};
+use super::{NextCall, Outcome, State, Writer};
 use crate::batch::SinkError;
 use crate::checkpoint::Checkpoint;
 use crate::planted::{self, Planted};
@@ -46,7 +46,7 @@ impl Writer {
                     Err(error) => Outcome::Failed(error.into()),
                 }
             }
-            (Err(error), pending) => self.retry(now, "open", error, Then::Open(pending), out),
+            (Err(error), pending) => self.retry(now, "open", error, NextCall::Open(pending), out),
         }
     }
 
@@ -69,14 +69,14 @@ impl Writer {
             Err(SinkError::Conflict(found)) => self.settle(now, found.as_deref(), in_flight, out),
             Err(SinkError::Retryable(failure)) => self.defer_or_retry(now, failure, in_flight, out),
             Err(error @ SinkError::Trapped(_)) => {
-                self.retry(now, "write", error, Then::Open(Some(in_flight)), out)
+                self.retry(now, "write", error, NextCall::Open(Some(in_flight)), out)
             }
             Err(SinkError::Unknown(_)) if planted::is(Planted::UnknownIsCommitted) => {
                 let text = in_flight.next_text.clone();
                 self.commit(now, text, in_flight, out)
             }
             Err(error @ SinkError::Unknown(_)) if planted::is(Planted::NoReadBack) => {
-                self.retry(now, "write", error, Then::Write(in_flight), out)
+                self.retry(now, "write", error, NextCall::Write(in_flight), out)
             }
             Err(SinkError::Unknown(failure)) => {
                 in_flight.unknown = Some(failure.clone());
@@ -108,10 +108,14 @@ impl Writer {
         };
         match result {
             Ok(stored) => self.settle(now, stored.as_deref(), in_flight, out),
-            Err(error @ SinkError::Trapped(_)) => {
-                self.retry(now, "checkpoint", error, Then::Open(Some(in_flight)), out)
-            }
-            Err(error) => self.retry(now, "checkpoint", error, Then::ReadBack(in_flight), out),
+            Err(error @ SinkError::Trapped(_)) => self.retry(
+                now,
+                "checkpoint",
+                error,
+                NextCall::Open(Some(in_flight)),
+                out,
+            ),
+            Err(error) => self.retry(now, "checkpoint", error, NextCall::ReadBack(in_flight), out),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Outcome, State, Then, Writer};
+use super::{NextCall, Outcome, State, Writer};
 use crate::batch::SinkError;
 use crate::session::command::{Command, Notice};
 use crate::session::{Now, OnFailure, SessionError};
@@ -16,10 +16,10 @@ impl Writer {
         now: Now,
         call: &'static str,
         error: SinkError,
-        then: Then,
+        then: NextCall,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let asked = match &error {
+        let retry_after = match &error {
             SinkError::Retryable(f) | SinkError::Unknown(f) => f
                 .retry_after_ms
                 .map(|ms| Duration::from_millis(u64::from(ms))),
@@ -37,11 +37,11 @@ impl Writer {
         let jitter = self.entropy.unit();
         let wait = self
             .retries
-            .next_wait(&self.config.retry, now, asked, jitter);
+            .next_wait(&self.config.retry, now, retry_after, jitter);
         // Keep retrying beyond the budget, because stopping would release the history holds and
         // turn an outage into a new snapshot. A target that asks for a later retry is not down, so
         // it gets the extra time even without holds.
-        let limit = asked.map_or(self.outage_limit, |_| self.throttle_limit);
+        let limit = retry_after.map_or(self.outage_limit, |_| self.throttle_limit);
         let outlasts = self.committed.is_some()
             && self.config.on_failure == OnFailure::Stall
             && !matches!(error, SessionError::SinkTrapped(_))

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{InFlight, Outcome, Purpose, State, Then, Writer};
+use super::{InFlight, NextCall, Outcome, Purpose, State, Writer};
 use crate::batch::{Failure, SinkError};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::planted::{self, Planted};
@@ -13,22 +13,18 @@ use crate::types::Frontier;
 
 /// How the checkpoint in the target relates to this worker's write in flight.
 #[derive(Debug, PartialEq)]
-enum Found {
+enum Comparison {
     /// The checkpoint is unchanged, so the write was not applied.
     Expected,
     /// This worker wrote the checkpoint, and its frontier is at or past the write's frontier.
-    Committed {
-        text: String,
-    },
+    Committed { text: String },
     /// This worker wrote the checkpoint in an earlier attempt, which was applied late.
     Earlier {
         text: String,
         frontier: Option<Frontier>,
     },
     /// An operator command wrote the checkpoint. Commands release the sink when they finish.
-    Command {
-        epoch: u64,
-    },
+    Command { epoch: u64 },
     /// The checkpoint is missing, invalid, outdated or from another worker.
     Stop(SessionError),
 }
@@ -43,8 +39,8 @@ impl Writer {
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         match self.compare(stored, &in_flight) {
-            Found::Committed { text } => self.commit(now, text, in_flight, out),
-            Found::Expected => {
+            Comparison::Committed { text } => self.commit(now, text, in_flight, out),
+            Comparison::Expected => {
                 let error = match in_flight.unknown.clone() {
                     Some(failure) => SinkError::Unknown(failure),
                     None => SinkError::Retryable(Failure {
@@ -53,9 +49,9 @@ impl Writer {
                         retry_after_ms: None,
                     }),
                 };
-                self.retry(now, "write", error, Then::Write(in_flight), out)
+                self.retry(now, "write", error, NextCall::Write(in_flight), out)
             }
-            Found::Earlier { text, frontier } => {
+            Comparison::Earlier { text, frontier } => {
                 // Count this against the retry budget, so that a faulty sink that always reports an
                 // earlier checkpoint cannot cause an endless loop.
                 if !self.retries.again(&self.config.retry, now) {
@@ -64,7 +60,7 @@ impl Writer {
                         message: "every retry finds an earlier attempt in the target".into(),
                         retry_after_ms: None,
                     });
-                    return self.spent(SessionError::of_sink("write", error));
+                    return self.retries_exhausted(SessionError::of_sink("write", error));
                 }
                 self.ledger.stored_tag = crate::ledger::tag(&text);
                 self.expected = Some(text);
@@ -81,7 +77,7 @@ impl Writer {
                     snapshot_of: in_flight.info.snapshot_of,
                 }
             }
-            Found::Command { epoch } => {
+            Comparison::Command { epoch } => {
                 out.push_back(Command::Tell(Notice::TakenByCommand { epoch }));
                 self.follows_command = true;
                 self.done_segments.extend(in_flight.segments);
@@ -94,7 +90,7 @@ impl Writer {
             }
             // A claim can lose the race against another claim or against a commit of the previous
             // worker. Read the checkpoint again after a backoff instead of failing.
-            Found::Stop(
+            Comparison::Stop(
                 SessionError::Fenced { found, .. } | SessionError::CheckpointWentBack { found, .. },
             ) if in_flight.purpose == Purpose::Claim => {
                 out.push_back(Command::Tell(Notice::ClaimLost { epoch: found }));
@@ -111,7 +107,7 @@ impl Writer {
                     Some(wait) => {
                         self.state = State::Waiting {
                             until: now.saturating_add(wait),
-                            then: Then::Claim,
+                            then: NextCall::Claim,
                         };
                         Outcome::Nothing
                     }
@@ -122,9 +118,10 @@ impl Writer {
                 }
             }
             // The retry budget ends the loop if the target never keeps a commit.
-            Found::Stop(SessionError::CheckpointLost | SessionError::CheckpointWentBack { .. })
-                if self.spec.declares(Keyword::Volatile)
-                    && self.retries.again(&self.config.retry, now) =>
+            Comparison::Stop(
+                SessionError::CheckpointLost | SessionError::CheckpointWentBack { .. },
+            ) if self.spec.declares(Keyword::Volatile)
+                && self.retries.again(&self.config.retry, now) =>
             {
                 out.push_back(Command::Tell(Notice::TargetLostData));
                 self.done_segments.extend(in_flight.segments);
@@ -132,7 +129,7 @@ impl Writer {
                 self.state = State::Unopened;
                 Outcome::Taken
             }
-            Found::Stop(error) => Outcome::Failed(error),
+            Comparison::Stop(error) => Outcome::Failed(error),
         }
     }
 
@@ -189,26 +186,26 @@ impl Writer {
 
     /// Classifies the stored checkpoint. The text is parsed only if it equals neither the expected
     /// text nor the text of the write in flight.
-    fn compare(&self, stored: Option<&str>, in_flight: &InFlight) -> Found {
+    fn compare(&self, stored: Option<&str>, in_flight: &InFlight) -> Comparison {
         if stored == Some(&in_flight.next_text) {
-            return Found::Committed {
+            return Comparison::Committed {
                 text: in_flight.next_text.clone(),
             };
         }
         if stored == self.expected.as_deref() {
-            return Found::Expected;
+            return Comparison::Expected;
         }
         let Some(text) = stored else {
-            return Found::Stop(SessionError::CheckpointLost);
+            return Comparison::Stop(SessionError::CheckpointLost);
         };
         let found = match Checkpoint::parse(text, &self.config.sink_id) {
             Ok(found) => found,
-            Err(error) => return Found::Stop(error.into()),
+            Err(error) => return Comparison::Stop(error.into()),
         };
         let ours = found.epoch == self.epoch
             && (found.nonce.starts_with(&self.worker) || planted::is(Planted::EpochOfAnother));
         if found.epoch < self.epoch {
-            Found::Stop(SessionError::CheckpointWentBack {
+            Comparison::Stop(SessionError::CheckpointWentBack {
                 found: found.epoch,
                 epoch: self.epoch,
             })
@@ -216,21 +213,21 @@ impl Writer {
             && in_flight.purpose != Purpose::Claim
             && (found.is_held() || found.is_released())
         {
-            Found::Command { epoch: found.epoch }
+            Comparison::Command { epoch: found.epoch }
         } else if !ours {
-            Found::Stop(SessionError::Fenced {
+            Comparison::Stop(SessionError::Fenced {
                 found: found.epoch,
                 epoch: self.epoch,
             })
         } else if found.frontier >= in_flight.next.frontier {
-            Found::Committed { text: text.into() }
+            Comparison::Committed { text: text.into() }
         } else if found.frontier < self.committed {
-            Found::Stop(SessionError::CheckpointWentBack {
+            Comparison::Stop(SessionError::CheckpointWentBack {
                 found: found.epoch,
                 epoch: self.epoch,
             })
         } else {
-            Found::Earlier {
+            Comparison::Earlier {
                 text: text.into(),
                 frontier: found.frontier,
             }
@@ -297,9 +294,9 @@ impl Writer {
         for view in views {
             let index = *view as usize;
             self.announced.remove(&index);
-            let now = &self.identities[index];
-            match written.iter().find(|written| written.name == now.name) {
-                Some(written) if written != now => {
+            let current = &self.identities[index];
+            match written.iter().find(|written| written.name == current.name) {
+                Some(written) if written != current => {
                     self.former.insert(*view, Some(written.clone()));
                 }
                 _ => drop(self.former.remove(view)),

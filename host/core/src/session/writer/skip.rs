@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{InFlight, Outcome, Purpose, Then, Writer};
+use super::{InFlight, NextCall, Outcome, Purpose, Writer};
 use crate::session::command::{Command, DeadLetter, Notice};
 use crate::session::{OnFailure, SessionError};
 
@@ -12,31 +12,31 @@ impl Writer {
     pub(super) fn give_up(
         &mut self,
         error: SessionError,
-        then: Then,
+        then: NextCall,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         if self.config.on_failure == OnFailure::Stall {
-            return self.spent(error);
+            return self.retries_exhausted(error);
         }
         match then {
-            Then::Write(mut in_flight) if in_flight.can_be_skipped() => {
+            NextCall::Write(mut in_flight) if in_flight.can_be_skipped() => {
                 in_flight.give_up = Some(error);
                 self.not_applied(in_flight, out)
             }
             // The sink instance has trapped. Open a new instance to learn whether the write was
             // applied.
-            Then::Open(Some(mut in_flight))
+            NextCall::Open(Some(mut in_flight))
                 if in_flight.can_be_skipped() && in_flight.give_up.is_none() =>
             {
                 in_flight.give_up = Some(error);
                 self.reopen(Some(in_flight), out);
                 Outcome::Nothing
             }
-            _ => self.spent(error),
+            _ => self.retries_exhausted(error),
         }
     }
 
-    pub(super) fn spent(&self, last: SessionError) -> Outcome {
+    pub(super) fn retries_exhausted(&self, last: SessionError) -> Outcome {
         Outcome::Failed(SessionError::RetriesSpent {
             last: Box::new(last),
             tries: self.retries.failures().saturating_sub(1),
@@ -70,7 +70,7 @@ impl Writer {
         }));
         self.done_segments.extend(segments);
         self.retries.reset();
-        in_flight.info = self.nothing(info.lower, info.upper);
+        in_flight.info = self.empty_batch(info.lower, info.upper);
         in_flight.purpose = Purpose::Skip;
         // Keep the previous ledger tag. The skipped batch then stays unconfirmed in the ledger,
         // which treats the state of its keys as unknown.

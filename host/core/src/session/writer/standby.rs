@@ -3,17 +3,17 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{State, Then, Writer};
+use super::{NextCall, State, Writer};
 use crate::checkpoint::Checkpoint;
 use crate::session::Now;
 use crate::session::command::{Command, Notice};
 
 /// An operator command that has not changed the checkpoint for this long is assumed to have been
 /// interrupted.
-const COMMAND_PATIENCE: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the checkpoint is read while an operator command holds the sink.
-const COMMAND_LOOK: Duration = Duration::from_secs(1);
+const COMMAND_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Writer {
     /// Returns whether this worker is standing by for another worker or an operator command.
@@ -31,7 +31,7 @@ impl Writer {
     /// the sink. Only the first half of the timeout counts, which leaves a safety margin.
     pub(in crate::session) fn waits_for_command(&self, now: Now) -> bool {
         let waited = |(_, since): &(String, Now)| now.saturating_sub(*since);
-        self.watched.as_ref().map(waited) < Some(COMMAND_PATIENCE / 2)
+        self.watched.as_ref().map(waited) < Some(COMMAND_TIMEOUT / 2)
     }
 
     /// Returns whether this worker has tried to claim the sink.
@@ -49,8 +49,8 @@ impl Writer {
         found: &Checkpoint,
         out: &mut VecDeque<Command>,
     ) -> bool {
-        let (patience, look) = match self.config.patience() {
-            _ if found.is_held() => (COMMAND_PATIENCE, COMMAND_LOOK),
+        let (patience, poll_interval) = match self.config.takeover_timeout() {
+            _ if found.is_held() => (COMMAND_TIMEOUT, COMMAND_POLL_INTERVAL),
             Some(patience) if !found.is_released() && !self.has_abandoned => (patience, patience),
             _ => return false,
         };
@@ -74,8 +74,8 @@ impl Writer {
             }
         }
         self.state = State::Waiting {
-            until: now.saturating_add(look),
-            then: Then::Claim,
+            until: now.saturating_add(poll_interval),
+            then: NextCall::Claim,
         };
         true
     }
