@@ -1,15 +1,18 @@
-//! Reads the first row, by text, of each key that a timestamp needs one for.
+//! Queries the rows that replace the withheld changes of a timestamp: for each key, the row that
+//! sorts first by text.
 //!
 //! ```text
 //!   collect keys ──> [scan at t - 1] ──> scan at t ──> found: hand out in order
 //!                          ^────── the keys whose rows did not fit ──────┘
 //! ```
 //!
-//! One scan serves any number of keys, because it selects their hash buckets. A few keys whose text is
-//! exact are compared with literals instead, for which the server can use an index.
+//! One scan serves any number of keys, because it selects their hash buckets. If there are only a
+//! few keys and their text form is exact, the scan compares them with literals instead, so that the
+//! server can use an index.
 //!
-//! Every key has several rows at `t - 1` or at `t`. So if neither scan finds it, the filter is wrong and
-//! the key is not gone: all buckets are read then.
+//! Every requested key has several rows at `t - 1` or at `t`. If neither scan finds a key, the
+//! filter must have missed it, so the lookup reads all buckets instead of treating the key as
+//! deleted.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -26,41 +29,43 @@ use crate::session::{Now, SessionConfig, SessionError};
 use crate::statements;
 use crate::types::{Timestamp, View};
 
-/// The most keys that are compared with literals.
+/// The most keys that a scan matches with SQL literals instead of hash buckets.
 const MAX_LITERALS: usize = 100;
 
-/// The longest statement with literals. Materialize refuses one of more than 1,000,000 bytes.
+/// The size limit of a statement with literals. Materialize rejects statements of more than
+/// 1,000,000 bytes.
 const MAX_STATEMENT_BYTES: usize = 500_000;
 
-/// The memory for found rows if `buffer.memory` is smaller.
+/// The lower bound on the memory for found rows, which applies if `buffer.memory` is smaller.
 const MIN_BYTES: usize = 8 << 20;
 
-/// The size of a bitmap that selects a range of buckets, and so the most ranges.
+/// The size of the bitmap that selects a range of hash buckets. Each range takes at least one byte,
+/// so this is also the maximum number of ranges.
 const RANGE_BITMAP_BYTES: usize = 512;
 
 /// A key to look up, and its rows once they are found.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct KeyRequest {
     pub(super) id: KeyId,
     pub(super) key: Key,
-    /// That of the change that its row replaces.
+    /// The ordinal of the withheld change that the found row replaces.
     pub(super) ordinal: Option<u32>,
     pub(super) needs_letter: bool,
     pub(super) needs_before: bool,
-    /// Whether it is known to have a row at the time of the lookup.
+    /// Whether the key is known to have a row at the lookup's timestamp.
     pub(super) remains: bool,
-    /// Its first row just before that time, in the object's column order.
+    /// The key's first row just before the lookup's timestamp, in the object's column order.
     pub(super) before: Option<OwnedRow>,
-    /// The same at that time.
+    /// The key's first row at the lookup's timestamp, in the object's column order.
     pub(super) after: Option<OwnedRow>,
 }
 
-impl Wanted {
+impl KeyRequest {
     fn is_found(&self) -> bool {
         self.after.is_some() || (self.before.is_some() && !self.remains)
     }
 
-    /// Returns how many bytes that frees.
+    /// Drops the found rows, and returns the number of bytes freed.
     fn clear(&mut self) -> usize {
         let rows = [self.before.take(), self.after.take()];
         rows.iter().flatten().map(OwnedRow::memory_bytes).sum()
@@ -79,7 +84,7 @@ enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Filter {
     Keys,
-    /// One of `count` ranges, which together have all buckets.
+    /// One of `count` ranges of hash buckets, which together cover all rows.
     Range {
         index: usize,
         count: usize,
@@ -97,12 +102,13 @@ pub(super) struct Lookup {
     state: State,
     time: Timestamp,
     filter: Filter,
-    wanted: Vec<Wanted>,
+    requests: Vec<KeyRequest>,
     positions: HashMap<KeyId, usize>,
-    /// The keys that are being read or handed out. Those before them are done.
+    /// The indexes of the requests that the current pass reads or returns. Earlier requests are
+    /// complete.
     pass: Range<usize>,
     max_keys: usize,
-    /// The size of the rows of this pass.
+    /// The total size of the rows that the current pass has found.
     bytes: usize,
 }
 
@@ -125,7 +131,7 @@ impl Lookup {
             state: State::Idle,
             time: 0,
             filter: Filter::Keys,
-            wanted: Vec::new(),
+            requests: Vec::new(),
             positions: HashMap::new(),
             pass: 0..0,
             max_keys: usize::MAX,
@@ -134,45 +140,45 @@ impl Lookup {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.wanted.is_empty()
+        self.requests.is_empty()
     }
 
     pub(super) fn is_scanning(&self) -> bool {
         matches!(self.state, State::ScanningBefore | State::ScanningAfter)
     }
 
-    pub(super) fn get_mut(&mut self, id: KeyId) -> Option<&mut Wanted> {
-        self.wanted.get_mut(*self.positions.get(&id)?)
+    pub(super) fn get_mut(&mut self, id: KeyId) -> Option<&mut KeyRequest> {
+        self.requests.get_mut(*self.positions.get(&id)?)
     }
 
-    pub(super) fn last_mut(&mut self) -> Option<&mut Wanted> {
-        self.wanted.last_mut()
+    pub(super) fn last_mut(&mut self) -> Option<&mut KeyRequest> {
+        self.requests.last_mut()
     }
 
-    /// Adds a key that is not wanted yet.
-    pub(super) fn add(&mut self, wanted: Wanted) {
-        self.positions.insert(wanted.id, self.wanted.len());
-        self.wanted.push(wanted);
+    /// Adds a request for a key that has no request yet.
+    pub(super) fn add(&mut self, request: KeyRequest) {
+        self.positions.insert(request.id, self.requests.len());
+        self.requests.push(request);
     }
 
-    /// Puts the keys in the order of their text, unless some were handed out.
+    /// Sorts the requests by key text, unless some results have already been returned.
     pub(super) fn sort(&mut self) {
         if self.pass.start == 0 {
-            self.wanted.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+            self.requests.sort_unstable_by(|a, b| a.key.cmp(&b.key));
             self.positions
-                .extend(self.wanted.iter().map(|it| it.id).zip(0..));
+                .extend(self.requests.iter().map(|request| request.id).zip(0..));
         }
     }
 
-    /// Starts to read the next keys at `time`.
+    /// Starts a pass that reads the rows of the next keys at `time`.
     pub(super) fn start(&mut self, time: Timestamp, out: &mut VecDeque<Command>) {
         let end = self.pass.start.saturating_add(self.max_keys);
-        (self.time, self.pass.end) = (time, end.min(self.wanted.len()));
+        (self.time, self.pass.end) = (time, end.min(self.requests.len()));
         self.bytes = 0;
         let mut state = State::ScanningAfter;
-        for wanted in &mut self.wanted[self.pass.clone()] {
-            wanted.clear();
-            if wanted.needs_before {
+        for request in &mut self.requests[self.pass.clone()] {
+            request.clear();
+            if request.needs_before {
                 state = State::ScanningBefore;
             }
         }
@@ -190,9 +196,9 @@ impl Lookup {
     fn select(&mut self, out: &mut VecDeque<Command>) {
         let is_before = self.state == State::ScanningBefore;
         let time = self.time.saturating_sub(is_before.into());
-        let wanted = self.wanted[self.pass.clone()].iter();
-        let wanted = wanted.filter(|it| it.needs_before || !is_before);
-        let keys: Vec<_> = wanted.map(|it| &it.key).collect();
+        let requests = self.requests[self.pass.clone()].iter();
+        let requests = requests.filter(|request| request.needs_before || !is_before);
+        let keys: Vec<_> = requests.map(|request| &request.key).collect();
         let (relation, view) = (&self.relation, &self.view);
         let has_exact_key = view.key.iter().all(|at| is_exact(&view.columns[*at].ty));
         let sql = match self.filter {
@@ -216,19 +222,20 @@ impl Lookup {
         self.connection.select(sql, out);
     }
 
-    /// Takes a row of the running scan. A malformed one is ignored, so that its key is not found.
+    /// Handles a row of the running scan. A malformed row is ignored, so its key counts as not
+    /// found.
     pub(super) fn push(&mut self, row: &(impl Fields + ?Sized)) {
         if !self.connection.accepts_row(row) || row.len() < self.width {
             return;
         }
         let position = self.positions.get(&self.key_columns.id(row));
-        let Some(&position) = position.filter(|it| self.pass.contains(it)) else {
+        let Some(&position) = position.filter(|index| self.pass.contains(index)) else {
             return;
         };
-        let wanted = &mut self.wanted[position];
+        let request = &mut self.requests[position];
         let first = match self.state {
-            State::ScanningBefore if wanted.needs_before => &mut wanted.before,
-            State::ScanningAfter => &mut wanted.after,
+            State::ScanningBefore if request.needs_before => &mut request.before,
+            State::ScanningAfter => &mut request.after,
             _ => return,
         };
         let found = values(row, self.width);
@@ -239,16 +246,18 @@ impl Lookup {
         }
         let found = OwnedRow::new(found);
         self.bytes += found.memory_bytes();
-        self.bytes -= first.replace(found).map_or(0, |it| it.memory_bytes());
-        // The last keys are left to the next pass.
+        self.bytes -= first
+            .replace(found)
+            .map_or(0, |replaced| replaced.memory_bytes());
+        // If the rows exceed the memory limit, postpone the last keys to the next pass.
         while self.bytes > self.max_bytes && self.pass.len() > 1 {
             self.pass.end -= 1;
-            self.bytes -= self.wanted[self.pass.end].clear();
+            self.bytes -= self.requests[self.pass.end].clear();
             self.max_keys = self.pass.len();
         }
     }
 
-    /// Takes an event of the connection.
+    /// Handles an event on the lookup connection.
     pub(super) fn handle(
         &mut self,
         now: Now,
@@ -272,7 +281,10 @@ impl Lookup {
             self.select(out);
         } else if self.state == State::ScanningBefore {
             self.begin_scan(State::ScanningAfter, out);
-        } else if self.wanted[self.pass.clone()].iter().all(Wanted::is_found) {
+        } else if self.requests[self.pass.clone()]
+            .iter()
+            .all(KeyRequest::is_found)
+        {
             self.state = State::Found;
         } else if self.filter == Filter::Keys {
             self.filter = Filter::Range { index: 0, count: 1 };
@@ -284,7 +296,8 @@ impl Lookup {
         Ok(())
     }
 
-    /// Repeats the pass with smaller results.
+    /// Repeats the pass with fewer keys or narrower ranges, after the server rejected a result as
+    /// too large.
     fn narrow(&mut self, out: &mut VecDeque<Command>) -> Result<(), SourceError> {
         match &mut self.filter {
             Filter::Keys if self.pass.len() > 1 => self.max_keys = self.pass.len().div_ceil(2),
@@ -295,24 +308,26 @@ impl Lookup {
         Ok(())
     }
 
-    /// The next key with its rows. After `None`, [`Self::start`] reads any keys that are left.
-    pub(super) fn pop(&mut self) -> Option<Wanted> {
+    /// Returns the next key with its rows. After `None`, call [`Self::start`] to read any remaining
+    /// keys.
+    pub(super) fn pop(&mut self) -> Option<KeyRequest> {
         if self.state != State::Found {
             return None;
         }
-        let found = std::mem::take(&mut self.wanted[self.pass.next()?]);
+        let found = std::mem::take(&mut self.requests[self.pass.next()?]);
         if self.pass.is_empty() {
             self.state = State::Idle;
         }
-        if self.pass.start == self.wanted.len() {
-            (self.wanted, self.positions) = Default::default();
+        if self.pass.start == self.requests.len() {
+            (self.requests, self.positions) = Default::default();
             (self.pass, self.max_keys, self.filter) = (0..0, usize::MAX, Filter::Keys);
         }
         Some(found)
     }
 }
 
-/// The server may quote the statement's literals, which are row values.
+/// Replaces the text of a fatal server error, which may quote the statement's literals and thus row
+/// values.
 fn redact(mut failure: SourceError) -> SourceError {
     if let SourceError::Server(Phase::Declare, error) = &mut failure
         && let Some(code) = &error.code

@@ -1,8 +1,9 @@
-//! A target that can lose commits together with its checkpoint.
+//! Tests with a volatile target, which can lose commits together with its checkpoint.
 
 use super::*;
 
-/// A worker with epoch 2 and frontier 100 whose next commit finds `found`, after it has opened the sink again.
+/// Returns a script whose worker (epoch 2, frontier 100) found the checkpoint `found` when it tried
+/// to commit, and is reopening the sink.
 fn after_loss(found: Option<String>) -> Script {
     let policy = SourcePolicy {
         is_target_volatile: true,
@@ -14,8 +15,8 @@ fn after_loss(found: Option<String>) -> Script {
     script.on(Event::Written(Ok(())));
     script.source();
     script.rows(&[progress(99), put(100, 1), progress(101)]);
-    let told = script.on(Event::Written(Err(SinkError::Conflict(found))));
-    assert_eq!(told, ["target lost data", "disconnect", "connect"]);
+    let commands = script.on(Event::Written(Err(SinkError::Conflict(found))));
+    assert_eq!(commands, ["target lost data", "disconnect", "connect"]);
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["open"]);
     script

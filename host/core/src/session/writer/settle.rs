@@ -1,8 +1,8 @@
-//! What a text found in the target means for a write in flight.
+//! Determines the outcome of a write in flight from the checkpoint text that the target holds.
 
 use std::collections::VecDeque;
 
-use super::{InFlight, Outcome, Purpose, State, Then, Writer};
+use super::{InFlight, NextCall, Outcome, Purpose, State, Writer};
 use crate::batch::{Failure, SinkError};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::planted::{self, Planted};
@@ -11,34 +11,26 @@ use crate::session::command::{Command, Notice};
 use crate::session::{Now, SessionError};
 use crate::types::Frontier;
 
-/// What is known about a checkpoint found in the target, compared with ours.
+/// How the checkpoint in the target relates to this worker's write in flight.
 #[derive(Debug, PartialEq)]
-enum Found {
-    /// What we expected: our write was not applied.
+enum Comparison {
+    /// The checkpoint is unchanged, so the write was not applied.
     Expected,
-    /// Ours, at or past what we wanted.
-    Committed {
-        /// The stored text.
-        text: String,
-    },
-    /// Ours, from an earlier attempt that landed late.
+    /// This worker wrote the checkpoint, and its frontier is at or past the write's frontier.
+    Committed { text: String },
+    /// This worker wrote the checkpoint in an earlier attempt, which was applied late.
     Earlier {
-        /// The stored text.
         text: String,
-        /// Its frontier.
         frontier: Option<Frontier>,
     },
-    /// That of a command, which gives the sink back.
-    Command {
-        /// Its epoch.
-        epoch: u64,
-    },
-    /// Somebody else's: stop.
+    /// An operator command wrote the checkpoint. Commands release the sink when they finish.
+    Command { epoch: u64 },
+    /// The checkpoint is missing, invalid, outdated or from another worker.
     Stop(SessionError),
 }
 
 impl Writer {
-    /// Decides what a stored text means for the write in flight.
+    /// Commits, retries or abandons the write in flight, depending on the `stored` checkpoint text.
     pub(super) fn settle(
         &mut self,
         now: Now,
@@ -47,8 +39,8 @@ impl Writer {
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         match self.compare(stored, &in_flight) {
-            Found::Committed { text } => self.commit(now, text, in_flight, out),
-            Found::Expected => {
+            Comparison::Committed { text } => self.commit(now, text, in_flight, out),
+            Comparison::Expected => {
                 let error = match in_flight.unknown.clone() {
                     Some(failure) => SinkError::Unknown(failure),
                     None => SinkError::Retryable(Failure {
@@ -57,18 +49,18 @@ impl Writer {
                         retry_after_ms: None,
                     }),
                 };
-                self.retry(now, "write", error, Then::Write(in_flight), out)
+                self.retry(now, "write", error, NextCall::Write(in_flight), out)
             }
-            Found::Earlier { text, frontier } => {
-                // A faulty sink could report an earlier checkpoint every time. That must not become an
-                // endless loop.
+            Comparison::Earlier { text, frontier } => {
+                // Count this against the retry budget, so that a faulty sink that always reports an
+                // earlier checkpoint cannot cause an endless loop.
                 if !self.retries.again(&self.config.retry, now) {
                     let error = SinkError::Retryable(Failure {
                         code: "not-applied".into(),
                         message: "every retry finds an earlier attempt in the target".into(),
                         retry_after_ms: None,
                     });
-                    return self.spent(SessionError::of_sink("write", error));
+                    return self.retries_exhausted(SessionError::of_sink("write", error));
                 }
                 self.ledger.stored_tag = crate::ledger::tag(&text);
                 self.expected = Some(text);
@@ -85,7 +77,7 @@ impl Writer {
                     snapshot_of: in_flight.info.snapshot_of,
                 }
             }
-            Found::Command { epoch } => {
+            Comparison::Command { epoch } => {
                 out.push_back(Command::Tell(Notice::TakenByCommand { epoch }));
                 self.follows_command = true;
                 self.done_segments.extend(in_flight.segments);
@@ -96,14 +88,14 @@ impl Writer {
                     Outcome::Taken
                 }
             }
-            // Losing the race for an epoch, to another claim or to a commit of the worker before
-            // us, is no failure yet. The checkpoint is read again a little later.
-            Found::Stop(
+            // A claim can lose the race against another claim or against a commit of the previous
+            // worker. Read the checkpoint again after a backoff instead of failing.
+            Comparison::Stop(
                 SessionError::Fenced { found, .. } | SessionError::CheckpointWentBack { found, .. },
             ) if in_flight.purpose == Purpose::Claim => {
                 out.push_back(Command::Tell(Notice::ClaimLost { epoch: found }));
-                // The worker before us commits until we have the epoch. However often it comes first, it
-                // is no rival.
+                // The previous worker keeps committing until this claim succeeds. It is not
+                // competing for the epoch, so losing to it does not use the retry budget.
                 if found < self.epoch {
                     self.retries.reset();
                 }
@@ -115,7 +107,7 @@ impl Writer {
                     Some(wait) => {
                         self.state = State::Waiting {
                             until: now.saturating_add(wait),
-                            then: Then::Claim,
+                            then: NextCall::Claim,
                         };
                         Outcome::Nothing
                     }
@@ -126,9 +118,10 @@ impl Writer {
                 }
             }
             // The retry budget ends the loop if the target never keeps a commit.
-            Found::Stop(SessionError::CheckpointLost | SessionError::CheckpointWentBack { .. })
-                if self.spec.declares(Keyword::Volatile)
-                    && self.retries.again(&self.config.retry, now) =>
+            Comparison::Stop(
+                SessionError::CheckpointLost | SessionError::CheckpointWentBack { .. },
+            ) if self.spec.declares(Keyword::Volatile)
+                && self.retries.again(&self.config.retry, now) =>
             {
                 out.push_back(Command::Tell(Notice::TargetLostData));
                 self.done_segments.extend(in_flight.segments);
@@ -136,11 +129,12 @@ impl Writer {
                 self.state = State::Unopened;
                 Outcome::Taken
             }
-            Found::Stop(error) => Outcome::Failed(error),
+            Comparison::Stop(error) => Outcome::Failed(error),
         }
     }
 
-    /// Whether a command has finished without changing what this worker had committed.
+    /// Returns whether an operator command has released the sink without changing the state that
+    /// this worker had committed.
     fn is_returned_unchanged(&self, stored: Option<&str>) -> bool {
         let parse = |text: Option<&str>| Checkpoint::parse(text?, &self.config.sink_id).ok();
         let both = parse(stored).zip(parse(self.expected.as_deref()));
@@ -152,8 +146,8 @@ impl Writer {
         })
     }
 
-    /// Gives up a failed write whose rows are gone. A new claim fences its attempts that could still
-    /// land, and the next snapshot gets a new generation.
+    /// Abandons a failed write whose rows are no longer available. A new claim then fences any of
+    /// its attempts that could still be applied, and the next snapshot gets a new generation.
     pub(in crate::session) fn abandon(&mut self) -> Outcome {
         match std::mem::replace(&mut self.state, State::Unopened) {
             State::Writing(in_flight) => self.done_segments.extend(in_flight.segments),
@@ -163,14 +157,16 @@ impl Writer {
         Outcome::Taken
     }
 
-    /// Opens the sink again after the next lookup, and takes a new epoch unless a successor has one.
+    /// Makes the writer reopen the sink after the next lookup and claim a new epoch, unless another
+    /// worker has taken over.
     pub(in crate::session) fn reclaim(&mut self) {
         self.state = State::Unopened;
         self.has_abandoned = true;
     }
 
-    /// After an abandoned write, refuses to take the sink back from another worker. After a command, refuses to
-    /// bring back a sink that it has retired.
+    /// Checks that this worker may claim the sink again. After an abandoned write, it must not take
+    /// the sink back from another worker. After an operator command, it must not revive a sink that
+    /// the command has retired.
     pub(super) fn check_reclaim(&self, found: Option<&Checkpoint>) -> Result<(), SessionError> {
         if self.follows_command && found.is_none() {
             return Err(SessionError::CheckpointLost);
@@ -188,27 +184,28 @@ impl Writer {
         })
     }
 
-    /// Compares whole texts first, and reads their content only if they differ.
-    fn compare(&self, stored: Option<&str>, in_flight: &InFlight) -> Found {
+    /// Classifies the stored checkpoint. The text is parsed only if it equals neither the expected
+    /// text nor the text of the write in flight.
+    fn compare(&self, stored: Option<&str>, in_flight: &InFlight) -> Comparison {
         if stored == Some(&in_flight.next_text) {
-            return Found::Committed {
+            return Comparison::Committed {
                 text: in_flight.next_text.clone(),
             };
         }
         if stored == self.expected.as_deref() {
-            return Found::Expected;
+            return Comparison::Expected;
         }
         let Some(text) = stored else {
-            return Found::Stop(SessionError::CheckpointLost);
+            return Comparison::Stop(SessionError::CheckpointLost);
         };
         let found = match Checkpoint::parse(text, &self.config.sink_id) {
             Ok(found) => found,
-            Err(error) => return Found::Stop(error.into()),
+            Err(error) => return Comparison::Stop(error.into()),
         };
         let ours = found.epoch == self.epoch
             && (found.nonce.starts_with(&self.worker) || planted::is(Planted::EpochOfAnother));
         if found.epoch < self.epoch {
-            Found::Stop(SessionError::CheckpointWentBack {
+            Comparison::Stop(SessionError::CheckpointWentBack {
                 found: found.epoch,
                 epoch: self.epoch,
             })
@@ -216,21 +213,21 @@ impl Writer {
             && in_flight.purpose != Purpose::Claim
             && (found.is_held() || found.is_released())
         {
-            Found::Command { epoch: found.epoch }
+            Comparison::Command { epoch: found.epoch }
         } else if !ours {
-            Found::Stop(SessionError::Fenced {
+            Comparison::Stop(SessionError::Fenced {
                 found: found.epoch,
                 epoch: self.epoch,
             })
         } else if found.frontier >= in_flight.next.frontier {
-            Found::Committed { text: text.into() }
+            Comparison::Committed { text: text.into() }
         } else if found.frontier < self.committed {
-            Found::Stop(SessionError::CheckpointWentBack {
+            Comparison::Stop(SessionError::CheckpointWentBack {
                 found: found.epoch,
                 epoch: self.epoch,
             })
         } else {
-            Found::Earlier {
+            Comparison::Earlier {
                 text: text.into(),
                 frontier: found.frontier,
             }
@@ -244,8 +241,8 @@ impl Writer {
         mut in_flight: Box<InFlight>,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        // Only progress resets the retries at once: a sink that commits without rows and then fails
-        // would otherwise be retried for ever.
+        // Reset the retry budget immediately only after real progress. Otherwise a sink that
+        // alternates between empty commits and failures would be retried forever.
         match in_flight.is_progress() {
             true => self.retries.reset(),
             false => self.retries.reset_if_old(&self.config.retry, now),
@@ -259,8 +256,8 @@ impl Writer {
         self.state = State::Ready;
         match in_flight.purpose {
             Purpose::Claim => {
-                // An earlier worker may have raised the generation, but it did not commit its
-                // snapshot.
+                // An earlier worker may have raised the generation without committing its snapshot,
+                // so the next snapshot must raise it again.
                 self.has_raised_generation = false;
                 self.watched = None;
                 self.follows_command = false;
@@ -290,15 +287,16 @@ impl Writer {
         Outcome::Nothing
     }
 
-    /// The contents of these views now come from the objects in `written`. Since then, the names
-    /// may have moved to other objects.
+    /// Records that a committed snapshot has replaced the target's rows of `views` with rows from
+    /// the objects in `written`. A view's name may have moved to yet another object during the
+    /// write.
     fn replaced(&mut self, views: &[u32], written: &[ViewIdentity]) {
         for view in views {
             let index = *view as usize;
             self.announced.remove(&index);
-            let now = &self.identities[index];
-            match written.iter().find(|written| written.name == now.name) {
-                Some(written) if written != now => {
+            let current = &self.identities[index];
+            match written.iter().find(|written| written.name == current.name) {
+                Some(written) if written != current => {
                     self.former.insert(*view, Some(written.clone()));
                 }
                 _ => drop(self.former.remove(view)),
