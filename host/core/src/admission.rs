@@ -1,8 +1,9 @@
-//! Decides whether a worker or a command may write on from a checkpoint. Internal to the host; not a
-//! stable API.
+//! Decides whether a worker or an operator command may continue writing from a stored checkpoint.
+//! Internal to the host; not a stable API.
 //!
-//! Every writer passes [`admit`]. It checks the environment, the component, the objects and the
-//! settings. The tenant's grants were applied when the objects were looked up.
+//! Every writer must pass [`admit`], which compares the environment, the component, the objects and
+//! the settings with the checkpoint. The tenant's grants were already applied when the objects were
+//! looked up.
 
 mod templates;
 
@@ -19,29 +20,30 @@ use crate::steer::{Operator, SteerError};
 use crate::typed::{ValueForm, add_element_types};
 use crate::types::{Guarantee, View};
 
-/// What a writer has found in Materialize.
+/// The results of a writer's catalog lookup in Materialize.
 #[derive(Clone, Debug)]
 pub struct Lookup<'a> {
-    /// The id of the environment.
+    /// The id of the Materialize environment, if known.
     pub environment: Option<&'a str>,
-    /// The configured views, each with its object.
+    /// The configured views, each with the catalog object that it reads.
     pub views: Vec<(&'a Object, View)>,
 }
 
-/// Proof that a writer may continue. Only [`admit`] creates it.
+/// Proof that a writer may continue from the stored checkpoint. Only [`admit`] creates this type.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Admission {
-    /// The views as the sink gets them.
+    /// The configured views, reconciled with the checkpoint.
     pub views: Vec<Reconciled>,
     /// The views of the checkpoint that are no longer configured.
     pub removed: Vec<ViewIdentity>,
 }
 
-/// Admits a writer that carries out the changes in the result.
+/// Checks that a writer may continue from `stored`. The writer must apply the view changes that the
+/// result lists.
 ///
 /// # Errors
-/// Returns the first difference that `policy` does not follow.
+/// Returns the first difference from the checkpoint that `policy` does not allow.
 pub fn admit(
     stored: &Checkpoint,
     lookup: Lookup<'_>,
@@ -50,7 +52,11 @@ pub fn admit(
 ) -> Result<Admission, CatalogError> {
     stored.check_environment(lookup.environment)?;
     other_rows::admit(stored, policy)?;
-    let names: Vec<_> = lookup.views.iter().map(|it| it.1.name.as_str()).collect();
+    let names: Vec<_> = lookup
+        .views
+        .iter()
+        .map(|(_, view)| view.name.as_str())
+        .collect();
     let removed = policy.removed(stored, &names)?;
     let views = lookup.views.into_iter();
     let views = views.map(|(object, view)| policy.reconcile(stored, object, view, config));
@@ -60,10 +66,11 @@ pub fn admit(
     })
 }
 
-/// Returns the first error, but names all views with changed settings, so that one `resnapshot` suffices.
+/// Collects the per-view results, or returns the first error. If that error reports changed
+/// settings, it is extended to all views with changed settings, so that one `resnapshot` suffices.
 fn collect_views<T>(results: Vec<Result<T, CatalogError>>) -> Result<Vec<T>, CatalogError> {
     let (mut views, mut names) = (Vec::new(), BTreeSet::new());
-    for error in results.iter().filter_map(|it| it.as_ref().err()) {
+    for error in results.iter().filter_map(|result| result.as_ref().err()) {
         if let CatalogError::SettingsChanged { view, settings } = error {
             views.push(view.clone());
             names.extend(settings.split(", "));
@@ -81,10 +88,11 @@ fn collect_views<T>(results: Vec<Result<T, CatalogError>>) -> Result<Vec<T>, Cat
     })
 }
 
-/// Admits a command. It takes no snapshots, so it follows nothing, not even what an operator has accepted.
+/// Checks that an operator command may write to the target. A command takes no snapshots, so schema
+/// changes are refused, even those that an operator has accepted.
 ///
 /// # Errors
-/// As [`admit`].
+/// Returns the same errors as [`admit`].
 pub fn admit_command(
     stored: &Checkpoint,
     mut lookup: Lookup<'_>,
@@ -102,7 +110,8 @@ pub fn admit_command(
         other_rows: policy.other_rows,
         ..SchemaPolicy::default()
     };
-    // A caller that does not describe its sink, such as the test kit, gets the form of the checkpoint.
+    // A caller that does not describe its component, such as the test kit, uses the value form
+    // (text or typed) that the checkpoint records.
     if policy.settings.component.is_none() {
         unchanged.set_value_form(ValueForm::of(stored));
         for (_, view) in &mut lookup.views {
@@ -125,13 +134,15 @@ pub fn admit_command(
     })
 }
 
-/// Refuses to delete from a target that another component has written, or that other settings locate.
+/// Checks that rows may be deleted from the target. Refuses if they were written by a different
+/// component or with different settings, which may point to another target.
 ///
 /// # Errors
-/// As [`admit`].
+/// Returns the same errors as [`admit`].
 pub fn admit_removal(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), CatalogError> {
     let mut policy = policy.clone();
-    // As in `admit_command`, for a caller that does not describe its sink.
+    // A caller that does not describe its component uses the value form (text or typed) that the
+    // checkpoint records.
     if policy.settings.component.is_none() {
         policy.set_value_form(ValueForm::of(stored));
     }
@@ -144,10 +155,11 @@ pub fn admit_removal(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), C
     collect_views(checked.collect()).map(drop)
 }
 
-/// Refuses a request for snapshots that leaves a view with the rows of another component.
+/// Refuses a snapshot request that omits some views although the component has changed, because
+/// those views would keep the rows of the old component.
 ///
 /// # Errors
-/// [`SteerError::NeedsAllViews`].
+/// Returns [`SteerError::NeedsAllViews`] if the check fails.
 pub fn admit_snapshots(requested: &Checkpoint, policy: &SchemaPolicy) -> Result<(), SteerError> {
     if requested.frontier.is_none() || requested.views.iter().all(|view| view.needs_snapshot) {
         return Ok(());
@@ -156,28 +168,35 @@ pub fn admit_snapshots(requested: &Checkpoint, policy: &SchemaPolicy) -> Result<
     checked.map_err(SteerError::NeedsAllViews)
 }
 
-/// Makes checkpoints record what a component declares, so that another one cannot inherit them.
+/// Adds the component's name and guarantee to `policy`. Checkpoints record them, so that a
+/// different component cannot continue from those checkpoints.
 pub fn bind_component(policy: &mut SchemaPolicy, name: &str, guarantee: Guarantee, leased: bool) {
     policy.settings.component = Some(Component::new(name, guarantee, leased));
 }
 
-/// Lets the component of `policy` continue under its new name. The former one can run until it does.
+/// Returns a checkpoint that lets the component of `policy` continue under its new name. The old
+/// component can still run until the renamed component takes over.
 ///
 /// # Errors
-/// Returns an error if more than the name differs.
+/// Returns an error if the components differ in more than their name.
 pub fn accept_rename(
     stored: &Checkpoint,
     policy: &SchemaPolicy,
     operator: Operator,
 ) -> Result<Checkpoint, SteerError> {
     let mut next = stored.clone();
-    let name = policy.settings.component.as_ref().map(|it| it.name.clone());
-    next.annotate(|it| it.renamed_to = name);
+    let name = policy
+        .settings
+        .component
+        .as_ref()
+        .map(|component| component.name.clone());
+    next.annotate(|annotations| annotations.renamed_to = name);
     next.annotations().check_component(&policy.settings)?;
     Ok(reclaim(next, operator))
 }
 
-/// Records that the endpoints of `policy` compute the same embeddings as the stored ones.
+/// Records the operator's confirmation that the embedding endpoints of `policy` compute the same
+/// vectors as the recorded endpoints.
 pub fn accept_endpoints(
     mut stored: Checkpoint,
     policy: &SchemaPolicy,
@@ -191,13 +210,15 @@ pub fn accept_endpoints(
     reclaim(stored, operator)
 }
 
-/// The same checkpoint in the next epoch, from which a running worker continues.
+/// Advances the checkpoint to the next epoch and marks it as released, so that a running worker
+/// continues from it.
 pub fn reclaim(mut stored: Checkpoint, operator: Operator) -> Checkpoint {
     stored.epoch += 1;
     operator.sign(stored)
 }
 
-/// The same checkpoint in the next epoch, for which a running worker waits.
+/// Advances the checkpoint to the next epoch and marks it as held by a command, so that a running
+/// worker waits.
 pub fn hold(stored: Checkpoint, command: u64, attempt: u32) -> Checkpoint {
     let nonce = Checkpoint::nonce_of_command(true, command, attempt);
     Checkpoint {

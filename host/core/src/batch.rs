@@ -1,4 +1,4 @@
-//! What a sink is given: a batch of closed changes, pulled in chunks.
+//! The input of a sink's write: a batch of changes at closed timestamps, pulled in chunks.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,30 +8,31 @@ use crate::checkpoint::Checkpoint;
 use crate::chunk::Chunk;
 use crate::types::{Frontier, Timestamp};
 
-/// What is known about a batch before its rows are pulled.
+/// The metadata of a batch, available before its rows are pulled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchInfo {
-    /// Everything in `[lower, upper)`, nothing outside.
+    /// The inclusive lower bound. The batch has exactly the changes in `[lower, upper)`.
     pub lower: Timestamp,
-    /// Becomes the committed frontier.
+    /// The exclusive upper bound, which becomes the committed frontier when the batch commits.
     pub upper: Frontier,
     /// The frontier committed before this batch; `None` before the first commit.
     pub committed: Option<Frontier>,
-    /// Raised and stored before the first row of a snapshot is written, so that rows which an
-    /// earlier attempt left behind have a lower one.
+    /// The snapshot generation. It is incremented and stored before the first row of a snapshot is
+    /// written, so that rows left behind by an earlier attempt have a lower generation.
     pub generation: u64,
     /// The worker's epoch.
     pub epoch: u64,
-    /// Rows that will be pulled.
+    /// The number of rows in the batch.
     pub rows: u64,
-    /// Their size in memory, in bytes; an estimate for a streamed snapshot.
+    /// The size of the rows in memory, in bytes; an estimate for a streamed snapshot.
     pub bytes: u64,
-    /// Views whose rows here are a whole snapshot. Empty for ordinary changes.
+    /// The indexes of the views for which this batch is a full snapshot. Empty for ordinary
+    /// changes.
     pub snapshot_of: Vec<u32>,
 }
 
 impl BatchInfo {
-    /// About a batch without rows, which only stores `next`.
+    /// Describes an empty batch, whose only purpose is to store the checkpoint `next`.
     pub fn nothing(next: &Checkpoint) -> Self {
         let at = next.frontier.unwrap_or(0);
         Self {
@@ -51,67 +52,70 @@ impl BatchInfo {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PullError {
-    /// The rows are gone: the write must be given up and tried again.
+    /// The rows are no longer available, so the write must be aborted and retried.
     #[error("the rows of this batch are no longer available: {0}")]
     SourceLost(String),
-    /// A limit of the host.
+    /// A limit of the host was exceeded.
     #[error("{0}")]
     Limit(String),
-    /// A refused row could not be kept: the write must not go on, or the row would be lost.
+    /// A rejected row could not be stored as a dead letter. The write must stop, or the row would
+    /// be lost.
     #[error("{0}")]
     NotKept(String),
 }
 
-/// A call of [`BatchRows`] that needs rows.
+/// A [`BatchRows`] call that may have to wait for rows. See [`BatchRows::poll_ready`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// [`BatchRows::next`] with this many bytes.
+    /// A call of [`BatchRows::next`] with this `max_bytes`.
     Next(usize),
-    /// [`BatchRows::reject`] of this row.
+    /// A call of [`BatchRows::reject`] for the row at this position.
     Reject(u64),
 }
 
 /// The rows of one batch, pulled in order. Implemented by the driver, used by the plugin.
 pub trait BatchRows: Send {
-    /// What is known about the batch.
+    /// Returns the metadata of the batch.
     fn info(&self) -> &BatchInfo;
 
-    /// Views whose rows are the net difference over a gap in their history, not individual changes.
+    /// Returns the views that are being resynced. Their rows are the net difference over a gap in
+    /// the history, not individual changes.
     fn resync_of(&self) -> &[u32] {
         &[]
     }
 
-    /// The checkpoint that names the origin of a view's rows, if it is not the next one. Internal.
+    /// Returns the checkpoint from which to read the origin (storage shard) of a view's rows, or
+    /// `None` to use the checkpoint that this batch commits. Internal to the host.
     #[doc(hidden)]
     fn origin_checkpoint(&self, view: u32) -> Option<&str> {
         let _ = view;
         None
     }
 
-    /// Ready once the call will not block its thread to wait for the source, as it can in a streamed
-    /// snapshot.
+    /// Returns `Ready` once the call described by `access` can run without blocking its thread to
+    /// wait for the source, as can happen in a streamed snapshot.
     fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
         let _ = (context, access);
         Poll::Ready(())
     }
 
-    /// The next rows with the position of the first of them in the batch; `None` at the end.
-    /// A chunk has at most about `max_bytes` bytes and at least one row.
+    /// Returns the batch position of the next row and a chunk that starts with that row, or `None`
+    /// at the end. A chunk has at most about `max_bytes` bytes and at least one row.
     ///
     /// # Errors
     /// [`PullError`] when spilled rows cannot be read back.
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError>;
 
-    /// Reports that these rows have reached the target, so that they do not become dead letters if the
-    /// batch is skipped. Positions beyond the batch are ignored.
+    /// Reports that these rows have reached the target, so that they do not become dead letters if
+    /// the batch is skipped. Positions beyond the batch are ignored.
     fn acknowledge(&mut self, rows: Range<u64>) {
         let _ = rows;
     }
 
-    /// Back to the first row.
+    /// Moves back to the first row of the batch.
     fn rewind(&mut self);
 
-    /// Moves to the row at this position. Internal.
+    /// Moves to the row at this position. Internal to the host.
     #[doc(hidden)]
     fn seek(&mut self, row: u64) -> Result<(), PullError> {
         Err(PullError::Limit(format!(
@@ -119,19 +123,19 @@ pub trait BatchRows: Send {
         )))
     }
 
-    /// Rejects the row at position `row`; the rest may still be committed. The row is durable on
-    /// return. Returns how many bytes are kept of it.
+    /// Stores the row at position `row` as a dead letter; the other rows may still be committed.
+    /// The dead letter is durable on return. Returns its size in bytes.
     ///
     /// # Errors
-    /// [`PullError::NotKept`] when it could not be made durable, and another [`PullError`] when
-    /// there is no such row.
+    /// Returns [`PullError::NotKept`] if the dead letter could not be stored, and another
+    /// [`PullError`] if the batch has no row at that position.
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError>;
 
-    /// Like [`Self::reject`], with the target's own error message. That may quote row values, so it is
-    /// stored with the row and never logged.
+    /// Like [`Self::reject`], but also takes the target's own error message. That message may quote
+    /// row values, so it is stored with the dead letter and never logged.
     ///
     /// # Errors
-    /// As [`Self::reject`].
+    /// Returns the same errors as [`Self::reject`].
     fn reject_with_server_message(
         &mut self,
         row: u64,
@@ -147,9 +151,9 @@ pub trait BatchRows: Send {
 /// A failure as the sink reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Stable and machine-readable, such as `rate-limited`.
+    /// A stable, machine-readable error code, such as `rate-limited`.
     pub code: String,
-    /// For people. Already limited in length and free of control characters.
+    /// A human-readable message, already truncated and free of control characters.
     pub message: String,
     /// How long the target asked us to wait, in milliseconds.
     pub retry_after_ms: Option<u32>,
@@ -159,20 +163,22 @@ pub struct Failure {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SinkError {
-    /// Nothing was committed; trying again may help.
+    /// Nothing was committed, and a retry may succeed.
     Retryable(Failure),
-    /// Nothing was committed; trying again cannot help.
+    /// Nothing was committed, and a retry cannot succeed.
     Permanent(Failure),
-    /// It may or may not have been committed.
+    /// The write may or may not have been committed.
     Unknown(Failure),
-    /// The stored checkpoint was not the expected text. Carries what was found.
+    /// The compare-and-set of the checkpoint failed. Carries the checkpoint that is actually
+    /// stored.
     Conflict(Option<String>),
-    /// The guest trapped, timed out or broke the contract. The instance is gone; whatever
-    /// it was doing may or may not have been committed. `open` makes a new one.
+    /// The guest trapped, timed out or broke the contract. Its write may or may not have been
+    /// committed. The instance is discarded, and `open` creates a new instance.
     Trapped(Failure),
-    /// A limit set by the operator was met. The instance is gone, as after a trap.
+    /// The guest exceeded a limit that the operator set. The instance is discarded, as after a
+    /// trap.
     Limit(Failure),
-    /// The place where the host keeps the checkpoint cannot be used. Nothing was committed. The text
-    /// says what to do.
+    /// The host's checkpoint store is unusable, and nothing was committed. The message includes the
+    /// remedy.
     Store(String),
 }

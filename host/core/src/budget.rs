@@ -13,7 +13,8 @@ use crate::session::SessionConfig;
 use crate::slice::{MAX_SLICES, Size};
 use crate::types::Guarantee;
 
-/// `environmentd` grew by 1,365 MiB for a result of 684 MiB (v26.39).
+/// The ratio of server memory to result size. Measured on v26.39: `environmentd` grew by 1,365 MiB
+/// for a result of 684 MiB.
 const AMPLIFICATION: u64 = 2;
 
 /// Bytes of the server's memory that the reads of one process may occupy at a time.
@@ -28,56 +29,57 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// A budget of this many bytes.
+    /// Creates a budget of `bytes` bytes.
     pub fn new(bytes: u64) -> Self {
         Self(bytes)
     }
 
-    /// Its size in bytes.
+    /// Returns the size of the budget in bytes.
     pub fn bytes(self) -> u64 {
         self.0
     }
 
-    /// The sizes of the pools for small and for large reads.
+    /// Returns the sizes in bytes of the pool for small reads and the pool for large reads.
     pub fn pools(self) -> [u64; 2] {
         [self.0 / 4, self.0 - self.0 / 4]
     }
 
-    /// The index of the pool for a read that occupies this much memory.
+    /// Returns the index into [`Self::pools`] for a read that occupies `memory` bytes.
     pub fn pool_of(self, memory: u64) -> usize {
         usize::from(memory > self.0 / 8)
     }
 
-    /// The size of the largest result that fits.
+    /// Returns the size in bytes of the largest result that fits into the pool for large reads.
     pub(crate) fn max_result(self) -> u64 {
         (self.pools()[1] / AMPLIFICATION).max(1)
     }
 
-    /// The size that is assumed for a backlog until some of it has been read. Beyond the default,
-    /// a larger budget lets more sinks catch up at once.
+    /// Returns the size to assume for a backlog until part of it has been read. The size does not
+    /// grow beyond the default budget, so that a larger budget lets more sinks catch up at once.
     pub(crate) fn min_backlog(self) -> u64 {
         self.0.min(Self::default().0) / 64 / AMPLIFICATION
     }
 
-    /// How many slices a snapshot needs in order to fit.
+    /// Returns the number of slices that a snapshot needs so that each slice fits into the budget.
     pub fn slices(self, size: Size) -> u64 {
         size.bytes.div_ceil(self.max_result()).min(size.rows)
     }
 }
 
-/// The server's memory that a result of this size occupies.
+/// Estimates how many bytes of server memory a result of `result_bytes` occupies.
 pub fn memory_of(result_bytes: u64) -> u64 {
     result_bytes.saturating_mul(AMPLIFICATION)
 }
 
-/// A request for a part of the budget.
+/// A request to reserve part of the memory budget for one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Demand {
-    /// Bytes of the server's memory. More than a pool has means the whole pool.
+    /// The bytes of server memory to reserve. A request larger than its pool reserves the whole
+    /// pool.
     pub memory: u64,
-    /// Whether it continues a snapshot. The sink may be in the middle of its write then, which
-    /// cannot wait for long.
+    /// Whether the read continues a snapshot that has already begun. The sink may then be in the
+    /// middle of a write, which cannot wait for long.
     pub is_continuation: bool,
 }
 
@@ -85,16 +87,17 @@ pub struct Demand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SnapshotPlan {
-    /// The number of slices at the outset, a power of two.
+    /// The initial number of slices, a power of two.
     pub slices: u64,
-    /// The server's memory that an average one of them occupies.
+    /// The bytes of server memory that an average slice occupies.
     pub memory: u64,
-    /// The number of slices if the server refuses the whole snapshot.
+    /// The number of slices to fall back to if the server refuses to send the snapshot in one
+    /// piece.
     pub(crate) parts: u64,
 }
 
 impl SnapshotPlan {
-    /// Each slice scans the whole object, so there are as few as the limits allow.
+    /// Plans as few slices as the limits allow, because each slice scans the whole object.
     pub fn new(
         size: Size,
         result_limit: u64,
@@ -104,8 +107,9 @@ impl SnapshotPlan {
         let parts = size.slices(result_limit.min(config.spill_bytes.div_ceil(2) / 2));
         let parts = parts.max(budget.map_or(0, |budget| budget.slices(size)));
         let slices = if config.guarantee == Guarantee::AtLeastOnce {
-            // Whether a timestamp is sliced at all shows in its idempotency keys, so no setting may
-            // decide that. The number of slices does not show.
+            // The idempotency keys of events depend on whether their timestamp is sliced, so that
+            // decision uses the default budget, not the configured size. The keys do not depend on
+            // the number of slices.
             let is_sliced = budget.is_some() && MemoryBudget::default().slices(size) > 1;
             if is_sliced {
                 parts.clamp(2, BUCKETS.into())

@@ -1,4 +1,5 @@
-//! What the catalog says about the object, and whether it is still the one in the checkpoint.
+//! Looks objects up in Materialize's catalog, and compares them with those that the checkpoint
+//! records.
 
 mod details;
 mod element_types;
@@ -29,7 +30,7 @@ use crate::statements::identifier;
 use crate::types::{CLOSED, Column, ColumnType, Envelope, Frontier, Timestamp, View};
 use crate::view_identity::ViewIdentity;
 
-/// The rows that a catalog query gave.
+/// The result rows of a catalog query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     /// Values as text, `None` for NULL.
@@ -42,40 +43,40 @@ impl Table {
     }
 }
 
-/// What the catalog knows about an object.
+/// The catalog's description of a table, source, view or query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
     /// Catalog id, such as `u7`. A query has its definition in parentheses instead.
     pub id: String,
     /// Database, schema and name.
     pub full_name: [String; 3],
-    /// Identifies its history: its shard, or what stands for the definition of a plain view or a query.
+    /// Identifies the object's history: its storage shard, or for a plain view or a query, a
+    /// pseudo-shard that identifies the definition.
     pub shard: Option<String>,
-    /// How far back a resume can reach.
+    /// How much history the object retains, which limits how far back a sink can resume.
     pub retention: Duration,
-    /// An index on it in the cluster of the session.
+    /// The name of an index on the object in the session's cluster, if there is any.
     pub index: Option<String>,
-    /// The times at which it can be read.
+    /// The object's read and write frontiers, if known.
     pub frontiers: Option<Frontiers>,
-    /// Whether its times are not milliseconds since the epoch, but from a source with
-    /// `ENVELOPE MATERIALIZE`.
+    /// Whether the object's timestamps come from a source with `ENVELOPE MATERIALIZE`, instead of
+    /// being milliseconds since the Unix epoch.
     pub has_own_timeline: bool,
     /// Columns with their SQL types.
     pub columns: Vec<(Column, String)>,
 }
 
-/// The times at which an object can be read, as of a moment ago.
+/// The read and write frontiers of an object as the catalog reports them, which lags slightly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frontiers {
-    /// The earliest AS OF.
+    /// The earliest timestamp that is valid in `AS OF`.
     pub read: Timestamp,
-    /// Everything below it is known; [`CLOSED`] when nothing can change
-    /// any more.
+    /// All changes before this timestamp are known. [`CLOSED`] if the object can no longer change.
     pub write: Frontier,
 }
 
 impl Object {
-    /// The full name, for messages and checkpoints.
+    /// Returns the unquoted full name, for messages and checkpoints.
     pub fn name(&self) -> String {
         if self.is_query() {
             return self.full_name[2].clone();
@@ -83,7 +84,7 @@ impl Object {
         self.full_name.join(".")
     }
 
-    /// The full name, quoted where SQL needs it.
+    /// Returns the full name quoted for SQL, or for a query, its parenthesized definition.
     pub fn sql_name(&self) -> String {
         if self.is_query() {
             return self.id.clone();
@@ -91,10 +92,10 @@ impl Object {
         self.full_name.each_ref().map(|p| identifier(p)).join(".")
     }
 
-    /// The view that a sink sees.
+    /// Builds the [`View`] that a sink sees for this object.
     ///
     /// # Errors
-    /// When the key is missing or names a column that is not there.
+    /// Returns an error if the upsert envelope has no key, or if a key column does not exist.
     pub fn view(
         &self,
         name: &str,
@@ -136,7 +137,7 @@ impl Object {
         column_position(self.columns.iter().map(|(column, _)| column), name)
     }
 
-    /// What the checkpoint records of it.
+    /// Returns the description of this object that the checkpoint records.
     pub fn identity(&self, view: &View, envelope: Envelope) -> ViewIdentity {
         ViewIdentity {
             needs_snapshot: false,
@@ -154,7 +155,8 @@ impl Object {
         }
     }
 
-    /// The SQL type in which a sink gets a column. A declaration can make it wider than the object's.
+    /// Returns the SQL type in which the sink receives `column`. A sink's column declaration can
+    /// make this wider than the type in the object.
     fn delivered_type<'a>(&'a self, column: &'a Column) -> &'a str {
         let mut columns = self.columns.iter();
         let own = columns.find(|(own, _)| own.name == column.name && own.ty == column.ty);
@@ -162,7 +164,8 @@ impl Object {
     }
 }
 
-/// The column of exactly this name, or else the only one that differs from it just in case.
+/// Returns the position of the column called `name`. Falls back to a case-insensitive match if that
+/// is unique.
 pub(crate) fn column_position<'a>(
     columns: impl Iterator<Item = &'a Column>,
     name: &str,
@@ -178,10 +181,11 @@ pub(crate) fn column_position<'a>(
     found.map(|(position, _)| *position)
 }
 
-/// Reads the answer to [`crate::statements::frontiers`]: by catalog id, those of the newest global id.
+/// Parses the response to [`crate::statements::frontiers`] into frontiers by catalog id. If an
+/// object has several global ids, the newest wins.
 ///
 /// # Errors
-/// [`CatalogError::Shape`].
+/// Returns [`CatalogError::Shape`] if the response is malformed.
 pub fn frontiers(table: &Table) -> Result<BTreeMap<String, Frontiers>, CatalogError> {
     let shape = || CatalogError::Shape("mz_frontiers");
     let time = |text: &str| text.parse().map_err(|_| shape());
@@ -189,14 +193,14 @@ pub fn frontiers(table: &Table) -> Result<BTreeMap<String, Frontiers>, CatalogEr
     for row in 0..table.rows.len() {
         let id = table.text(row, 0).ok_or_else(shape)?;
         let global = table.text(row, 1).ok_or_else(shape)?;
-        let age = global.trim_start_matches(char::is_alphabetic).parse();
-        let age = age.map_err(|_| shape())?;
+        let generation = global.trim_start_matches(char::is_alphabetic).parse();
+        let generation = generation.map_err(|_| shape())?;
         // An object without a read frontier cannot be read at any time.
         let read = table.text(row, 2).map_or(Ok(CLOSED), time)?;
         let write = table.text(row, 3).map_or(Ok(CLOSED), time)?;
-        let found = (age, Frontiers { read, write });
+        let found = (generation, Frontiers { read, write });
         let known = newest.entry(id.into()).or_insert(found);
-        if known.0 < age {
+        if known.0 < generation {
             *known = found;
         }
     }
@@ -204,10 +208,10 @@ pub fn frontiers(table: &Table) -> Result<BTreeMap<String, Frontiers>, CatalogEr
     Ok(frontiers.collect())
 }
 
-/// Reads the response to [`crate::statements::held_timestamp`].
+/// Parses the response to [`crate::statements::held_timestamp`].
 ///
 /// # Errors
-/// [`CatalogError::Shape`].
+/// Returns [`CatalogError::Shape`] if the response is malformed.
 pub fn timestamp(table: &Table) -> Result<Timestamp, CatalogError> {
     let time = table.text(0, 0).and_then(|time| time.parse().ok());
     time.ok_or(CatalogError::Shape("mz_now()"))
@@ -216,10 +220,11 @@ pub fn timestamp(table: &Table) -> Result<Timestamp, CatalogError> {
 /// Database, schema and name, by catalog id.
 pub type Names = BTreeMap<String, [String; 3]>;
 
-/// Reads the answer to [`crate::statements::names`]. An id that is missing was dropped.
+/// Parses the response to [`crate::statements::names`]. Dropped objects are missing from the
+/// result.
 ///
 /// # Errors
-/// [`CatalogError::Shape`].
+/// Returns [`CatalogError::Shape`] if the response is malformed.
 pub fn names(table: &Table) -> Result<Names, CatalogError> {
     let name_of = |row| {
         let text = |column| table.text(row, column).map(str::to_owned);
@@ -230,7 +235,8 @@ pub fn names(table: &Table) -> Result<Names, CatalogError> {
     names.ok_or(CatalogError::Shape("mz_object_fully_qualified_names"))
 }
 
-/// The type that the catalog calls `name`. `numeric` without a fixed scale has scale 39 there.
+/// Converts a catalog type name and type modifier to a [`ColumnType`]. The catalog reports scale 39
+/// for a `numeric` without a fixed scale.
 pub fn column_type(name: &str, type_mod: i64) -> ColumnType {
     use ColumnType as T;
     match name {

@@ -1,6 +1,6 @@
-//! Checks what can be known before a run. Each finding says what to do.
+//! The preflight checks that run before a sink starts. Problems are reported with their remedy.
 //!
-//! This module only evaluates answers that the caller has fetched. Something that could not be
+//! This module only evaluates responses that the caller has fetched. Something that could not be
 //! checked is never reported as OK.
 
 use serde::Serialize;
@@ -20,37 +20,37 @@ mod tests;
 pub use compat::{Seen, checkpoint, checkpoint_with, key_proof, resumability};
 pub use history::RetentionSupport;
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Level {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// It was not checked, because of another finding or on request.
+    /// The check did not run, because of another finding or on request.
     Skipped,
-    /// A run starts, but somebody should know this.
+    /// The sink can start, but the operator should know about the finding.
     Warning,
-    /// A run would not start, or would stop.
+    /// The sink would fail to start, or would stop with an error.
     Error,
 }
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The name of the check, in a word.
+    /// The short name of the check, such as `retention`.
     pub check: &'static str,
-    /// The object, place or secret that was checked; empty if there is only one.
+    /// The object, location or secret that was checked; empty if the check has only one subject.
     pub subject: String,
-    /// How bad it is.
+    /// The severity of the finding.
     pub level: Level,
-    /// What was found.
+    /// A description of the result.
     pub message: String,
-    /// What to do about it.
+    /// Advice on how to fix the problem, if there is any.
     pub remedy: Option<String>,
 }
 
 impl Finding {
-    /// As it should be.
+    /// Creates a finding for a check that passed.
     pub fn ok(check: &'static str, subject: &str, message: impl Into<String>) -> Self {
         Self {
             check,
@@ -61,7 +61,7 @@ impl Finding {
         }
     }
 
-    /// Was not checked.
+    /// Creates a finding for a check that did not run.
     pub fn skipped(check: &'static str, subject: &str, why: impl Into<String>) -> Self {
         Self {
             level: Level::Skipped,
@@ -69,8 +69,8 @@ impl Finding {
         }
     }
 
-    /// A problem. The texts of this program say first what is wrong and, after a semicolon, what to
-    /// do.
+    /// Creates a finding for a problem. The host's error messages have the form "problem; remedy",
+    /// so `text` is split at the first semicolon that is not part of a quotation.
     pub fn bad(check: &'static str, subject: &str, level: Level, text: impl ToString) -> Self {
         let text = text.to_string();
         let own_words = crate::message::own_words_start(&text);
@@ -87,7 +87,7 @@ impl Finding {
     }
 }
 
-/// Whether an object can be read as it is: index, retention, timeline.
+/// Checks an object's index, retention and timeline, and returns one finding for each.
 pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Finding> {
     let name = object.name();
     let mut findings = Vec::new();
@@ -123,10 +123,10 @@ pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Findi
     findings
 }
 
-/// The view of an object, and what is to be said about its key.
+/// Builds the view of an object, with a warning if a key column is nullable.
 ///
 /// # Errors
-/// With the finding, when there is no such view.
+/// Returns an error finding if the key is missing or names an unknown column.
 pub fn view(
     object: &Object,
     configured: &ViewConfig,
@@ -154,7 +154,8 @@ pub fn view(
 }
 
 impl SinkSpec {
-    /// Whether `key` stays unique: proved by Materialize, watched, trusted, or none of these.
+    /// Reports how the uniqueness of `key` is ensured: proved by Materialize, watched at run time,
+    /// or trusted. Warns if none of these applies.
     pub fn check_key(&self, found: &ResolvedObject, key: &[String]) -> Finding {
         let (name, columns) = (found.object.name(), key.join(", "));
         let ok = |how| Finding::ok("key-proof", &name, format!("({columns}) is {how}"));
@@ -169,7 +170,8 @@ impl SinkSpec {
     }
 }
 
-/// The cost of watching a key, and the opt-out. Internal.
+/// Returns a message that explains the cost of watching a key for duplicates, and how to opt out.
+/// Internal to the host.
 #[doc(hidden)]
 pub fn watched_key(key: &[String]) -> String {
     format!(
@@ -180,7 +182,7 @@ pub fn watched_key(key: &[String]) -> String {
     )
 }
 
-/// The warning about a key that is neither proved nor watched.
+/// Returns the warning for a key that is neither proved unique nor watched for duplicates.
 pub fn unproved_key(key: &[String]) -> String {
     format!(
         "the key ({}) is not proved unique, and a temporary duplicate would silently delete its row \
@@ -191,7 +193,7 @@ pub fn unproved_key(key: &[String]) -> String {
     )
 }
 
-/// A query that finds one key that several rows have.
+/// Returns a query that yields a row if `key` has duplicates in `object`.
 pub fn doubled_key(object: &Object, key: &[String]) -> String {
     let key: Vec<_> = key.iter().map(|column| identifier(column)).collect();
     format!(
@@ -201,7 +203,7 @@ pub fn doubled_key(object: &Object, key: &[String]) -> String {
     )
 }
 
-/// What the answer to [`doubled_key`] means.
+/// Converts the response to [`doubled_key`] to a finding.
 pub fn key(object: &Object, answer: &Table) -> Finding {
     let name = object.name();
     match answer.rows.is_empty() {
@@ -216,7 +218,7 @@ pub fn key(object: &Object, answer: &Table) -> Finding {
     }
 }
 
-/// An error of a server or a sink, as a finding.
+/// Converts an error from the server or the sink to a finding.
 pub fn failed(check: &'static str, subject: &str, error: &SessionError) -> Finding {
     Finding::bad(check, subject, Level::Error, error)
 }

@@ -2,8 +2,8 @@
 //! A sink that follows schema changes may read its `views` member, as `wit/README.md` describes.
 //! The other members are internal to the host.
 //!
-//! Canonical JSON (RFC 8785), so that equal checkpoints are equal texts. All formats are pinned by
-//! `conformance/fixtures/vectors/checkpoint.json`.
+//! The encoding is canonical JSON (RFC 8785), so that equal checkpoints are equal strings. All
+//! formats are pinned by `conformance/fixtures/vectors/checkpoint.json`.
 
 pub(crate) mod annotations;
 #[doc(hidden)]
@@ -26,52 +26,55 @@ use crate::owner::Owner;
 use crate::typed::ValueForm;
 use crate::types::Frontier;
 
-/// The newest format that this version reads. It writes each checkpoint in the oldest format that can
-/// hold it, so that an older version can go on from most of them. Format 2 added
-/// [`ViewIdentity::needs_snapshot`].
+/// The newest checkpoint format that this version reads. Each checkpoint is written in the oldest
+/// format that can represent it, so that older versions can resume from most checkpoints. Format 2
+/// added [`ViewIdentity::needs_snapshot`].
 pub const FORMAT: u32 = 2;
 
-/// Nonces of commands start with one of these. Those of workers are hexadecimal digits.
+/// The nonce of a checkpoint that a command wrote starts with `HELD` or `RELEASED`. A worker's
+/// nonce starts with hexadecimal digits.
 const HELD: &str = "held-";
 const RELEASED: &str = "released-";
 
-/// Epochs and generations stay below this, because JSON numbers are exact up to here.
+/// The exclusive upper bound of epochs and generations. Larger JSON numbers are not exact.
 const COUNTER_END: u64 = 1 << 53;
 
-/// The longest text that a target must be able to store, in bytes.
+/// The maximum size of an encoded checkpoint, in bytes. Every target must be able to store this
+/// much.
 pub const MAX_BYTES: usize = 64 * 1024;
 
-/// The longest part of another sink's id that is shown, in characters.
-const SHOWN: usize = 64;
+/// The maximum number of characters of a foreign sink id that an error message quotes.
+const MAX_QUOTED_CHARS: usize = 64;
 
-/// How far a sink has got, and with which objects.
+/// A sink's committed frontier, and the objects that it was reading.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Checkpoint {
-    /// The format of this text.
+    /// The version of the checkpoint format.
     pub format: u32,
-    /// The deployment it belongs to.
+    /// The id of the sink that owns the checkpoint.
     pub sink_id: String,
-    /// The epoch of the worker that wrote it.
+    /// The epoch of the worker that wrote the checkpoint.
     pub epoch: u64,
-    /// Makes each text unique, so that a write that lands late is recognised. Digests of settings
-    /// and of accepted schema changes may follow after a space.
+    /// Makes each encoded checkpoint unique, so that a delayed write can be recognised. JSON
+    /// annotations, such as digests of settings and of accepted schema changes, may follow after a
+    /// space.
     pub nonce: String,
-    /// Raised before the first row of each snapshot is written. Before the first commit, a worker
-    /// raises it when it claims its epoch.
+    /// The snapshot generation, incremented before the first row of each snapshot is written.
+    /// Before the first commit, a worker increments it when it claims its epoch.
     pub generation: u64,
-    /// Every change below it is committed; `None` before the first commit. A string in the text:
-    /// JSON numbers stop being exact at 2^53.
+    /// The committed frontier: every earlier change is committed. `None` before the first commit.
+    /// Encoded as a string, because JSON numbers are not exact beyond 2^53.
     #[serde(with = "frontier_text")]
     pub frontier: Option<Frontier>,
-    /// The digest of the component that wrote it.
+    /// The digest of the component that wrote the checkpoint.
     pub component: String,
-    /// What was subscribed.
+    /// The identity of each subscribed view.
     pub views: Vec<ViewIdentity>,
 }
 
-/// Serializes with sorted keys, which makes these types RFC 8785 JSON. A general canonicalizer would
-/// allocate and sort every object in each commit.
+/// Serializes with sorted keys, which makes these types RFC 8785 JSON. A general canonicalizer
+/// would allocate and sort every object in each commit.
 struct Canonical<'a, T>(&'a T);
 
 impl Serialize for Canonical<'_, Checkpoint> {
@@ -81,7 +84,10 @@ impl Serialize for Canonical<'_, Checkpoint> {
         map.serialize_entry("component", &checkpoint.component)?;
         map.serialize_entry("epoch", &checkpoint.epoch)?;
         map.serialize_entry("format", &if needs_snapshot { 2 } else { 1 })?;
-        map.serialize_entry("frontier", &checkpoint.frontier.map(|it| it.to_string()))?;
+        map.serialize_entry(
+            "frontier",
+            &checkpoint.frontier.map(|frontier| frontier.to_string()),
+        )?;
         map.serialize_entry("generation", &checkpoint.generation)?;
         map.serialize_entry("nonce", &checkpoint.nonce)?;
         map.serialize_entry("sink_id", &checkpoint.sink_id)?;
@@ -108,31 +114,31 @@ impl Serialize for Canonical<'_, ViewIdentity> {
     }
 }
 
-/// Why a stored checkpoint cannot be used. Never contains the text.
+/// Why a stored checkpoint cannot be used. The error never contains the encoded checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.message())]
 #[non_exhaustive]
 pub enum CheckpointError {
-    /// Larger than a checkpoint can be.
+    /// The checkpoint exceeds [`MAX_BYTES`]. Carries its size in bytes.
     TooLong(usize),
-    /// Cut, edited by hand, or written by something else.
+    /// The checkpoint is truncated, was edited, or was written by another program.
     Unreadable(String),
-    /// Written by a later version.
+    /// The checkpoint was written by a newer version of the host, in an unknown format.
     NewerFormat {
-        /// In the text.
+        /// The format of the stored checkpoint.
         found: u32,
     },
-    /// Two deployments share one place.
+    /// The checkpoint belongs to a different sink, so two deployments share one location.
     OtherSink {
-        /// In the text.
+        /// The sink id in the stored checkpoint.
         found: String,
-        /// Configured.
+        /// The configured sink id.
         expected: String,
     },
 }
 
 impl CheckpointError {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the error message with its remedy. Internal to the host.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
@@ -163,8 +169,8 @@ impl CheckpointError {
     }
 }
 
-/// Refuses views that alone exceed a checkpoint. One that was added is not in the checkpoint until its
-/// snapshot has been read.
+/// Fails if the view identities alone would exceed the checkpoint size limit. This detects the
+/// problem early, since an added view enters the checkpoint only after its snapshot has been read.
 pub(crate) fn check_size(views: &[ViewIdentity]) -> Result<(), CheckpointError> {
     to_text(&Vec::from_iter(views.iter().map(Canonical))).map(drop)
 }
@@ -179,34 +185,36 @@ fn to_text(value: &impl Serialize) -> Result<String, CheckpointError> {
 }
 
 impl Checkpoint {
-    /// The text to store.
+    /// Encodes the checkpoint as the canonical JSON string that the target stores.
     ///
     /// # Errors
-    /// [`CheckpointError::TooLong`] when there are more columns than a checkpoint can name.
+    /// Returns [`CheckpointError::TooLong`] if the result exceeds [`MAX_BYTES`], as it can with
+    /// many columns.
     pub fn encode(&self) -> Result<String, CheckpointError> {
         to_text(&Canonical(self))
     }
 
-    /// The nonce of a command, such as `verify --repair`, that takes the sink from a running worker.
-    /// As long as it `holds` the sink, the worker waits. `command` must differ between commands, and
-    /// `attempt` between the writes of one.
+    /// Returns the nonce for a command, such as `verify --repair`, that takes over from a running
+    /// worker. The worker waits while the stored nonce was made with `holds`. `command` must be
+    /// unique to the command, and `attempt` to each of its writes.
     pub fn nonce_of_command(holds: bool, command: u64, attempt: u32) -> String {
         let prefix = if holds { HELD } else { RELEASED };
         format!("{prefix}{command:016x}-{attempt}")
     }
 
-    /// Whether a command has taken the sink, and will give it back.
+    /// Returns whether a command has taken over the sink and has yet to release it.
     pub fn is_held(&self) -> bool {
         self.nonce.starts_with(HELD)
     }
 
-    /// Whether a command has written it as its last one, so that any worker can go on from it.
+    /// Returns whether this is the final checkpoint of a command, from which any worker may
+    /// continue.
     pub fn is_released(&self) -> bool {
         self.nonce.starts_with(RELEASED)
     }
 
-    /// Names the history of a view in the checkpoint `text`: its storage shard, which a replacement
-    /// keeps, or else its catalog id.
+    /// Returns the id of a view's history in the encoded checkpoint `text`: its storage shard,
+    /// which survives a replacement, or else its catalog id.
     pub fn origin(text: &str, view: &str) -> Option<String> {
         let checkpoint: Self = serde_json::from_str(text).ok()?;
         let view = checkpoint
@@ -216,14 +224,17 @@ impl Checkpoint {
         Some(view.shard.unwrap_or(view.id))
     }
 
-    /// [`Self::parse`] has refused annotations that do not parse.
+    /// Returns the annotations in the nonce. Falling back to the default is safe, because
+    /// [`Self::parse`] refuses a checkpoint with corrupt annotations.
     pub(crate) fn annotations(&self) -> Annotations {
         Annotations::parse(&self.nonce).unwrap_or_default()
     }
 
     pub(crate) fn annotations_in(text: &str) -> Annotations {
-        serde_json::from_str(text)
-            .map_or_else(|_| Annotations::default(), |it: Self| it.annotations())
+        serde_json::from_str(text).map_or_else(
+            |_| Annotations::default(),
+            |checkpoint: Self| checkpoint.annotations(),
+        )
     }
 
     pub(crate) fn annotate(&mut self, change: impl FnOnce(&mut Annotations)) {
@@ -233,10 +244,11 @@ impl Checkpoint {
         self.nonce = annotations.append_to(nonce.to_owned());
     }
 
-    /// Refuses another environment than the recorded one. Older releases record none. Internal.
+    /// Checks that `now` is the Materialize environment that the checkpoint records. Checkpoints of
+    /// older releases record no environment, and always pass. Internal to the host.
     ///
     /// # Errors
-    /// Returns an error if both are known and differ.
+    /// Returns an error if both environments are known and differ.
     #[doc(hidden)]
     pub fn check_environment(&self, now: Option<&str>) -> Result<(), CatalogError> {
         match (self.annotations().environment, now) {
@@ -244,7 +256,7 @@ impl Checkpoint {
                 then: then
                     .chars()
                     .filter(char::is_ascii_graphic)
-                    .take(2 * SHOWN)
+                    .take(2 * MAX_QUOTED_CHARS)
                     .collect(),
                 now: now.into(),
             }),
@@ -252,7 +264,8 @@ impl Checkpoint {
         }
     }
 
-    /// Records the environment, unless another one is recorded and `replaces` is false. Internal.
+    /// Records the Materialize environment `now`. An already recorded environment is overwritten
+    /// only if `replaces` is true. Internal to the host.
     #[doc(hidden)]
     pub fn record_environment(&mut self, now: &str, replaces: bool) {
         self.annotate(|annotations| {
@@ -262,12 +275,13 @@ impl Checkpoint {
         });
     }
 
-    /// Reads a stored text.
+    /// Parses and validates a stored checkpoint.
     ///
     /// # Errors
-    /// When it is not a checkpoint of `sink_id` in a format that this version knows.
+    /// Returns an error if `text` is not a valid checkpoint of `sink_id` in a known format.
     pub fn parse(text: &str, sink_id: &str) -> Result<Self, CheckpointError> {
-        /// Only the format is read first, so that the error can name a newer one.
+        /// The `format` field alone. It is parsed first, so that a newer format is reported as such
+        /// and not as a syntax error.
         #[derive(Deserialize)]
         struct Versioned {
             format: u32,
@@ -275,7 +289,8 @@ impl Checkpoint {
         if text.len() > MAX_BYTES {
             return Err(CheckpointError::TooLong(text.len()));
         }
-        // Only the position of a syntax error is shown, because its text could quote the content.
+        // Report only the position of a syntax error, because serde's message could quote the
+        // content.
         let unreadable = |e: serde_json::Error| {
             CheckpointError::Unreadable(format!("at line {}, column {}", e.line(), e.column()))
         };
@@ -291,17 +306,19 @@ impl Checkpoint {
         let checkpoint: Self = serde_json::from_str(text).map_err(unreadable)?;
         if checkpoint.sink_id != sink_id {
             return Err(CheckpointError::OtherSink {
-                found: checkpoint.sink_id.chars().take(SHOWN).collect(),
+                found: checkpoint.sink_id.chars().take(MAX_QUOTED_CHARS).collect(),
                 expected: sink_id.into(),
             });
         }
-        // Counting never gets this far, so the text was edited.
+        // The counters never get this high by incrementing, so the checkpoint must have been
+        // edited.
         if checkpoint.epoch >= COUNTER_END || checkpoint.generation >= COUNTER_END {
             return Err(CheckpointError::Unreadable(
                 "its epoch or generation is out of range".into(),
             ));
         }
-        // Ignoring them would turn off the checks of the environment and of the settings.
+        // Ignoring corrupt annotations would disable the checks of the environment and the
+        // settings.
         if Annotations::parse(&checkpoint.nonce).is_err() {
             return Err(CheckpointError::Unreadable(
                 "the annotations in its nonce are corrupt".into(),
@@ -316,7 +333,8 @@ impl Checkpoint {
 
 #[doc(hidden)]
 impl Owner {
-    /// The owner that a stored checkpoint names. Releases without owners drop it.
+    /// Returns the owner that a stored checkpoint records. Older releases drop the owner when they
+    /// rewrite a checkpoint.
     pub fn of(checkpoint: &str) -> Option<Self> {
         Checkpoint::annotations_in(checkpoint).owner
     }
@@ -324,7 +342,7 @@ impl Owner {
 
 #[doc(hidden)]
 impl ValueForm {
-    /// The form that a checkpoint records.
+    /// Returns the value form (text or typed) that a checkpoint records.
     pub fn of(checkpoint: &Checkpoint) -> Self {
         Self::resolve(Some(checkpoint.annotations().has_typed_values()), true)
     }
@@ -410,7 +428,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_written_is_read_and_written_again_as_the_same_text(written in any_checkpoint()) {
+        fn encoding_and_parsing_round_trip(written in any_checkpoint()) {
             let text = written.encode().unwrap();
             let read = Checkpoint::parse(&text, "s").unwrap();
             prop_assert_eq!(&read, &written);
@@ -426,8 +444,8 @@ mod tests {
             prop_assert_eq!(written.encode().unwrap(), canonical);
         }
 
-        /// One character is replaced or removed. The result is refused or has another meaning. It
-        /// is never a second text with the same meaning that we could have written.
+        /// Replaces or removes one character. The edited string must be refused, parse to a
+        /// different checkpoint, or not be the canonical encoding.
         #[test]
         fn an_edit_is_noticed(written in any_checkpoint(), at in any::<prop::sample::Index>(), to in prop::option::of(any::<char>())) {
             let text = written.encode().unwrap();

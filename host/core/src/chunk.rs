@@ -1,4 +1,5 @@
-//! Rows in columns: the one form in which rows are held, spilled and handed to guests.
+//! Columnar chunks: the single representation in which rows are buffered, spilled to disk and
+//! passed to guests.
 //!
 //! ```text
 //!   text row ──decode──> open Chunk ──seal──> shared Chunk ──> guest (packed columns, or JSON)
@@ -17,9 +18,9 @@ mod tests;
 /// Strings or byte strings back to back: value `i` is `data[offsets[i]..offsets[i + 1]]`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Packed {
-    /// One more than there are values; the first is 0.
+    /// The start offset of each value in `data`, followed by the end offset. The first entry is 0.
     pub offsets: Vec<u32>,
-    /// The values, back to back.
+    /// The concatenated bytes of all values.
     #[serde(with = "serde_bytes")]
     pub data: Vec<u8>,
 }
@@ -51,17 +52,17 @@ impl Packed {
             .extend(ends.iter().map(|end| start + (end - from)));
     }
 
-    /// The value at `row`.
+    /// Returns the value at `row`.
     ///
     /// # Panics
-    /// When `row` is out of range, as for a slice.
+    /// Panics if `row` is out of range.
     #[inline]
     pub fn get(&self, row: usize) -> &[u8] {
         &self.data[self.offsets[row] as usize..self.offsets[row + 1] as usize]
     }
 }
 
-/// The values of one column. A NULL keeps its place with an arbitrary value.
+/// The values of one column. A NULL occupies a slot with an arbitrary value.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Values {
@@ -70,13 +71,14 @@ pub enum Values {
     /// int16 to int64; date: days since 1970-01-01; time: microseconds since midnight;
     /// timestamps: microseconds since 1970-01-01 (UTC).
     Ints(Vec<i64>),
-    /// uint16 to uint64, oid, mz_timestamp.
+    /// Values of the types uint16 to uint64, oid and mz_timestamp.
     Uints(Vec<u64>),
-    /// real (widened) and double precision.
+    /// Values of the types double precision and real, which is widened to `f64`.
     Floats(Vec<f64>),
-    /// text, json, uuid, numeric, interval and other types: UTF-8 in Materialize's own form.
+    /// Values of text, json, uuid, numeric, interval and all other types, as UTF-8 in Materialize's
+    /// text format.
     Texts(Packed),
-    /// bytea.
+    /// Values of the type bytea.
     Bytes(Packed),
 }
 
@@ -101,7 +103,7 @@ pub enum Value<'a> {
 }
 
 impl Values {
-    /// An empty column for values of type `ty`.
+    /// Creates an empty column for values of type `ty`.
     pub fn for_type(ty: &ColumnType) -> Self {
         use ColumnType as T;
         match ty {
@@ -129,7 +131,7 @@ impl Values {
         }
     }
 
-    /// Appends the placeholder of a NULL.
+    /// Appends the placeholder value that occupies the slot of a NULL.
     pub(crate) fn push_null(&mut self) {
         match self {
             Self::Booleans(v) => v.push(0),
@@ -205,14 +207,15 @@ impl Values {
 /// One column of a chunk.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct ColumnData {
-    /// Bitmap, least significant bit first, 1 = not null; `None` when no value is null.
+    /// The validity bitmap, least significant bit first, where 1 means not NULL. `None` if no value
+    /// is NULL.
     pub validity: Option<Vec<u8>>,
     /// One value per row.
     pub values: Values,
 }
 
 impl ColumnData {
-    /// An empty column for values of type `ty`.
+    /// Creates an empty column for values of type `ty`.
     pub fn for_type(ty: &ColumnType) -> Self {
         Self {
             validity: None,
@@ -220,7 +223,7 @@ impl ColumnData {
         }
     }
 
-    /// Whether the value at `row` is NULL.
+    /// Returns whether the value at `row` is NULL.
     #[inline]
     pub fn is_null(&self, row: usize) -> bool {
         self.validity
@@ -228,10 +231,10 @@ impl ColumnData {
             .is_some_and(|bits| bits[row / 8] & (1 << (row % 8)) == 0)
     }
 
-    /// The value at `row`.
+    /// Returns the value at `row`.
     ///
     /// # Panics
-    /// When `row` is out of range.
+    /// Panics if `row` is out of range.
     #[inline(always)]
     pub fn get(&self, row: usize) -> Value<'_> {
         if self.is_null(row) {
@@ -251,7 +254,7 @@ impl ColumnData {
         }
     }
 
-    /// Records that the value just appended as number `row` is, or is not, NULL.
+    /// Updates the validity bitmap for the value that was just appended at index `row`.
     #[inline]
     pub(crate) fn mark(&mut self, row: usize, null: bool) {
         if null || self.validity.is_some() {
@@ -261,7 +264,7 @@ impl ColumnData {
 
     fn push_validity(&mut self, row: usize, null: bool) {
         if self.validity.is_none() {
-            // Every earlier row was not null.
+            // This is the first NULL, so mark all earlier rows as valid.
             let mut bits = vec![0xff; row / 8];
             bits.push((1u8 << (row % 8)) - 1);
             self.validity = Some(bits);
@@ -285,9 +288,9 @@ impl ColumnData {
 pub struct Chunk {
     /// Index of the view.
     pub view: u32,
-    /// Non-decreasing.
+    /// The timestamp of each row, in non-decreasing order.
     pub timestamps: Vec<Timestamp>,
-    /// [`Op`] as a byte.
+    /// The [`Op`] of each row, as a byte.
     #[serde(with = "serde_bytes")]
     pub ops: Vec<u8>,
     /// Absolute multiplicities (diff envelope); empty means 1 for every row.
@@ -309,7 +312,7 @@ impl std::fmt::Debug for Chunk {
 }
 
 impl Chunk {
-    /// An empty chunk of view number `view` with columns of these types.
+    /// Creates an empty chunk for the view with index `view`, with columns of the given types.
     pub fn new<'a>(view: u32, types: impl IntoIterator<Item = &'a ColumnType>) -> Self {
         Self {
             view,
@@ -321,7 +324,7 @@ impl Chunk {
         }
     }
 
-    /// An empty chunk with the view and column types of this one.
+    /// Creates an empty chunk with the same view and column types.
     pub fn empty_like(&self) -> Self {
         Self {
             view: self.view,
@@ -345,7 +348,7 @@ impl Chunk {
         self.timestamps.len()
     }
 
-    /// Memory taken by the values, in bytes (an estimate: spare capacity is not counted).
+    /// Estimates the chunk's memory use in bytes, not counting spare capacity.
     pub fn byte_len(&self) -> usize {
         let fixed = self.timestamps.len() * 13 + self.counts.len() * 8;
         let columns = self
@@ -356,10 +359,10 @@ impl Chunk {
         fixed + columns
     }
 
-    /// The end of the rows from `start` on that have at most `max_bytes` together. This is `start`
-    /// when the first of them is larger.
+    /// Returns the largest `end` for which the rows `start..end` fit into `max_bytes`. Returns
+    /// `start` if even the first row is too large.
     pub fn end_within(&self, start: usize, max_bytes: usize) -> usize {
-        // More rows have more bytes, so a binary search finds the end.
+        // The size grows with the number of rows, so binary search finds the end.
         let (mut fits, mut too_much) = (start, self.rows() + 1);
         while too_much - fits > 1 {
             let middle = fits.midpoint(too_much);
@@ -371,7 +374,8 @@ impl Chunk {
         fits
     }
 
-    /// Bytes of some rows, counted as in [`Chunk::byte_len`] but for the bitmaps.
+    /// Returns the size of `rows` in bytes, counted as in [`Chunk::byte_len`] but without the
+    /// validity bitmaps.
     #[doc(hidden)]
     pub fn bytes_of(&self, rows: Range<usize>) -> usize {
         let counts = if self.counts.is_empty() { 0 } else { 8 };
@@ -386,7 +390,7 @@ impl Chunk {
         rows.len() * (13 + counts) + columns.sum::<usize>()
     }
 
-    /// What the row does.
+    /// Returns whether the row is a put or a delete.
     #[inline]
     pub fn op(&self, row: usize) -> Op {
         if self.ops[row] == Op::Delete as u8 {
@@ -396,13 +400,14 @@ impl Chunk {
         }
     }
 
-    /// The absolute multiplicity of the row.
+    /// Returns the absolute multiplicity of the row.
     #[inline]
     pub fn count(&self, row: usize) -> u64 {
         self.counts.get(row).copied().unwrap_or(1)
     }
 
-    /// Records the multiplicity of row `at`, the next one.
+    /// Appends the multiplicity of the new row at index `at`. `counts` stays empty while all
+    /// multiplicities are 1.
     #[inline]
     pub(crate) fn push_count(&mut self, at: usize, count: u64) {
         if count != 1 && self.counts.is_empty() {
@@ -418,7 +423,7 @@ impl Chunk {
         self.truncate(self.rows().saturating_sub(1));
     }
 
-    /// Keeps the first `rows` rows, and the memory of the others.
+    /// Keeps the first `rows` rows, without releasing capacity.
     pub fn truncate(&mut self, rows: usize) {
         if rows >= self.rows() {
             return;
@@ -448,7 +453,7 @@ impl Chunk {
     /// Appends some rows of `other`, a chunk of the same view. This is faster than row by row.
     ///
     /// # Panics
-    /// When `other` does not have all of these rows.
+    /// Panics if `rows` is out of range for `other`.
     pub fn extend_from(&mut self, other: &Chunk, rows: Range<usize>) {
         let at = self.rows();
         self.timestamps
@@ -471,7 +476,7 @@ impl Chunk {
         }
     }
 
-    /// A copy of the rows `range`.
+    /// Copies the rows in `range` into a new chunk.
     pub fn slice(&self, range: Range<usize>) -> Chunk {
         let mut out = self.empty_like();
         out.extend_from(self, range);

@@ -5,16 +5,16 @@ use std::time::Duration;
 use crate::catalog::{Frontiers, Object, ObjectRef};
 use crate::types::Frontier;
 
-/// Released structs have one string for an object, in which a query is `query SQL`. No name has a
-/// space outside quotes.
+/// Conversions for the released structs, which hold an object as one string and a query as
+/// `query SQL`. This is unambiguous, because an object name has no space outside quotes.
 impl ObjectRef {
-    /// Reads that string.
+    /// Parses an object name, or a query in the form `query SQL`.
     pub fn from_released(object: &str) -> Self {
         let sql = object.strip_prefix("query ");
         sql.map_or_else(|| Self::Named(object.into()), |sql| Self::Query(sql.into()))
     }
 
-    /// Writes that string.
+    /// Returns the object name, or the query in the form `query SQL`.
     pub fn to_released(&self) -> String {
         match self {
             Self::Named(name) => name.clone(),
@@ -24,8 +24,8 @@ impl ObjectRef {
 }
 
 impl Object {
-    /// Whether the history before `committed` may be gone after a stop of `needed`, given the
-    /// object's current frontiers.
+    /// Returns whether a sink that stops for `needed` may be unable to resume from `committed`,
+    /// given the object's current frontiers.
     pub fn is_margin_low(&self, found: Frontiers, committed: Frontier, needed: Duration) -> bool {
         let as_of = i128::from(committed) - 1;
         let (read, write) = (i128::from(found.read), i128::from(found.write));

@@ -1,8 +1,8 @@
 //! Decides which changes of several views may be released together.
 //!
 //! A commit is a consistent cut: it covers every view up to the same frontier. This joint frontier
-//! is the smallest frontier of the views. A snapshot of a view has a cut of its own, together with
-//! the changes of the other views up to its time.
+//! is the minimum of the views' frontiers. A snapshot gets a separate cut, which also includes the
+//! changes of the other views up to the snapshot's time.
 
 use crate::planted::{self, Planted};
 use crate::release::{Held, Segment};
@@ -11,20 +11,21 @@ use crate::types::{Frontier, Timestamp};
 #[cfg(test)]
 mod tests;
 
-/// Segments taken for a batch.
+/// The segments that [`take`] removed from the views' buffers to form a batch.
 #[derive(Clone, Debug)]
 pub struct Taken {
-    /// View by view, each in time order.
+    /// The segments, grouped by view and in time order within each view.
     pub segments: Vec<Segment>,
-    /// Everything below it that was held is in `segments`.
+    /// The frontier of the cut. All buffered changes before this frontier are in `segments`.
     pub upper: Frontier,
-    /// The time of the snapshots in it, if there are any.
+    /// The timestamp of the snapshots in the batch, if it has any.
     pub snapshot_at: Option<Timestamp>,
     /// The views whose rows are a whole snapshot.
     pub snapshot_of: Vec<u32>,
 }
 
-/// The frontier below which everything is closed in every view; `None` until there is one.
+/// Returns the joint frontier, before which every view is complete. Returns `None` until every view
+/// has a frontier.
 pub fn closed(views: &[Held]) -> Option<Frontier> {
     if planted::is(Planted::LargestFrontier) {
         return views.iter().filter_map(Held::closed).max();
@@ -35,28 +36,29 @@ pub fn closed(views: &[Held]) -> Option<Frontier> {
         .try_fold(Frontier::MAX, |least, closed| Some(least.min(closed?)))
 }
 
-/// Whether changes below the joint frontier are held.
+/// Returns whether any view has buffered changes before the joint frontier.
 pub fn has_closed_rows(views: &[Held]) -> bool {
     closed(views).is_some_and(|closed| views.iter().any(|held| held.has_rows_below(closed)))
 }
 
-/// Takes what is closed in every view: at most about `max_bytes` of each, but whole timestamps.
-/// `lower` is where the last cut was. `None` when nothing is closed beyond it, or when rows that
-/// lie across the joint frontier have to wait.
+/// Removes the changes before the joint frontier from the buffers: at most about `max_bytes` per
+/// view, but always whole timestamps. `lower` is the frontier of the previous cut. Returns `None`
+/// if nothing is closed beyond `lower`, or if rows that straddle the joint frontier have to wait.
 ///
-/// The unit of the split is a segment, so a `max_bytes` below
-/// [`CHUNK_BYTES`](crate::release::CHUNK_BYTES) acts like it.
+/// Segments are never split, so a `max_bytes` below [`CHUNK_BYTES`](crate::release::CHUNK_BYTES)
+/// has the same effect as `CHUNK_BYTES`.
 pub fn take(views: &mut [Held], lower: Option<Frontier>, max_bytes: usize) -> Option<Taken> {
     let closed = closed(views)?;
     let snapshot_at = views.iter().find_map(Held::snapshot_at);
     let upper = match snapshot_at {
-        // The snapshots are at one time, and the segments of the other views end there.
+        // All snapshots share one timestamp, and the segments of the other views end at that
+        // timestamp.
         Some(as_of) if closed > as_of => as_of.saturating_add(1),
         Some(_) => return None,
         None => {
             let split = common_cut(views, closed, max_bytes);
-            // The size limit of one view can fall into the middle of a segment of another. Then the
-            // limit is ignored.
+            // The size limit of one view can fall inside a segment of another view, so that the cut
+            // makes no progress. Ignore the limit in that case.
             if lower.is_some_and(|lower| split <= lower) {
                 common_cut(views, closed, usize::MAX)
             } else {
@@ -86,7 +88,7 @@ pub fn take(views: &mut [Held], lower: Option<Frontier>, max_bytes: usize) -> Op
     })
 }
 
-/// The greatest frontier at which every view can be cut.
+/// Returns the greatest frontier up to `closed` at which every view can be cut within `max_bytes`.
 fn common_cut(views: &[Held], closed: Frontier, max_bytes: usize) -> Frontier {
     let mut upper = closed;
     loop {

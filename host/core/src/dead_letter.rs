@@ -1,8 +1,8 @@
-//! Dead letters: rows that never reached the target. This is the format in which they are kept, and
-//! the way to select some of them.
+//! Dead letters are rows that never reached the target. This module defines their storage format
+//! and how to select them.
 //!
-//! A file of JSON lines. Format 2 is written; format 1, which had no `text` and no `snapshot`, is
-//! still read. Both are pinned by the golden files beside this one.
+//! The storage format is JSON lines. Format 2 is written. Format 1, which lacks `text` and
+//! `snapshot`, is still read. The files in `dead_letter/golden` pin both formats.
 
 use std::collections::BTreeMap;
 
@@ -21,39 +21,40 @@ mod tests;
 /// The format that this version writes, and the newest that it reads.
 pub const FORMAT: u32 = 2;
 
-/// Ends the message of a row that was rejected in a resync. Internal.
+/// The suffix of a dead letter's message if its row was rejected during a resync. Internal to the
+/// host.
 #[doc(hidden)]
 pub const IN_RESYNC: &str = " (in a resync)";
 
-/// The category of a duplicated key. Internal.
+/// The dead-letter category for a key that several rows share. Internal to the host.
 #[doc(hidden)]
 pub const KEY_VIOLATION: &str = "key-violation";
 
-/// A row that never reaches the target.
+/// A rejected row that is about to be stored as a dead letter.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused<'a> {
-    /// Its view.
+    /// The view that the row belongs to.
     pub view: &'a View,
-    /// The chunk that it is in.
+    /// The chunk that contains the row.
     pub chunk: &'a Chunk,
-    /// Its index in the chunk.
+    /// The row's index in `chunk`.
     pub row: usize,
-    /// Whether it is of a snapshot.
+    /// Whether the row is part of a snapshot.
     pub is_snapshot: bool,
-    /// Why, in a word.
+    /// A short, machine-readable reason for the rejection, such as `too-long`.
     pub category: &'a str,
-    /// Why, in a sentence. Without values.
+    /// A human-readable reason for the rejection. It must not contain row values.
     pub message: &'a str,
 }
 
 impl Refused<'_> {
-    /// What is kept of it: one line with its newline.
+    /// Encodes the dead letter as one JSON line, including the newline.
     pub fn line(&self, sink_id: &str) -> Vec<u8> {
         self.line_with_server_message(sink_id, None)
     }
 
-    /// [`Self::line`] with the target's error message. [`Entry`] has no field for it, so only commands
-    /// that print the whole line can show it. Internal.
+    /// Like [`Self::line`], but includes the target's error message. [`Entry`] has no field for
+    /// that message, so only commands that print the whole line can show it. Internal to the host.
     #[doc(hidden)]
     pub fn line_with_server_message(&self, sink_id: &str, server_message: Option<&str>) -> Vec<u8> {
         let Self {
@@ -101,27 +102,27 @@ impl Refused<'_> {
     }
 }
 
-/// A dead letter as it is kept.
+/// A stored dead letter, parsed from its JSON line.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Entry {
     /// Identifies the change. The same change always has the same id.
     pub id: String,
-    /// The deployment that the row was for.
+    /// The id of the sink that rejected the row.
     pub sink_id: String,
-    /// Its view.
+    /// The name of the view that the row belongs to.
     pub view: String,
-    /// Names what the change is about, see [`keys::correlation_key`].
+    /// A hash of the row's key, shared by all changes of that key. See [`keys::correlation_key`].
     pub key: String,
-    /// Why, in a word.
+    /// A short, machine-readable reason for the rejection, such as `too-long`.
     pub category: String,
-    /// Why, in a sentence.
+    /// A human-readable reason for the rejection.
     pub message: String,
-    /// The change that was to be written, in the form that scripting guests get.
+    /// The rejected change, in the JSON form that scripting guests receive.
     pub change: Change,
-    /// Whether it is of a snapshot. Since format 2.
+    /// Whether the row is part of a snapshot. Added in format 2.
     #[serde(default)]
     pub snapshot: bool,
-    /// The values in Materialize's own text form, by column. Since format 2.
+    /// The row's values in Materialize's text format, by column name. Added in format 2.
     #[serde(default)]
     pub text: Option<BTreeMap<String, Option<String>>>,
     /// The line as it was read, without its newline.
@@ -129,7 +130,7 @@ pub struct Entry {
     pub line: String,
 }
 
-/// The optional members of a line that describe its view.
+/// The optional fields of a dead letter's JSON line that describe the columns and key of its view.
 #[derive(Default, Deserialize)]
 pub(crate) struct Shape {
     pub(crate) columns: Option<Vec<Column>>,
@@ -141,8 +142,8 @@ impl Entry {
         serde_json::from_str(&self.line).unwrap_or_default()
     }
 
-    /// The values of the key columns. `None` if the view has no key, or the entry predates
-    /// `key_columns`. Internal.
+    /// Returns the values of the key columns, or `None` if the view has no key or the entry
+    /// predates `key_columns`. Internal to the host.
     #[doc(hidden)]
     pub fn row_key(&self) -> Option<BTreeMap<String, Option<String>>> {
         let key_columns = self.shape().key_columns?;
@@ -152,25 +153,26 @@ impl Entry {
     }
 }
 
-/// What was to be done with a row.
+/// The change that a dead letter failed to apply.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Change {
-    /// When it happened.
+    /// The timestamp of the change.
     #[serde(rename = "ts", deserialize_with = "number")]
     pub time: Timestamp,
-    /// Its place within the time.
+    /// The position of the change within its timestamp.
     #[serde(rename = "ord", deserialize_with = "number")]
     pub ordinal: u64,
-    /// `put` or `delete`.
+    /// The operation: `put` or `delete`.
     pub op: String,
-    /// How often (diff envelope).
+    /// The absolute multiplicity of the change, under the diff envelope.
     #[serde(rename = "n", deserialize_with = "number")]
     pub count: u64,
-    /// The values.
+    /// The row's values, by column name.
     pub row: serde_json::Map<String, serde_json::Value>,
 }
 
-/// A number, or a text with one: JSON numbers stop being exact at 2^53.
+/// Deserializes a `u64` from a JSON number or a string. Values beyond 2^53 are stored as strings,
+/// because JSON numbers are not exact there.
 fn number<'de, D: serde::Deserializer<'de>>(d: D) -> Result<u64, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -184,27 +186,27 @@ fn number<'de, D: serde::Deserializer<'de>>(d: D) -> Result<u64, D::Error> {
     }
 }
 
-/// Why a file of dead letters cannot be read. Never contains values.
+/// Why a file of dead letters cannot be read. The error never contains row values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[error("{}", self.message())]
 pub enum ReadError {
-    /// Edited by hand, or something else.
+    /// A line is not a valid dead letter, for example because it was edited.
     Damaged {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// Written by a later version.
+    /// A line was written by a newer version of the host, in an unknown format.
     NewerFormat {
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// In the line.
+        /// The format that the line declares.
         found: u32,
     },
 }
 
 impl ReadError {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the error message with its remedy. Internal to the host.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
@@ -220,22 +222,21 @@ impl ReadError {
     }
 }
 
-/// The content of a file.
+/// The parsed contents of a dead-letter file.
 #[derive(Clone, Debug, Default)]
 pub struct Letters {
-    /// Each dead letter once, in the order in which they were first met.
+    /// The dead letters in file order, without duplicates and superseded entries.
     pub entries: Vec<Entry>,
-    /// The last line, if it was cut off while it was written: its row was never given up, and
-    /// comes again. A line that only lacks its newline is whole.
+    /// The last line, if its write was interrupted. Its row was never acknowledged as rejected, so
+    /// it will be delivered again. A line that lacks only its newline counts as complete.
     pub fragment: Option<String>,
 }
 
 impl Letters {
-    /// Reads a whole file.
+    /// Parses a whole dead-letter file, skipping blank lines.
     ///
     /// # Errors
-    /// [`ReadError`] for the first line that is not a dead letter. Lines without anything on them
-    /// are left out.
+    /// Returns a [`ReadError`] for the first line that is not a valid dead letter.
     pub fn parse(text: &str) -> Result<Self, ReadError> {
         let mut letters = Self::default();
         let mut index = index::Index::default();
@@ -260,7 +261,8 @@ impl Letters {
         Ok(letters)
     }
 
-    /// The text of a file with those for which `keeps` is true, and with the fragment.
+    /// Returns the file contents with only the entries for which `keeps` is true, followed by any
+    /// incomplete last line.
     pub fn text(&self, keeps: impl Fn(&Entry) -> bool) -> String {
         let kept = self.entries.iter().filter(|entry| keeps(entry));
         let kept = kept.map(|entry| format!("{}\n", entry.line));
@@ -268,7 +270,7 @@ impl Letters {
     }
 }
 
-/// Reads one line, which has this number.
+/// Parses one line. `number` is the line number to report in errors.
 fn entry(line: &str, number: usize) -> Result<Entry, ReadError> {
     #[derive(Deserialize)]
     struct Versioned {
@@ -292,34 +294,34 @@ fn entry(line: &str, number: usize) -> Result<Entry, ReadError> {
     })
 }
 
-/// Selects dead letters: those that match all fields that are given.
+/// A filter for dead letters. An entry must match every field that is set.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// Beginnings of ids.
+    /// Id prefixes, each of which must match exactly one dead letter. Empty matches all entries.
     pub ids: Vec<String>,
-    /// The view.
+    /// The view name to match.
     pub view: Option<String>,
-    /// The category.
+    /// The category to match.
     pub category: Option<String>,
-    /// The deployment.
+    /// The sink id to match.
     pub sink_id: Option<String>,
 }
 
-/// An id that does not identify one dead letter.
+/// An id prefix does not identify exactly one dead letter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[error("{}", self.message())]
 pub enum SelectionError {
-    /// It is empty, and so the beginning of every id.
+    /// The prefix is empty, and so would match every id.
     Empty,
-    /// No id begins with it.
+    /// No id starts with this prefix.
     Unknown(String),
-    /// Several ids begin with it.
+    /// Several ids start with this prefix.
     Ambiguous(String),
 }
 
 impl SelectionError {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the error message with its remedy. Internal to the host.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
@@ -335,34 +337,34 @@ impl SelectionError {
 }
 
 impl Selection {
-    /// The selected dead letters.
+    /// Returns the entries that match this filter.
     ///
     /// # Errors
-    /// [`SelectionError`] for the first beginning that is not that of exactly one id.
+    /// Returns a [`SelectionError`] for the first prefix that does not match exactly one id.
     pub fn of<'a>(&self, entries: &'a [Entry]) -> Result<Vec<&'a Entry>, SelectionError> {
-        // Ids are hexadecimal, and some programs show them in capitals.
-        let begins = |entry: &Entry, begin: &str| {
-            let head = entry.id.get(..begin.len());
-            head.is_some_and(|head| head.eq_ignore_ascii_case(begin))
+        // Ignore case, because ids are hexadecimal and some programs display them in upper case.
+        let has_prefix = |entry: &Entry, prefix: &str| {
+            let head = entry.id.get(..prefix.len());
+            head.is_some_and(|head| head.eq_ignore_ascii_case(prefix))
         };
-        for begin in &self.ids {
-            if begin.is_empty() {
+        for prefix in &self.ids {
+            if prefix.is_empty() {
                 return Err(SelectionError::Empty);
             }
-            let mut fit = entries.iter().filter(|entry| begins(entry, begin));
-            match (fit.next(), fit.next()) {
+            let mut matching = entries.iter().filter(|entry| has_prefix(entry, prefix));
+            match (matching.next(), matching.next()) {
                 (Some(_), None) => {}
-                (None, _) => return Err(SelectionError::Unknown(begin.clone())),
-                (Some(_), Some(_)) => return Err(SelectionError::Ambiguous(begin.clone())),
+                (None, _) => return Err(SelectionError::Unknown(prefix.clone())),
+                (Some(_), Some(_)) => return Err(SelectionError::Ambiguous(prefix.clone())),
             }
         }
         let is = |given: &Option<String>, value: &str| given.as_ref().is_none_or(|g| g == value);
-        let fits = |entry: &&Entry| {
-            (self.ids.is_empty() || self.ids.iter().any(|begin| begins(entry, begin)))
+        let is_selected = |entry: &&Entry| {
+            (self.ids.is_empty() || self.ids.iter().any(|prefix| has_prefix(entry, prefix)))
                 && is(&self.view, &entry.view)
                 && is(&self.category, &entry.category)
                 && is(&self.sink_id, &entry.sink_id)
         };
-        Ok(entries.iter().filter(fits).collect())
+        Ok(entries.iter().filter(is_selected).collect())
     }
 }

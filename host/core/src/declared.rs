@@ -3,11 +3,12 @@
 //! | value of the keyword | meaning |
 //! | --- | --- |
 //! | `{"id": "bigint not null", "email": "text"}` | the columns of every view |
-//! | `{"orders": {"id": "bigint"}, "users": {"id": "uuid"}}` | the columns of each view, by its name |
+//! | `{"orders": {"id": "bigint"}, "users": {"id": "uuid"}}` | the columns by view name |
 //!
-//! Such a sink's [`View`] has only the declared columns and the key, in their declared types, and sorted
-//! by name. Checkpoints and ledgers describe that view, so they do not change when the object gains,
-//! loses or reorders other columns, or when a type changes within its declaration.
+//! If a sink declares columns, its [`View`] has only those columns and the key, in the declared
+//! types and sorted by name. Checkpoints and ledgers describe that view, so they do not change when
+//! the object gains, loses or reorders other columns, or when a type changes but still fits its
+//! declaration.
 
 mod parse;
 #[cfg(test)]
@@ -18,7 +19,7 @@ use crate::evolution::widens;
 use crate::typed::Type;
 use crate::types::{Column, ColumnType, View};
 
-/// The schema keyword.
+/// The keyword in a sink's configuration schema that declares its columns.
 pub const KEYWORD: &str = "mz:columns";
 
 /// The dead-letter category of a row with a NULL in a column that is declared `not null`.
@@ -33,22 +34,22 @@ pub struct DeclaredColumn {
     pub nullable: bool,
 }
 
-/// The columns that a sink reads of a view, in the order of their declaration.
+/// The columns that a sink reads from one view, in declaration order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeclaredView {
-    /// `None` if the columns apply to every view.
+    /// The name of the view, or `None` if the columns apply to every view.
     pub name: Option<String>,
     pub columns: Vec<DeclaredColumn>,
 }
 
-/// The value of [`KEYWORD`].
+/// A sink's column declaration: the parsed value of [`KEYWORD`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Declaration {
     pub views: Vec<DeclaredView>,
 }
 
 impl DeclaredColumn {
-    /// Whether every value of the SQL type `actual` can be delivered in the declared type.
+    /// Returns whether every value of the SQL type `actual` can be delivered in the declared type.
     pub fn accepts(&self, actual: &str) -> bool {
         let ty = Type::parse(&self.sql_type);
         let is_same_scalar = ty != Type::Other && !ty.is_container() && ty == Type::parse(actual);
@@ -57,7 +58,8 @@ impl DeclaredColumn {
         is_same_scalar || (widens(actual, &self.sql_type) && !is_date_as_time)
     }
 
-    /// The column as the sink gets it, or the reason why the object has none that fits.
+    /// Finds this column in `object` and returns it as the sink receives it. The error describes a
+    /// missing column or an incompatible type.
     fn find_in(&self, object: &Object, key: &[String]) -> Result<Column, String> {
         let Self { name, sql_type, .. } = self;
         let mut columns = object.columns.iter();
@@ -66,7 +68,8 @@ impl DeclaredColumn {
         };
         let declared = column_type(sql_type, -1);
         let is_converted = declared.value_type() != column.ty.value_type();
-        // Large values of `real` have another text as `double precision`, and keys are compared as text.
+        // A large `real` prints differently once it is widened to `double precision`. That would
+        // change a key, because keys are compared as text.
         let changes_key = is_converted && column.ty == ColumnType::Float32 && key.contains(name);
         if !self.accepts(actual) || changes_key {
             return Err(format!(
@@ -88,8 +91,8 @@ impl DeclaredView {
 }
 
 impl Declaration {
-    /// The entry for the view that a sink sees under `name`. In a real target, `test` and `dev` put
-    /// the name of their run and an underscore before that name.
+    /// Returns the declaration for the view called `name`. Also matches `<run>_<name>`, because the
+    /// `test` and `dev` commands prefix view names with their run's name in a real target.
     pub fn view(&self, name: &str) -> Option<&DeclaredView> {
         let find = |name: &str| {
             let mut views = self.views.iter();
@@ -98,10 +101,10 @@ impl Declaration {
         find(name).or_else(|| find(name.split_once('_')?.1))
     }
 
-    /// Checks the names of a sink's configured views.
+    /// Checks that the declaration covers each of the configured views in `names`.
     ///
     /// # Errors
-    /// Returns the problem if a view has no entry of its own.
+    /// Returns a message if a view has no entry, or if two views match the same named entry.
     pub fn check_names(&self, names: &[String]) -> Result<(), String> {
         let mut used = Vec::new();
         for name in names {
@@ -118,7 +121,7 @@ impl Declaration {
         format!("the sink declares columns for the views {known}, but not for {name}")
     }
 
-    /// Reduces the whole `view` of `object` to what the sink gets.
+    /// Projects `view`, which has all columns of `object`, to the declared columns and the key.
     pub(crate) fn project(&self, object: &Object, view: &View) -> Result<View, CatalogError> {
         let mismatch = |difference| CatalogError::DeclaredColumns {
             object: object.name(),
@@ -142,7 +145,7 @@ impl Declaration {
             .ok_or_else(|| mismatch(problems.join(", and ")))
     }
 
-    /// The positions of the columns of `view` that might be NULL although the sink declares otherwise.
+    /// Returns the positions of the nullable columns of `view` that the sink declares `not null`.
     pub fn unproved_not_null(&self, view: &View) -> Vec<usize> {
         let declared = self.view(&view.name);
         let is_unproved = |at: &usize| {
@@ -153,7 +156,7 @@ impl Declaration {
         (0..view.columns.len()).filter(is_unproved).collect()
     }
 
-    /// The warning about [`Self::unproved_not_null`], if there are such columns.
+    /// Returns a warning that names the columns of [`Self::unproved_not_null`], if there are any.
     pub fn null_warning(&self, view: &View) -> Option<String> {
         let columns = self.unproved_not_null(view).into_iter();
         let names: Vec<_> = columns.map(|at| view.columns[at].name.as_str()).collect();

@@ -1,8 +1,10 @@
-//! From the text rows of a SUBSCRIBE to typed changes, by column *name*, never by position.
+//! Decodes the text rows of a SUBSCRIBE into typed changes, matching columns by *name*, never by
+//! position.
 //!
-//! The server puts key columns first under the upsert envelope, in the order of `KEY (...)`, so
-//! a position means nothing (a recorded fact). Only the columns of the protocol itself come before
-//! all others: an object may have a column `mz_timestamp`, too.
+//! Positions are unreliable because, as recordings show, the upsert envelope moves the key columns
+//! to the front, in the order of `KEY (...)`. The only use of order is that the protocol's own
+//! columns come first, which distinguishes them from an object's column that is also called
+//! `mz_timestamp`.
 
 use crate::chunk::Chunk;
 use crate::ordinals::{BUCKET_COLUMN, BucketOrdinals};
@@ -12,15 +14,15 @@ use crate::types::{CLOSED, ColumnType, Envelope, Op, Timestamp, View};
 #[cfg(test)]
 pub(crate) mod tests;
 
-/// A row as the source holds it: text values, `None` for NULL.
+/// A result row as received from the server: text values, with `None` for NULL.
 pub trait Fields {
     /// Number of values.
     fn len(&self) -> usize;
-    /// Whether there are no values.
+    /// Returns whether there are no values.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// The value at `index`.
+    /// Returns the value at `index`, or `None` for NULL.
     fn get(&self, index: usize) -> Option<&[u8]>;
 }
 
@@ -33,31 +35,32 @@ impl Fields for [Option<&[u8]>] {
     }
 }
 
-/// The stream is not what SUBSCRIBE promises, or not what the catalog said. No values inside.
+/// The stream violates the SUBSCRIBE protocol or contradicts the catalog. The error never contains
+/// row values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
     /// A column that every SUBSCRIBE has, or that the catalog listed, is not in the result.
     #[error("the SUBSCRIBE result has no column {0:?}")]
     MissingColumn(String),
-    /// Two columns of one name cannot be told apart.
+    /// Two columns have the same name, so they cannot be distinguished.
     #[error("the SUBSCRIBE result has two columns named {0:?}; rename one in the object")]
     DuplicateColumn(String),
-    /// A row with another number of values than there are columns.
+    /// The number of values in a row differs from the number of columns.
     #[error("a row has {found} values, but the result has {expected} columns")]
     WrongWidth {
-        /// Columns.
+        /// The number of columns in the result.
         expected: usize,
-        /// Values.
+        /// The number of values in the row.
         found: usize,
     },
-    /// NULL where the protocol has a value, such as in `mz_timestamp`.
+    /// A column that must have a value, such as `mz_timestamp`, is NULL.
     #[error("column {0:?} is unexpectedly NULL")]
     UnexpectedNull(String),
-    /// A value that is not of its column's type.
+    /// A value cannot be parsed as its column's type.
     #[error("column {column:?} holds a value that is not a valid {ty}")]
     BadValue {
-        /// The column.
+        /// The name of the column.
         column: String,
         /// The expected type.
         ty: String,
@@ -70,29 +73,29 @@ pub enum DecodeError {
     ZeroDiff,
 }
 
-/// What one row said. A change has been appended to the chunk.
+/// The kind of row that [`Decoder::decode`] decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decoded {
-    /// Everything below this time is closed, once it is above AS OF.
+    /// A progress row. If its time is after AS OF, all earlier timestamps are closed.
     Progress(Timestamp),
-    /// A change at this time was appended.
+    /// A change at this time, which was appended to the chunk.
     Change(Timestamp),
-    /// At this time, several rows had the key whose columns were appended as a `Delete` row with
-    /// the key only: the caller keeps it, or takes it out again, and reports the key.
+    /// Several rows had the same key at this time. The key was appended to the chunk as a `Delete`
+    /// row. The caller reports the key, and either keeps or removes that row.
     KeyViolation(Timestamp),
 }
 
-/// Knows where each column is in the rows of one subscription.
+/// Decodes the rows of one subscription, using column positions that it resolves once by name.
 #[derive(Clone, Debug)]
 pub struct Decoder {
     envelope: Envelope,
     width: usize,
     timestamp: usize,
     progressed: usize,
-    /// `mz_state` or `mz_diff`.
+    /// The position of the `mz_state` or `mz_diff` column.
     change: usize,
     data: Vec<DataColumn>,
-    /// Only slices for an event sink have this column.
+    /// The position of the bucket column, which only the sliced reads of an event sink have.
     bucket: Option<usize>,
     /// See [`SourcePolicy::marks_violations`](crate::session::SourcePolicy::marks_violations).
     pub(crate) marks_violations: bool,
@@ -110,10 +113,10 @@ struct DataColumn {
 }
 
 impl Decoder {
-    /// A decoder for a result with these column names.
+    /// Creates a decoder for a result whose columns are `names`.
     ///
     /// # Errors
-    /// When a column is missing, or two have one name.
+    /// Returns an error if a column is missing, or if two columns have the same name.
     pub fn new(view: &View, envelope: Envelope, names: &[String]) -> Result<Self, DecodeError> {
         let own = |name: &str| {
             let found = names.iter().position(|n| n == name);
@@ -161,14 +164,15 @@ impl Decoder {
         })
     }
 
-    /// Sets the time for the rows of a plain view of constants. The server sends them at the maximum
-    /// timestamp, whatever AS OF says (recording `constant_plain_view`). Internal.
+    /// Sets the timestamp to assign to the rows of a constant plain view. The server sends such
+    /// rows at the maximum timestamp, regardless of AS OF (recording `constant_plain_view`).
+    /// Internal to the host.
     #[doc(hidden)]
     pub fn set_constant_time(&mut self, time: Timestamp) {
         self.constant_time = time;
     }
 
-    /// The timestamp of a row, if that much of it is valid.
+    /// Returns the timestamp of a row, or `None` if the row's width or timestamp is invalid.
     pub(crate) fn time_of(&self, row: &(impl Fields + ?Sized)) -> Option<Timestamp> {
         if row.len() != self.width {
             return None;
@@ -176,7 +180,8 @@ impl Decoder {
         parse_unsigned(row.get(self.timestamp)?)
     }
 
-    /// The ordinal of a decoded change: its position in its timestamp, unless it has a bucket.
+    /// Returns the ordinal of a decoded change. This is `position`, its place within its timestamp,
+    /// unless the result has a bucket column.
     pub(crate) fn ordinal(
         &self,
         row: &(impl Fields + ?Sized),
@@ -187,7 +192,8 @@ impl Decoder {
             return Ok(position);
         };
         if self.envelope == Envelope::Upsert {
-            // A delete has no bucket, and the key alone identifies a change within its timestamp.
+            // An upsert delete has no bucket value, so use a constant ordinal. The key alone
+            // identifies an upsert change within its timestamp.
             return Ok(BucketOrdinals::FIRST);
         }
         let bucket = row.get(column).and_then(parse_unsigned);
@@ -202,7 +208,8 @@ impl Decoder {
     /// Decodes one row; a change is appended to `chunk` with ordinal 0, for the caller to set.
     ///
     /// # Errors
-    /// Any [`DecodeError`]; the chunk must then be dropped.
+    /// Returns a [`DecodeError`] for an invalid row. The chunk may then hold a partial row, and
+    /// must be discarded.
     pub fn decode(
         &self,
         row: &(impl Fields + ?Sized),
@@ -274,7 +281,8 @@ impl Decoder {
             };
             match value {
                 Some(value) => {
-                    // `ok_or_else` is not inlined here, which costs a call for each value.
+                    // Avoid `ok_or_else`, which is not inlined here and would cost a call for each
+                    // value.
                     if text::push(&mut data.values, &column.ty, value).is_none() {
                         return Err(bad(&column.name, &type_name(&column.ty)));
                     }
@@ -291,7 +299,7 @@ impl Decoder {
     }
 }
 
-/// The type's name for messages.
+/// Returns the type's name for error messages.
 fn type_name(ty: &ColumnType) -> String {
     match ty {
         ColumnType::Other(name) => name.clone(),

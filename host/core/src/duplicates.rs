@@ -1,5 +1,5 @@
-//! What a key watch reports to the ledger and to the dead-letter store. Internal to the host; not a
-//! stable API.
+//! The types with which the key watch, a second subscription that detects duplicated keys, reports
+//! to the ledger and the dead-letter store. Internal to the host; not a stable API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::{keys, text};
 /// The values of a view's key columns, in Materialize's text form.
 pub type Key = Vec<Option<String>>;
 
-/// Whether a literal with the printed text of a value equals that value, and no other.
+/// Returns whether values of `ty` round-trip through text: an SQL literal with a value's printed
+/// text equals that value and no other.
 pub(crate) fn is_exact(ty: &ColumnType) -> bool {
     use ColumnType as T;
     let is_inexact = matches!(
@@ -22,23 +23,23 @@ pub(crate) fn is_exact(ty: &ColumnType) -> bool {
     !is_inexact && !may_be_rounded(ty)
 }
 
-/// Whether different values can have the same text. The server keeps nanoseconds, and prints
-/// microseconds (recording `printed_values`).
+/// Returns whether different values of `ty` can print as the same text. The server stores
+/// nanoseconds but prints microseconds (recording `printed_values`).
 pub(crate) fn may_be_rounded(ty: &ColumnType) -> bool {
     match ty {
         ColumnType::Time | ColumnType::Timestamp | ColumnType::TimestampTz => true,
         ColumnType::Other(name) => {
             let has_times = ["time", "tsrange", "tstzrange"]
                 .iter()
-                .any(|it| name.contains(it));
+                .any(|time_type| name.contains(time_type));
             has_times || matches!(name.as_str(), "list" | "map" | "record")
         }
         _ => false,
     }
 }
 
-/// Converts a key as the server prints it to the text of the decoded row, which ledgers and dead letters
-/// have. They differ for floats and leap seconds.
+/// Converts a key from the server's text to the text that the host prints after decoding, which
+/// ledgers and dead letters store. The two differ for floats and leap seconds.
 pub(crate) fn decoded(view: &View, mut key: Key) -> Key {
     for (at, value) in view.key.iter().zip(&mut key) {
         let ty = &view.columns[*at].ty;
@@ -56,25 +57,26 @@ pub(crate) fn decoded(view: &View, mut key: Key) -> Key {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct DuplicateKeys(pub Arc<BTreeSet<Key>>);
 
-/// Leaves out row values.
+/// Prints only the number of keys, because keys are row values.
 impl std::fmt::Debug for DuplicateKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} keys", self.0.len())
     }
 }
 
-/// Selects the key violations of one view that have ended.
+/// A filter for the key-violation dead letters of one view that are resolved and can be removed.
 #[derive(Debug)]
 pub struct ResolvedViolations {
     sink_id: String,
     view: String,
     all_before: Timestamp,
-    /// By correlation key.
+    /// The time at which each key became unique again, by correlation key.
     unique_since: BTreeMap<String, Timestamp>,
 }
 
 impl ResolvedViolations {
-    /// All before a snapshot at `time`, which reports the remaining duplicates again.
+    /// Selects all violations before a snapshot at `time`. The snapshot reports any remaining
+    /// duplicates again.
     pub fn before_snapshot(sink_id: &str, view: &View, time: Timestamp) -> Self {
         Self {
             sink_id: sink_id.into(),
@@ -84,7 +86,8 @@ impl ResolvedViolations {
         }
     }
 
-    /// Those of keys that became unique at the given times.
+    /// Selects the violations of `keys` that precede the time at which each key became unique
+    /// again.
     pub(crate) fn of_keys(sink_id: &str, view: &View, keys: BTreeMap<Key, Timestamp>) -> Self {
         let hashed = |(key, time): (Key, _)| (keys::correlation_key_of(sink_id, view, &key), time);
         Self {
@@ -93,9 +96,10 @@ impl ResolvedViolations {
         }
     }
 
-    /// Parses a stored line if it is one of them.
+    /// Returns the parsed entry if the stored `line` is one of the resolved violations.
     pub fn select(&self, line: &[u8]) -> Option<Entry> {
-        // Searching a large store is much cheaper than parsing it.
+        // Filter by substring first, which is much cheaper than parsing every line of a large
+        // store.
         if !str::from_utf8(line).ok()?.contains(KEY_VIOLATION) {
             return None;
         }

@@ -1,8 +1,8 @@
 //! Decides how a sink continues when views, columns or settings differ from its checkpoint.
 //!
-//! A checkpoint describes what the target holds. So a changed view keeps its former identity, and an added
-//! view has none, until its snapshot commits. A crash or a rollback before that is judged against the
-//! same state again.
+//! A checkpoint describes what the target holds. Until its snapshot commits, a changed view
+//! therefore keeps its old identity in the checkpoint, and an added view has none. After a crash or
+//! a rollback before that commit, the next start compares against the same state.
 
 #[cfg(test)]
 mod tests;
@@ -28,37 +28,37 @@ use crate::view_identity::is_query;
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum OnSchemaChange {
-    /// Stop.
+    /// Stop the sink with an error.
     #[default]
     Stop,
-    /// Follow, unless the key changed or a type was narrowed.
+    /// Follow the change, unless the key changed or a column's type was narrowed.
     Follow,
 }
 
-/// Which changes the operator allows and the sink supports.
+/// The schema changes that the operator allows and the sink supports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SchemaPolicy {
-    /// The operator's choice.
+    /// The operator's `source.on_schema_change` setting.
     pub on_change: OnSchemaChange,
     /// Whether the sink declares `mz:schema-changes`.
     pub sink_follows: bool,
     /// The sink's settings that affect stored rows.
     pub settings: StoredSettings,
-    /// `target.other_rows`. Internal.
+    /// The operator's `target.other_rows` setting. Internal to the host.
     #[doc(hidden)]
     pub other_rows: Option<OtherRows>,
     pub(crate) templates: Templates,
     pub(crate) value_form: ValueForm,
-    /// The types that the sink stores in the same way in both forms.
+    /// The types that the sink stores identically whether it receives text or typed values.
     pub(crate) native_types: Vec<String>,
-    /// The columns that the sink reads, if it declares them. Internal.
+    /// The columns that the sink reads, if it declares them. Internal to the host.
     #[doc(hidden)]
     pub columns: Option<Arc<Declaration>>,
 }
 
 impl SchemaPolicy {
-    /// Follows everything that can be followed.
+    /// Returns a policy that follows every change that can be followed.
     pub fn following() -> Self {
         Self {
             on_change: OnSchemaChange::Follow,
@@ -82,14 +82,16 @@ impl SchemaPolicy {
             templates: Templates::of(settings),
             value_form: ValueForm::Text,
             native_types: Vec::deserialize(&schema["mz:native-types"]).unwrap_or_default(),
-            // A component with an invalid declaration is refused when it is loaded.
+            // Ignoring an invalid declaration is safe here, because loading the component refuses
+            // it.
             columns: Declaration::parse(config_schema)
                 .unwrap_or_default()
                 .map(Arc::new),
         }
     }
 
-    /// Selects the form of values, once. Checkpoints record it, so that a switch needs a snapshot. Internal.
+    /// Selects whether the sink receives text or typed values. Call this only once. Checkpoints
+    /// record the choice, so switching needs a snapshot. Internal to the host.
     #[doc(hidden)]
     pub fn set_value_form(&mut self, form: ValueForm) {
         self.value_form = form;
@@ -98,13 +100,14 @@ impl SchemaPolicy {
         }
     }
 
-    /// The form of values. Internal.
+    /// Returns whether the sink receives text or typed values. Internal to the host.
     #[doc(hidden)]
     pub fn value_form(&self) -> ValueForm {
         self.value_form
     }
 
-    /// Names the columns that stay text although the operator may expect otherwise. Internal.
+    /// Returns a warning that names the columns that are delivered as text although the operator
+    /// may expect typed values. Internal to the host.
     #[doc(hidden)]
     pub fn text_form_warning(&self, object: &Object) -> Option<String> {
         let remedy = match self.value_form {
@@ -119,8 +122,8 @@ impl SchemaPolicy {
         };
         let affected = object.columns.iter().filter(|(column, sql)| {
             let kind = if sql.ends_with("[]") { "array" } else { sql };
-            // Ordinary dates look the same in both forms.
-            let is_same = kind == "date" || self.native_types.iter().any(|it| it == kind);
+            // Ordinary dates are identical as text and as typed values, so they need no warning.
+            let is_same = kind == "date" || self.native_types.iter().any(|native| native == kind);
             lacks_element_types(sql) || (!is_same && column.ty.value_type().differs_from_text())
         });
         let names: Vec<_> = affected.map(|(column, _)| column.name.as_str()).collect();
@@ -132,19 +135,20 @@ impl SchemaPolicy {
         })
     }
 
-    /// Whether the target has rows of other writers, which must stay. Internal.
+    /// Returns whether the target has rows of other writers, which must stay. Internal to the host.
     #[doc(hidden)]
     pub fn shares_target(&self) -> bool {
         self.other_rows == Some(OtherRows::Keep)
     }
 
-    /// Identifies the target of a leased sink; `None` for any other sink. Internal.
+    /// Returns a digest that identifies the target of a leased sink, or `None` for any other sink.
+    /// Internal to the host.
     #[doc(hidden)]
     pub fn leased_target(&self) -> Option<&str> {
         self.settings.target.as_deref()
     }
 
-    /// Whether the operator wants changes to be followed.
+    /// Returns whether the operator has enabled following schema changes.
     pub fn follows(&self) -> bool {
         self.on_change == OnSchemaChange::Follow
     }
@@ -160,7 +164,8 @@ impl SchemaPolicy {
             .iter()
             .partition(|view| names.contains(&view.name.as_str()));
         let is_same = removed.is_empty() && kept.len() == names.len();
-        // Without a common view, this is more likely another deployment with the same id.
+        // Require a view in common. Otherwise the checkpoint more likely belongs to another
+        // deployment with the same sink id.
         if is_same || (self.sink_follows && !kept.is_empty()) {
             return Ok(removed);
         }
@@ -206,7 +211,8 @@ impl SchemaPolicy {
                         changes.push(Change::SnapshotAsked);
                     }
                     if !(then.needs_snapshot && annotations.accepts(&now)) {
-                        // A setting that asks for previous rows selects the envelope.
+                        // A setting that requests previous rows also changes the envelope, so
+                        // report that setting as the cause.
                         if then.envelope != now.envelope {
                             annotations.check_settings(&self.settings, then)?;
                         }
@@ -239,12 +245,14 @@ impl SchemaPolicy {
         Ok(reconciled)
     }
 
-    /// Whether checkpoints record the templates. That takes a known sink that stores rows.
+    /// Returns whether checkpoints record the routing templates, which requires a known component
+    /// that is not an event sink.
     pub(crate) fn binds_templates(&self, config: &SessionConfig) -> bool {
         self.settings.component.is_some() && config.guarantee != Guarantee::AtLeastOnce
     }
 
-    /// Describes the difference behind `error` if it may be followed.
+    /// Returns a description of the change behind `error` if the policy follows that change, and an
+    /// error otherwise.
     fn follow(
         &self,
         error: CatalogError,
@@ -282,7 +290,7 @@ impl SchemaPolicy {
     }
 }
 
-/// Whether the SQL type `to` holds every value of `from`.
+/// Returns whether the SQL type `to` can represent every value of the type `from`.
 pub(crate) fn widens(from: &str, to: &str) -> bool {
     let wider: &[&str] = match from {
         "smallint" => &["integer", "real"],

@@ -2,21 +2,24 @@
 
 use std::borrow::Cow;
 
-/// The most bytes of a server's error, and of an error response of the admin API.
+/// The maximum size in bytes of a server's error message, and of an error response of the admin
+/// API.
 pub const MAX_ERROR: usize = 4 << 10;
 
-/// The most bytes of any message or log field. It has room for the backtrace of a component.
+/// The maximum size in bytes of any message or log field. This leaves room for a component's
+/// backtrace.
 pub const MAX_MESSAGE: usize = 20 << 10;
 
-/// Room for the note that replaces the middle.
-const NOTE: usize = 48;
+/// The bytes reserved for the "bytes omitted" marker that replaces the middle of a long text.
+const MARKER_BYTES: usize = 48;
 
-/// Cuts `text` to at most `max` bytes. It keeps the end, where a message has its advice.
+/// Shortens `text` to at most `max` bytes by omitting its middle. The end is kept because error
+/// messages end with their remedy.
 pub fn excerpt(text: &str, max: usize) -> Cow<'_, str> {
     if text.len() <= max {
         return text.into();
     }
-    let kept = max.saturating_sub(NOTE);
+    let kept = max.saturating_sub(MARKER_BYTES);
     let head = text.floor_char_boundary(kept - kept / 4);
     let tail = text.ceil_char_boundary(text.len() - kept / 4);
     let omitted = tail - head;

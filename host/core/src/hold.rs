@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A *hold* is an open read transaction. It keeps every object in the schemas that it has read
-//! readable from its timestamp on. Holds are an optimisation only: without one, a resume fails
-//! with a history error and never skips changes.
+//! readable from the transaction's timestamp onwards. Holds are only an optimisation: without a
+//! hold, a resume fails with a history error and never skips changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,16 +17,17 @@ use crate::types::{Frontier, Timestamp};
 #[cfg(test)]
 mod tests;
 
-/// The most holds, and so connections, that any number of sinks share. One sink needs two.
+/// The maximum number of holds, each with its own connection, that all sinks share. One sink needs
+/// two holds.
 pub const MAX_HOLDS: usize = 4;
 
-/// How often a hold is renewed within the age limit.
+/// How many times a hold is renewed during one [`Demand::limit`].
 const RENEWALS: u32 = 5;
 
 /// An object whose history is to be held.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HoldTarget {
-    /// Its storage, which outlives a replacement of the object.
+    /// The object's storage shard, which survives a replacement of the object.
     pub shard: String,
     /// Database, schema and name.
     pub full_name: [String; 3],
@@ -35,35 +36,36 @@ pub struct HoldTarget {
 /// An open read transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
-    /// Its timestamp.
+    /// The transaction's read timestamp.
     pub time: Timestamp,
-    /// When it was opened, as the time since a fixed start.
+    /// When the transaction was opened, measured from a fixed start time.
     pub opened: Duration,
-    /// The shards that it is known to cover. An object that is created later is not covered.
+    /// The shards whose history the transaction is known to retain. Objects that are created later
+    /// are not covered.
     pub shards: BTreeSet<String>,
 }
 
-/// Where a sink would resume.
+/// The position from which a sink would resume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResumePoint {
     /// The committed frontier, if it is known.
     pub committed: Option<Frontier>,
-    /// Whether a snapshot is making progress. Its hold is exempt from the age limit.
+    /// Whether a snapshot is making progress, which exempts the sink's holds from the age limit.
     pub is_loading: bool,
 }
 
-/// What one sink needs for one object.
+/// One sink's request to hold the history of one object.
 #[derive(Clone, Copy, Debug)]
 pub struct Demand<'a> {
-    /// The object's storage.
+    /// The object's storage shard.
     pub shard: &'a str,
-    /// Where the sink would resume.
+    /// The position from which the sink would resume.
     pub resume: ResumePoint,
-    /// The age at which the sink gives up a hold.
+    /// The age at which the sink stops using a hold.
     pub limit: Duration,
 }
 
-/// The holds that a [`Demand`] needs, as indexes.
+/// The holds that a [`Demand`] needs, as indexes into the list of open holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
     /// The newest hold that protects the committed frontier.
@@ -74,15 +76,15 @@ pub struct Assignment {
     pub wants_new: bool,
 }
 
-/// Whether a hold at `time` protects a committed frontier. A resume reads at `committed - 1`, and a
-/// replay one millisecond earlier.
+/// Returns whether a hold at `time` keeps enough history to continue from `committed`. A resume
+/// reads at `committed - 1`, and a replay one millisecond earlier.
 pub fn protects(time: Timestamp, committed: Frontier) -> bool {
     time.saturating_add(2) <= committed
 }
 
 impl Demand<'_> {
-    /// Selects from `holds`, which are ordered from oldest to newest. A hold that no demand selects
-    /// can be released.
+    /// Selects the holds that this demand needs from `holds`, which are ordered from oldest to
+    /// newest. A hold that no demand selects can be released.
     pub fn assign(&self, holds: &[Hold], now: Duration) -> Assignment {
         let age = |at: usize| now.saturating_sub(holds[at].opened);
         let mut usable = (0..holds.len()).filter(|at| {

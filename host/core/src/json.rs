@@ -1,10 +1,10 @@
 //! The JSON form of rows, for scripting guests.
 //!
-//! One array of
-//! `{"i": position, "view": index, "ts": time, "ord": ordinal, "op": "put" | "delete", "n": count, "row": {column: value}}`.
-//! Exact in every language: integers beyond 2^53, numeric, NaN and infinities are JSON
-//! strings; dates, times, intervals, bytes, jsonb and every other type are strings in
-//! Materialize's own text form. NULL is `null`. For typed values, see `host/docs/values.md`.
+//! Rows are encoded as one array of objects of the form `{"i": position, "view": index, "ts": time,
+//! "ord": ordinal, "op": "put" | "delete", "n": count, "row": {column: value}}`. So that every
+//! language reads values exactly, integers beyond 2^53, numeric, NaN and infinities are JSON
+//! strings. Dates, times, intervals, bytes, jsonb and every other type are strings in Materialize's
+//! text format. NULL is `null`. For typed values, see `host/docs/values.md`.
 
 pub(crate) use mz_sink_text::write_json_string as write_string;
 use mz_sink_text::{write_base64, write_iso_date, write_iso_timestamp};
@@ -17,7 +17,7 @@ use crate::types::{ColumnType, Op, View};
 use crate::{keys, text};
 
 /// The largest integer that every JSON reader keeps exact: 2^53.
-const EXACT: u64 = 1 << 53;
+const MAX_EXACT_INTEGER: u64 = 1 << 53;
 
 /// Appends rows `range` of `chunk` as one JSON array. `first_row` is the position in the batch
 /// of the chunk's first row.
@@ -31,22 +31,24 @@ pub fn write_rows(
     RowWriter::new(view, false).write_rows(chunk, first_row, range, out);
 }
 
-/// Writes the rows of one view as JSON. Internal.
+/// Writes the rows of one view as JSON. Internal to the host.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct RowWriter {
     view: View,
     is_typed: bool,
-    /// The name of each column as a JSON string and a colon.
+    /// The encoded `"name":` prefix of each column.
     names: Vec<Vec<u8>>,
-    /// The type of each column whose values are converted.
+    /// For each column, its type if values must be converted to the typed form, and otherwise
+    /// `None`.
     converted: Vec<Option<Type>>,
-    /// The position of `mz_before`, if the row in it has values to convert.
+    /// The position of the `mz_before` column, if the previous row that it holds has values to
+    /// convert.
     before: Option<usize>,
 }
 
 impl RowWriter {
-    /// A writer of typed values or of the text form.
+    /// Creates a writer that emits typed values if `is_typed`, and otherwise the text form.
     pub fn new(view: &View, is_typed: bool) -> Self {
         let columns = view.columns.iter().map(|column| {
             let mut name = Vec::new();
@@ -65,7 +67,7 @@ impl RowWriter {
         }
     }
 
-    /// The same for the [extended] form of `view`.
+    /// Like [`Self::new`], for `view` [extended] with the columns that describe the previous row.
     pub fn paired(view: &View, is_typed: bool) -> Self {
         let mut writer = Self::new(&extended(view), is_typed);
         let own = &writer.converted[..view.columns.len()];
@@ -76,12 +78,12 @@ impl RowWriter {
         writer
     }
 
-    /// The view whose rows it writes.
+    /// Returns the view whose rows this writer encodes.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// Whether it writes typed values.
+    /// Returns whether this writer emits typed values rather than the text form.
     pub fn is_typed(&self) -> bool {
         self.is_typed
     }
@@ -100,7 +102,8 @@ impl RowWriter {
         for (n, row) in range.enumerate() {
             if n > 0 {
                 out.push(b',');
-                // SDKs split rows without parsing them, and nested JSON can imitate any other separator.
+                // Typed rows are separated by a newline, because SDKs split rows without parsing
+                // them and nested JSON can contain any other separator.
                 out.extend(self.is_typed.then_some(b'\n'));
             }
             out.extend_from_slice(b"{\"i\":");
@@ -161,7 +164,8 @@ impl RowWriter {
         }
     }
 
-    /// Converts a row that [`Self::write_row`] has written in text form.
+    /// Converts the value of `mz_before`, a JSON row that [`Self::write_row`] wrote in text form,
+    /// to typed values. Returns `None` if `row` is malformed.
     fn write_before(&self, row: &str, out: &mut Vec<u8>) -> Option<()> {
         let mut rest = row.as_bytes();
         let columns = self.names.iter().zip(&self.converted);
@@ -192,7 +196,7 @@ fn quoted(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 fn write_uint(n: u64, out: &mut Vec<u8>) {
     let mut buffer = itoa::Buffer::new();
     let digits = buffer.format(n).as_bytes();
-    if n > EXACT {
+    if n > MAX_EXACT_INTEGER {
         out.push(b'"');
         out.extend_from_slice(digits);
         out.push(b'"');
@@ -210,12 +214,13 @@ fn write_text_form(value: Value<'_>, ty: &ColumnType, out: &mut Vec<u8>) {
             if matches!(
                 ty,
                 ColumnType::Int16 | ColumnType::Int32 | ColumnType::Int64
-            ) && n.unsigned_abs() <= EXACT =>
+            ) && n.unsigned_abs() <= MAX_EXACT_INTEGER =>
         {
             text::write(value, ty, out);
         }
         Value::Float(x) if x.is_finite() => {
-            // JSON readers drop the sign of the integer -0.
+            // Write negative zero as `-0.0`, because JSON parsers drop the sign of the integer
+            // `-0`.
             if x == 0.0 && x.is_sign_negative() {
                 out.extend_from_slice(b"-0.0");
             } else {

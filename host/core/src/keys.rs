@@ -1,9 +1,10 @@
-//! Keys for changes, and for what the changes are about. They are the same on every repeat.
+//! Idempotency keys, which identify a change, and correlation keys, which identify the row that it
+//! changes. Both stay the same when a change is delivered again.
 //!
-//! A target that remembers the key of a change can ignore a repeat of it. The position in a batch
-//! cannot be part of this key, because batches are cut differently after a restart. The position
-//! within a timestamp can, because a timestamp always has the same rows in the same order. Pinned
-//! by `conformance/fixtures/vectors/keys.json`.
+//! A target that remembers a change's idempotency key can discard duplicates. The key cannot
+//! include the position in a batch, because batches are cut differently after a restart. It does
+//! include the position within a timestamp, because a timestamp always has the same rows in the
+//! same order. Pinned by `conformance/fixtures/vectors/keys.json`.
 
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -12,12 +13,13 @@ use crate::chunk::{Chunk, Value};
 use crate::text;
 use crate::types::View;
 
-/// Names one change: 64 lower-case hex digits, the SHA-256 of the canonical JSON array of
-/// `"change"` or `"snapshot"`, sink id, view name, time, key and position within the time.
+/// Returns the key that identifies one change, as 64 lower-case hex digits. It is the SHA-256 of a
+/// canonical JSON array of `"change"` or `"snapshot"`, the sink id, view name, timestamp, row key
+/// and position within the timestamp.
 ///
-/// A row of a snapshot and a change with the same key and time have different names, because both
-/// can be sent: the row by a worker that lost its epoch, and the change by its successor, whose
-/// snapshot is from an earlier time.
+/// A snapshot row and a change with the same row key and timestamp get different idempotency keys,
+/// because both can be sent: the row by a worker that lost its epoch, and the change by its
+/// successor, whose snapshot is from an earlier time.
 pub fn idempotency_key(
     sink_id: &str,
     view: &View,
@@ -29,8 +31,8 @@ pub fn idempotency_key(
     positional_key(kind, sink_id, view, chunk, row)
 }
 
-/// Names the report of a duplicated key. A change of that key can have the same time and position, and be
-/// rejected.
+/// Returns the dead-letter id for a duplicated key. It differs from the idempotency key, because a
+/// rejected change of that key can have the same timestamp and position.
 pub(crate) fn violation_key(sink_id: &str, view: &View, chunk: &Chunk, row: usize) -> String {
     positional_key("violation", sink_id, view, chunk, row)
 }
@@ -46,7 +48,8 @@ fn positional_key(kind: &str, sink_id: &str, view: &View, chunk: &Chunk, row: us
     ))
 }
 
-/// Names what a change is about, whenever it happens: the SHA-256 of sink id, view name and key.
+/// Returns the key that all changes of one row share: the SHA-256 of the sink id, view name and row
+/// key.
 pub fn correlation_key(sink_id: &str, view: &View, chunk: &Chunk, row: usize) -> String {
     correlation_key_of(sink_id, view, &key(view, chunk, row))
 }
@@ -55,12 +58,13 @@ pub(crate) fn correlation_key_of(sink_id: &str, view: &View, key: &[Option<Strin
     hash(&(sink_id, &view.name, key))
 }
 
-/// The key for people: a JSON array of its values in Materialize's own text form.
+/// Returns the row's key in human-readable form: a JSON array of its values in Materialize's text
+/// format.
 pub fn key_text(view: &View, chunk: &Chunk, row: usize) -> String {
     serde_json::json!(key(view, chunk, row)).to_string()
 }
 
-/// The values of the key columns in Materialize's own text form.
+/// Returns the values of the key columns in Materialize's text format.
 pub(crate) fn key(view: &View, chunk: &Chunk, row: usize) -> Vec<Option<String>> {
     let text_of = |column: &usize| match chunk.columns[*column].get(row) {
         Value::Null => None,

@@ -1,14 +1,15 @@
-//! The ledger: what a sink has delivered, so that a gap in the history can be closed by sending only
-//! the difference. Internal to the host; not a stable API.
+//! The ledger records the rows that a sink has delivered, so that a gap in the history can be
+//! closed by sending only the difference. Internal to the host; not a stable API.
 //!
 //! ```text
-//!   batch ──> entries ──sort──> run (unconfirmed) ──sink commits──> run (confirmed) ──merge──> fewer runs
+//!   batch ──sort──> run (unconfirmed) ──sink commits──> run (confirmed) ──merge──> fewer runs
 //! ```
 //!
 //! The ledger is a log-structured table. Each batch adds a sorted [`Run`] of immutable pages before
-//! its first effect, and confirms it after the commit. **The target agrees with the ledger for every
-//! key that is not in doubt**, and a key is in doubt unless its newest entry is confirmed. The ledger
-//! errs towards doubt, so it need not commit atomically with the checkpoint.
+//! it first writes to the target, and confirms the run after the commit. A key is *in doubt* unless
+//! its newest entry is confirmed. **The target agrees with the ledger for every key that is not in
+//! doubt.** A crash can only leave extra keys in doubt, so the ledger need not commit atomically
+//! with the checkpoint.
 //!
 //! Each recorded batch has a random *tag*, which its checkpoint carries. A ledger belongs to a
 //! checkpoint if its [`Manifest`] lists the checkpoint's tag.
@@ -39,35 +40,37 @@ use crate::duplicates::DuplicateKeys;
 pub use crate::planted::{LedgerBug, has_ledger_bug};
 use crate::types::Timestamp;
 
-/// The ledger tag in a checkpoint text.
+/// Returns the tag that links an encoded checkpoint to its ledger.
 pub fn tag(checkpoint: &str) -> Option<String> {
     Checkpoint::annotations_in(checkpoint).ledger
 }
 
-/// Makes every ledger invalid for a checkpoint.
+/// Removes the checkpoint's ledger tag, so that no ledger matches the checkpoint.
 pub fn remove_tag(checkpoint: &mut Checkpoint) {
-    checkpoint.annotate(|it| it.ledger = None);
+    checkpoint.annotate(|annotations| annotations.ledger = None);
 }
 
-/// What the driver does with the ledger during one write.
+/// The session's instructions to the driver for updating the ledger during one write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Plan {
     /// The tag of the next checkpoint. Retries of a batch have the same tag.
     pub tag: String,
-    /// How the write relates to what the ledger holds.
+    /// Whether the write appends to the ledger or replaces its contents.
     pub mode: Mode,
-    /// Views in `snapshot_of` of which the sink gets only the difference.
+    /// The views in the batch's `snapshot_of` for which the sink receives only the rows that differ
+    /// from the ledger.
     pub resync_of: Vec<u32>,
-    /// Those of them whose rows are only from some buckets.
+    /// The resynced views that were read only in part, each with the hash buckets that were read.
     pub selections: BTreeMap<u32, Selection>,
-    /// Whether a row differs if it only has more columns than when it was delivered.
+    /// Whether a row is sent again if its only change is that the view has gained columns.
     pub sends_added_columns: bool,
-    /// For each watched view in `snapshot_of`, the keys that must not be deleted.
+    /// For each view in the batch's `snapshot_of` whose key is watched, the duplicated keys, which
+    /// must not be deleted from the target.
     pub duplicates: BTreeMap<u32, DuplicateKeys>,
 }
 
-/// How a write relates to what the ledger holds.
+/// How a write updates the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Mode {
@@ -75,72 +78,75 @@ pub enum Mode {
     Append,
     /// The batch is a snapshot of all views, which makes the ledger valid.
     Reset,
-    /// The rows are what the target already holds. They make the ledger valid, and the sink gets none.
+    /// The target already holds the batch's rows. They are recorded to make the ledger valid, and
+    /// are not sent to the sink.
     Rebuild,
 }
 
-/// How a ledger relates to the stored checkpoint.
+/// Whether the stored ledger matches the stored checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Status {
-    /// It describes the target.
+    /// The ledger matches the checkpoint, and so describes the target.
     Valid {
-        /// No recorded row is later.
+        /// An upper bound on the timestamps of the recorded rows.
         latest: Timestamp,
     },
-    /// There is none.
+    /// No ledger is stored.
     Missing,
-    /// It is older or newer than the checkpoint, or belongs to another one.
+    /// The ledger is older or newer than the checkpoint, or belongs to a different checkpoint.
     Mismatched,
-    /// The store cannot be used, for this reason.
+    /// The ledger's store cannot be used. Carries the reason.
     Unavailable(String),
 }
 
-/// What the driver reports about the ledger.
+/// An event about the ledger that the driver reports to the session.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Report {
-    /// Precedes a successful [`Event::SinkOpened`](crate::session::Event::SinkOpened).
+    /// The ledger's status, sent before a successful
+    /// [`Event::SinkOpened`](crate::session::Event::SinkOpened).
     Opened(Status),
-    /// Follows `Opened`: the views with rows that were delivered before a column was added.
+    /// The views with rows that were delivered before a column was added. Sent after `Opened`.
     AddedColumns(BTreeSet<u32>),
-    /// Precedes the result of a write: what the sink got in place of the rows that were read.
+    /// The size of the batch that the sink actually receives after its rows were compared with the
+    /// ledger. Sent before the result of the write.
     Prepared {
-        /// Rows in the batch.
+        /// The number of rows in the batch.
         rows: u64,
-        /// Their size in memory.
+        /// The size of the rows in memory, in bytes.
         bytes: u64,
-        /// Those of the resynced views.
+        /// The number of rows of the resynced views that differ from the ledger.
         differing: u64,
     },
-    /// Replaces the result of a write that was not attempted. The session opens the sink again.
+    /// The write was not attempted, for the given reason, and the session must open the sink again.
     Restart(String),
-    /// Replaces the result of a write that was not attempted. The session ends.
+    /// The write was not attempted, for the given reason, and the session must end.
     Failed(String),
     /// Like `Failed`, because the difference could not be spilled to disk.
     SpillFailed(String),
 }
 
-/// Why a view's changes could not be followed.
+/// The cause of a gap in a view's delivered changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GapCause {
     /// The history since the last commit was compacted.
     HistoryLost,
-    /// Another object has the view's name.
+    /// A different object has taken the view's name.
     Swap,
-    /// The view computed an error.
+    /// The view evaluated to an error.
     ViewError,
     /// An earlier worker began a resync and did not commit it.
     Interrupted,
-    /// It had more duplicated keys than the key watch can track.
+    /// The view had more duplicated keys than the key watch can track.
     DuplicateKeys,
-    /// It has gained columns, whose first values an earlier subscription could not see.
+    /// The view has gained columns, whose initial values the earlier subscription did not deliver.
     AddedColumns,
 }
 
 impl GapCause {
-    /// A stable name for scripts.
+    /// Returns a stable, machine-readable name for the cause.
     pub fn name(self) -> &'static str {
         match self {
             Self::HistoryLost => "history-lost",
@@ -154,7 +160,7 @@ impl GapCause {
 }
 
 impl Gap {
-    /// The last gap that a checkpoint records.
+    /// Returns the most recent gap that a checkpoint records.
     pub fn last(checkpoint: &Checkpoint) -> Option<Self> {
         checkpoint.annotations().gap
     }

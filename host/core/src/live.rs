@@ -1,4 +1,4 @@
-//! A live subscription: its changes are only shown. It can read any query, and has no target and no
+//! A live subscription, which only prints changes. It can read any query, and has no target and no
 //! checkpoint, so it is never resumed.
 //!
 //! ```text
@@ -6,8 +6,8 @@
 //!             └─ too much for memory: to disk; too much for the disk: the end
 //! ```
 //!
-//! Changes are shown only when their timestamp is closed. Reading never waits for the reader of the
-//! output, so that the server never has to buffer rows.
+//! Changes are printed only once their timestamp is closed. Slow output applies no backpressure to
+//! the subscription, so that the server never has to buffer rows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,45 +25,46 @@ use crate::types::{Column, ColumnType, Envelope, Frontier, Timestamp, View};
 #[cfg(test)]
 mod tests;
 
-/// The format of a line, raised when its meaning changes.
+/// The version of the output format, incremented when the meaning of a line changes.
 const FORMAT: u32 = 1;
 
-/// A FETCH comes back after this long without rows.
+/// How long a FETCH waits for rows before it returns an empty result.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// If the server sends neither a row nor an end for this long, it counts as dead. This is long
-/// because the first row of a snapshot comes only when its dataflow is ready.
-const SILENCE: Duration = Duration::from_secs(600);
+/// How long the server may be silent before the connection counts as dead. The timeout is long
+/// because the first row of a snapshot arrives only when its dataflow is ready.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What is read, and within which limits.
+/// The source and the resource limits of a live subscription.
 #[derive(Clone, Debug)]
 pub struct LiveConfig {
-    /// In SQL, see [`statements::by_id`] and [`statements::by_query`].
+    /// The relation to subscribe to, as SQL. See [`statements::by_id`] and
+    /// [`statements::by_query`].
     pub of: String,
-    /// The columns of an object, from the catalog. `None` for a query: only the names of its
-    /// columns are known, so its values are texts.
+    /// The object's columns from the catalog. `None` for a query, whose column types are unknown,
+    /// so that all values are treated as text.
     pub columns: Option<Vec<Column>>,
     /// The columns that identify a row (upsert envelope); empty for the diff envelope.
     pub key: Vec<String>,
-    /// Whether it begins with a snapshot.
+    /// Whether the subscription begins with a snapshot.
     pub with_snapshot: bool,
-    /// The time at which it begins. Default: now.
+    /// The timestamp at which the subscription begins. Defaults to the current time.
     pub as_of: Option<Timestamp>,
-    /// Where it ends, exclusive.
+    /// The exclusive timestamp at which the subscription ends.
     pub up_to: Option<Frontier>,
     /// How often a new frontier is shown while there are no changes.
     pub idle_interval: Duration,
-    /// Bytes of changes in memory.
+    /// The maximum bytes of changes to buffer in memory.
     pub memory_bytes: usize,
-    /// Bytes of changes on disk.
+    /// The maximum bytes of changes to spill to disk.
     pub spill_bytes: u64,
 }
 
-/// Why it ends early. Never contains values.
+/// Why a live subscription failed. The error never contains row values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LiveError {
-    /// The stream broke a rule.
+    /// The stream violated the SUBSCRIBE protocol.
     #[error("the change stream is invalid: {0}")]
     Stream(#[from] StreamError),
     /// The output is read more slowly than changes arrive, or one timestamp is too large.
@@ -75,46 +76,47 @@ pub enum LiveError {
         /// The limit on disk, in bytes.
         limit: u64,
     },
-    /// A key column that the query does not have.
+    /// A configured key column is not in the result.
     #[error("the result has no column {column:?}; it has {columns}")]
     NoKeyColumn {
-        /// The key column.
+        /// The configured key column.
         column: String,
-        /// What there is.
+        /// The result's column names, separated by commas.
         columns: String,
     },
 }
 
-/// What to do with the connection next.
+/// The next action that the caller must perform on the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Run this FETCH. The server counts as dead after so long without a row.
+    /// Run a FETCH statement.
     Fetch {
         /// The SQL text.
         sql: String,
-        /// How long.
+        /// How long to wait for a row before treating the connection as dead.
         silence: Duration,
     },
-    /// The stream has ended, and all that was read is closed.
+    /// The stream has ended, and all timestamps that were read are closed.
     End,
 }
 
-/// Closed changes.
+/// A batch of changes at closed timestamps, ready to be printed.
 #[derive(Clone, Debug)]
 pub struct LiveBatch {
-    /// Where the batch before it ended; `None` for the first.
+    /// The upper frontier of the previous batch; `None` for the first batch.
     pub lower: Option<Frontier>,
-    /// Every change below it has been shown.
+    /// The exclusive upper frontier. This batch completes all changes before it.
     pub upper: Frontier,
-    /// Whether this is the snapshot.
+    /// Whether this batch is the initial snapshot.
     pub is_snapshot: bool,
     /// The changes, in time order.
     pub segments: Vec<Segment>,
-    /// Keys that several rows have at the same time. These rows have only the key columns.
+    /// The keys that several rows had at the same timestamp, each as a row with only its key
+    /// columns.
     pub key_violations: Vec<Arc<Chunk>>,
 }
 
-/// A live subscription.
+/// The state machine of a live subscription. The caller does all I/O.
 #[derive(Debug)]
 pub struct Live {
     config: LiveConfig,
@@ -125,12 +127,12 @@ pub struct Live {
     /// Whether the server has refused `UP TO`, because the result is constant.
     is_constant: bool,
     last_shown: Duration,
-    /// Bytes in memory of the batch that is being shown.
-    showing: usize,
+    /// The in-memory size of the batch that is currently being printed, in bytes.
+    printing_bytes: usize,
     spilled: u64,
 }
 
-/// The stream, once its columns are known.
+/// The decoding and buffering state, created when the first row reveals the result's columns.
 #[derive(Debug)]
 struct Stream {
     names: Vec<String>,
@@ -141,7 +143,7 @@ struct Stream {
 }
 
 impl Live {
-    /// Nothing read yet.
+    /// Creates a subscription that has not read any rows yet.
     pub fn new(mut config: LiveConfig) -> Self {
         let columns = config.columns.as_deref().unwrap_or_default();
         for name in &mut config.key {
@@ -157,17 +159,17 @@ impl Live {
             has_ended: false,
             is_constant: false,
             last_shown: Duration::ZERO,
-            showing: 0,
+            printing_bytes: 0,
             spilled: 0,
         }
     }
 
-    /// Bytes of changes in memory, at most.
+    /// Returns the maximum bytes of changes to buffer in memory.
     pub fn memory_bytes(&self) -> usize {
         self.config.memory_bytes
     }
 
-    /// Opens the cursor.
+    /// Returns the statements that open the subscription's cursor.
     pub fn statements(&self) -> [String; 2] {
         statements::subscribe_live(&statements::LiveSubscribe {
             of: self.config.of.clone(),
@@ -178,22 +180,24 @@ impl Live {
         })
     }
 
-    /// Returns whether the cursor that failed with `error` can be opened again. Internal.
+    /// Removes the `UP TO` bound if `error` says that the server refused it for a constant result.
+    /// Returns whether the caller should open the cursor again. Internal to the host.
     #[doc(hidden)]
     pub fn drop_refused_bound(&mut self, error: &ServerError) -> bool {
         is_bound_on_constant(error) && !std::mem::replace(&mut self.is_constant, true)
     }
 
-    /// What is read, in SQL. Internal.
+    /// Returns the subscribed relation, as SQL. Internal to the host.
     #[doc(hidden)]
     pub fn relation_name(&self) -> &str {
         &self.config.of
     }
 
-    /// What to do after the cursor was opened, or after a FETCH that gave so many rows in so long.
+    /// Returns the next action. `fetched` is the row count and duration of the last FETCH, or
+    /// `None` right after the cursor was opened.
     ///
     /// # Errors
-    /// When the stream ended before anything of it was closed.
+    /// Returns an error if the stream ended before any timestamp was closed.
     pub fn next(&mut self, fetched: Option<(u64, Duration)>) -> Result<Next, LiveError> {
         let (rows, took) = fetched.unwrap_or((1, Duration::ZERO));
         if rows == 0 && self.proves_end {
@@ -209,19 +213,19 @@ impl Live {
         Ok(match self.proves_end {
             true => Next::Fetch {
                 sql: statements::fetch_or_end(),
-                silence: SILENCE,
+                silence: SILENCE_TIMEOUT,
             },
             false => Next::Fetch {
                 sql: statements::fetch(FETCH_TIMEOUT),
-                silence: FETCH_TIMEOUT + SILENCE,
+                silence: FETCH_TIMEOUT + SILENCE_TIMEOUT,
             },
         })
     }
 
-    /// Takes in one row. `names` are the columns of the result.
+    /// Decodes and buffers one row. `names` are the column names of the result.
     ///
     /// # Errors
-    /// [`LiveError`].
+    /// Returns a [`LiveError`] if the row is invalid or a key column is missing.
     pub fn handle_row(
         &mut self,
         names: &[String],
@@ -244,16 +248,17 @@ impl Live {
         Ok(())
     }
 
-    /// What has to go to disk, so that memory is bounded.
+    /// Evicts chunks until the buffer is within its memory limit, and returns them for the caller
+    /// to write to disk.
     ///
     /// # Errors
-    /// [`LiveError::TooSlow`] when that is full as well.
+    /// Returns [`LiveError::TooSlow`] if the spilled changes exceed the disk limit.
     pub fn spill(&mut self) -> Result<Vec<(SegmentId, Arc<Chunk>)>, LiveError> {
         let mut spilled = Vec::new();
         let Some(stream) = &mut self.stream else {
             return Ok(spilled);
         };
-        while stream.held.memory_bytes() + self.showing > self.config.memory_bytes {
+        while stream.held.memory_bytes() + self.printing_bytes > self.config.memory_bytes {
             let Some((id, chunk, bytes)) = stream.held.spill_newest() else {
                 break;
             };
@@ -267,8 +272,9 @@ impl Live {
         Ok(spilled)
     }
 
-    /// The next closed changes, if there are any. Without changes, a new frontier after each
-    /// `idle_interval`. To be called only while nothing is being shown.
+    /// Returns the next batch of closed changes, if any. While there are no changes, returns an
+    /// empty batch with the new frontier once per `idle_interval`. Call this only after the
+    /// previous batch was passed to [`Self::shown`].
     pub fn take(&mut self, now: Duration) -> Option<LiveBatch> {
         let stream = self.stream.as_mut()?;
         let closed = stream.held.closed()?;
@@ -286,7 +292,8 @@ impl Live {
         )?;
         let mut is_snapshot = taken.snapshot_at.is_some();
         if is_snapshot && !self.config.with_snapshot {
-            // No snapshot was requested. This only gives the time after which changes come.
+            // No snapshot was requested, so this cut is empty and only marks the start time. Take
+            // the changes after it instead.
             is_snapshot = false;
             let lower = self.lower.or(Some(taken.upper));
             let more = cut::take(std::slice::from_mut(&mut stream.held), lower, usize::MAX);
@@ -298,7 +305,7 @@ impl Live {
         stream.key_violations = later;
         let now_closed: Vec<_> = now_closed;
         let in_memory = taken.segments.iter().filter(|s| s.chunk.is_some());
-        self.showing = in_memory.map(|s| s.bytes).sum();
+        self.printing_bytes = in_memory.map(|s| s.bytes).sum();
         self.last_shown = now;
         Some(LiveBatch {
             lower: self.lower.replace(upper),
@@ -309,16 +316,18 @@ impl Live {
         })
     }
 
-    /// When to call [`Self::take`] for a new frontier, if no row comes earlier.
+    /// Returns when to call [`Self::take`] to report an advanced frontier, unless a row arrives
+    /// earlier.
     pub fn idle_until(&self) -> Option<Duration> {
         let closed = self.stream.as_ref()?.held.closed()?;
         let has_moved = self.lower.is_none_or(|lower| closed > lower);
         has_moved.then(|| self.last_shown.saturating_add(self.config.idle_interval))
     }
 
-    /// A batch has been shown. Returns the segments that need not be kept on disk any more.
+    /// Records that `batch` has been printed. Returns the spilled segments that can be deleted from
+    /// disk.
     pub fn shown(&mut self, batch: &LiveBatch) -> Vec<SegmentId> {
-        self.showing = 0;
+        self.printing_bytes = 0;
         let on_disk = batch.segments.iter().filter(|s| s.chunk.is_none());
         let ids = on_disk.map(|segment| {
             self.spilled = self.spilled.saturating_sub(segment.bytes as u64);
@@ -327,7 +336,7 @@ impl Live {
         ids.collect()
     }
 
-    /// The view that is shown; `None` before the first row.
+    /// Returns the view that describes the result's columns, or `None` before the first row.
     pub fn view(&self) -> Option<Arc<View>> {
         self.stream.as_ref().map(|stream| stream.view.clone())
     }
@@ -344,8 +353,8 @@ impl Stream {
     fn new(config: &LiveConfig, names: &[String]) -> Result<Self, LiveError> {
         let of_subscribe = ["mz_timestamp", "mz_progressed", "mz_diff", "mz_state"];
         let by_name = || {
-            // The columns that every SUBSCRIBE has come first. A query can have columns with the
-            // same names after them.
+            // SUBSCRIBE's three metadata columns come first. Later columns with the same names
+            // belong to the query, and are kept.
             let own = names.iter().enumerate();
             let own = own.filter(|(i, name)| *i > 2 || !of_subscribe.contains(&name.as_str()));
             own.map(|(_, name)| Column {
@@ -394,12 +403,12 @@ impl Stream {
     }
 }
 
-/// One line: a batch, or a part of one that is too large for a line.
+/// Encodes a batch as one JSON line, or one part of a batch that is too large for a single line.
 ///
-/// A JSON object: `format`; `lower` and `upper`, between which all changes are, `lower` null at
-/// first; `snapshot`; `last`, false while more lines of this batch follow; `key_violations`, if
-/// there are any; `rows` in the form that scripting guests get, see [`json`]. Numbers beyond 2^53
-/// are strings.
+/// The line is an object with these fields: `format`; `lower` and `upper`, which bound the
+/// timestamps (`lower` is null in the first batch); `snapshot`; `last`, which is false if more
+/// lines of this batch follow; `key_violations`, if there are any; and `rows`, in the form
+/// described in [`json`]. Numbers beyond 2^53 are strings.
 pub fn line(batch: &LiveBatch, view: &View, rows: Option<(&Chunk, u64)>, is_last: bool) -> Vec<u8> {
     let exact = |n: u64| match n > 1 << 53 {
         true => format!("\"{n}\""),

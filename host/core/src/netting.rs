@@ -1,7 +1,7 @@
-//! The last change per key over a batch, in key order, with the greatest timestamp.
+//! Netting reduces a batch to the last change of each key.
 //!
-//! This is for sinks that only want the final state. An older change of a key can be dropped
-//! because the newer one, with its greater timestamp, is in the same batch.
+//! Netting is for sinks that only need the final state. An older change of a key can be dropped
+//! because the newer change commits in the same batch.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,10 +16,11 @@ mod tests;
 /// Rows per chunk of the result.
 const CHUNK_ROWS: usize = 8192;
 
-/// Nets chunks of one view, given in time order, by the columns `key`.
+/// Returns the last change of each key, sorted by key. `chunks` must belong to one view and be in
+/// time order, and `key` lists the positions of the key columns.
 ///
-/// The order is that of the values; for types that travel as text, such as `numeric`, it is that
-/// of their text.
+/// Keys are sorted by value, except that types stored as text, such as `numeric`, are sorted by
+/// their text.
 pub fn net(chunks: &[Arc<Chunk>], key: &[usize]) -> Vec<Chunk> {
     let Some(first) = chunks.first() else {
         return Vec::new();
@@ -35,7 +36,7 @@ pub fn net(chunks: &[Arc<Chunk>], key: &[usize]) -> Vec<Chunk> {
             rows.push((start..arena.len(), c, row));
         }
     }
-    // Equal keys stay in time order: the position breaks the tie.
+    // Break ties by position, so that changes of the same key stay in time order.
     rows.sort_unstable_by(|a, b| {
         (&arena[a.0.clone()], a.1, a.2).cmp(&(&arena[b.0.clone()], b.1, b.2))
     });
@@ -62,16 +63,18 @@ pub fn net(chunks: &[Arc<Chunk>], key: &[usize]) -> Vec<Chunk> {
     out
 }
 
-/// The memory of an entry in the index of [`last_changes`], without its key.
+/// The approximate bytes that an entry in the index of [`last_changes`] occupies, excluding its
+/// key.
 const ENTRY_BYTES: usize = 96;
 
 /// Nets segments of one view that do not fit into memory, and keeps their order. Returns for each
-/// segment which of its rows are the last change of their key. Internal.
+/// segment which of its rows are the last change of their key. Internal to the host.
 ///
-/// It indexes about `memory` bytes of keys at a time, and loads every segment once for each index.
+/// The function indexes about `memory` bytes of keys per pass, and loads every segment once per
+/// pass.
 ///
 /// # Errors
-/// Those of `load`.
+/// Returns any error from `load`.
 #[doc(hidden)]
 pub fn last_changes<E>(
     segments: &[&Segment],
@@ -85,17 +88,25 @@ pub fn last_changes<E>(
             write_ordered(chunk.columns[*column].get(row), out);
         }
     };
-    // A timestamp has each key once, so a repeated key also occurs outside the largest one.
+    // The timestamp with the most rows need not be indexed. A key occurs at most once per
+    // timestamp, so any repeated key also occurs at another timestamp.
     let mut sizes = BTreeMap::new();
-    for segment in segments.iter().filter(|it| it.min == it.max) {
+    for segment in segments.iter().filter(|segment| segment.min == segment.max) {
         *sizes.entry(segment.min).or_insert(0) += segment.rows;
     }
     let largest = sizes.into_iter().max_by_key(|(_, rows)| *rows);
-    let is_of_largest =
-        |it: &Segment| largest.is_some_and(|(time, _)| (it.min, it.max) == (time, time));
-    let mut unindexed = segments.iter().filter(|it| !is_of_largest(it)).peekable();
+    let is_of_largest = |segment: &Segment| {
+        largest.is_some_and(|(time, _)| (segment.min, segment.max) == (time, time))
+    };
+    let mut unindexed = segments
+        .iter()
+        .filter(|segment| !is_of_largest(segment))
+        .peekable();
 
-    let mut is_last: Vec<_> = segments.iter().map(|it| vec![true; it.rows]).collect();
+    let mut is_last: Vec<_> = segments
+        .iter()
+        .map(|segment| vec![true; segment.rows])
+        .collect();
     let mut bytes = Vec::new();
     while unindexed.peek().is_some() {
         let (mut latest, mut used) = (HashMap::new(), 0);
@@ -114,7 +125,7 @@ pub fn last_changes<E>(
                 write_key(&chunk, row, &mut bytes);
                 let earlier = latest
                     .get_mut(&bytes)
-                    .and_then(|it| it.replace((index, row)));
+                    .and_then(|position| position.replace((index, row)));
                 if let Some((index, row)) = earlier {
                     is_last[index][row] = false;
                 }
@@ -124,7 +135,8 @@ pub fn last_changes<E>(
     Ok(is_last)
 }
 
-/// Bytes that compare as the values do, and of which none is a prefix of another.
+/// Appends an order-preserving encoding of `value`. No encoding is a prefix of another, so the
+/// encodings of several key columns can be concatenated.
 pub(crate) fn write_ordered(value: Value<'_>, out: &mut Vec<u8>) {
     let bytes = |b: &[u8], out: &mut Vec<u8>| {
         for byte in b {
@@ -142,7 +154,8 @@ pub(crate) fn write_ordered(value: Value<'_>, out: &mut Vec<u8>) {
         Value::Int(n) => out.extend_from_slice(&(n as u64 ^ 1 << 63).to_be_bytes()),
         Value::Uint(n) => out.extend_from_slice(&n.to_be_bytes()),
         Value::Float(x) => {
-            // All NaNs are one key, but the two zeros are two (recording `float_zero_keys`).
+            // Materialize treats all NaNs as one key, but 0 and -0 as different keys (recording
+            // `float_zero_keys`).
             let bits = if x.is_nan() { f64::NAN } else { x }.to_bits();
             let ordered = if bits >> 63 == 1 {
                 !bits

@@ -1,6 +1,7 @@
-//! Ordinals of rows that do not depend on how their timestamp is sliced.
+//! Assigns row ordinals that do not depend on how a timestamp is split into slices for reading.
 
-/// The narrowest slices of an event sink. Rows are numbered within them, see [`BucketOrdinals`].
+/// The number of hash buckets, and so the maximum number of slices for an event sink. Rows are
+/// numbered within their bucket, see [`BucketOrdinals`].
 pub(crate) const BUCKETS: u32 = 1 << 12;
 
 /// The extra column in which the server reports a row's bucket.
@@ -8,16 +9,19 @@ pub(crate) const BUCKET_COLUMN: &str = "mz_wasm_sink_bucket";
 
 /// Numbers the rows of a sliced timestamp for an event sink.
 ///
-/// A bucket lies within one slice of any slicing, and the server always sends its rows in the same
-/// order. So an ordinal made of the bucket and the position in it does not depend on the slicing.
+/// A bucket is never split between slices, and the server always sends a bucket's rows in the same
+/// order. An ordinal made of the bucket and the row's position within it is therefore independent
+/// of the slicing.
 #[derive(Debug, Default)]
 pub(crate) struct BucketOrdinals(Vec<u32>);
 
 impl BucketOrdinals {
-    /// Above the ordinals of any unsliced timestamp, so that one key never names two changes.
+    /// The first bucket ordinal. It is above the ordinals of any unsliced timestamp, so that two
+    /// different changes never share an idempotency key.
     pub(crate) const FIRST: u32 = 1 << 30;
 
-    /// Returns `None` if there is no such bucket, or it is full.
+    /// Returns the next ordinal in `bucket`, or `None` if the bucket is out of range or its
+    /// ordinals are exhausted.
     pub(crate) fn next(&mut self, bucket: u64) -> Option<u32> {
         if self.0.is_empty() {
             self.0.extend(Self::FIRST..Self::FIRST + BUCKETS);

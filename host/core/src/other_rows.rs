@@ -1,8 +1,8 @@
-//! Protects the rows that other writers have in the target of a leased sink. Internal to the host; not a
-//! stable API.
+//! Protects the rows that other writers have in the target of a leased sink. Internal to the host;
+//! not a stable API.
 //!
-//! A leased sink cannot mark its target as its own, so the operator decides with [`SETTING`]. Each claim
-//! records that choice and the target in the checkpoint.
+//! A leased sink cannot mark its target as its own, so the operator decides with [`SETTING`]. Each
+//! worker records that choice and the target when it claims the checkpoint.
 
 use crate::catalog::CatalogError;
 use crate::checkpoint::target::ClaimedTarget;
@@ -14,25 +14,26 @@ use crate::types::View;
 
 pub const SETTING: &str = "target.other_rows";
 
-/// Whether a target has rows under the name of a view.
+/// Whether the target already has rows for a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occupancy {
     Empty,
     HasRows,
-    /// The sink has no `list`.
+    /// The target cannot be inspected, because the sink does not implement `list`.
     Unknown {
         can_clear: bool,
     },
 }
 
-/// Why a first snapshot may harm the rows of other writers.
+/// A warning or refusal because a first snapshot may delete the rows of other writers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Objection {
     Warning(Message),
     Refusal(Message),
 }
 
-/// Decides whether the first snapshot of a view may begin.
+/// Returns the warning or refusal for the first snapshot of `view`, or `None` if there is no
+/// concern.
 pub fn objection(policy: &SchemaPolicy, view: &str, found: Occupancy) -> Option<Objection> {
     use Objection::{Refusal, Warning};
     let advised = |problem: String| advise(Message::new(problem));
@@ -59,7 +60,8 @@ pub fn objection(policy: &SchemaPolicy, view: &str, found: Occupancy) -> Option<
     })
 }
 
-/// Offers the two values that accept a target with rows.
+/// Adds the remedy to `message`: the two values of [`SETTING`] that accept a target with existing
+/// rows.
 pub fn advise(message: Message) -> Message {
     message.advise_with(
         "set {} if the target is shared, or {} to let the sink delete all other rows",
@@ -67,8 +69,9 @@ pub fn advise(message: Message) -> Message {
     )
 }
 
-/// The indexes of the views that are about to get their first snapshot in this target, unless the operator
-/// has accepted other rows. `claim` is the checkpoint that says which snapshots are pending.
+/// Returns the indexes of the views that are about to get their first snapshot in this target, and
+/// so must be checked for existing rows. Returns none if the operator has accepted other rows.
+/// `claim` is the encoded checkpoint that says which snapshots are pending.
 pub fn views_to_check(
     policy: &SchemaPolicy,
     views: &[View],
@@ -88,7 +91,8 @@ pub fn views_to_check(
         views.any(|view| view.name == name && !view.needs_snapshot)
     };
     let claimed = stored.and_then(|text| Checkpoint::annotations_in(text).target);
-    // A start that only got a warning, and was then interrupted, has not made the rows its own.
+    // Ignore an earlier claim that never committed and had a different `other_rows` setting. That
+    // start may only have been warned about existing rows, so it does not own them.
     let claimed = claimed.filter(|claimed| {
         claimed.settings == target
             && (committed.is_some() || claimed.other_rows == policy.other_rows)
@@ -99,8 +103,9 @@ pub fn views_to_check(
     views.map(|(_, index)| index).collect()
 }
 
-/// The record for a worker's claim. Changed settings count as claimed only with a snapshot of all views,
-/// because nothing checks their target before that.
+/// Returns the target record for a worker's claim. With `continued`, the earlier settings digest is
+/// kept: changed settings may point to another target, which is checked only at a snapshot of all
+/// views.
 pub(crate) fn claim(
     policy: &SchemaPolicy,
     views: &[ViewIdentity],
@@ -114,7 +119,7 @@ pub(crate) fn claim(
     })
 }
 
-/// Whether a checkpoint records [`OtherRows::Keep`].
+/// Returns whether a checkpoint records [`OtherRows::Keep`].
 pub fn is_shared(checkpoint: &Checkpoint) -> bool {
     let target = checkpoint.annotations().target;
     target.is_some_and(|target| target.other_rows == Some(OtherRows::Keep))
@@ -131,8 +136,9 @@ pub fn admit(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), CatalogEr
     Ok(())
 }
 
-/// Ends [`OtherRows::Keep`] if the operator has configured [`OtherRows::Replace`]. The caller must have the
-/// operator's confirmation. Returns whether the checkpoint has changed.
+/// Switches the checkpoint from [`OtherRows::Keep`] to [`OtherRows::Replace`] if the latter is
+/// configured. The caller must have the operator's confirmation. Returns whether the checkpoint has
+/// changed.
 pub fn accept_replace(checkpoint: &mut Checkpoint, policy: &SchemaPolicy) -> bool {
     let is_accepted = policy.other_rows == Some(OtherRows::Replace) && is_shared(checkpoint);
     if is_accepted {
@@ -164,7 +170,8 @@ mod tests {
         policy
     }
 
-    /// A checkpoint whose worker has claimed the view `v` in table 1, and has not finished its snapshot.
+    /// A checkpoint whose worker has claimed the view `v` in table 1, and has not finished its
+    /// snapshot.
     fn claimed(other_rows: Option<OtherRows>) -> Checkpoint {
         let mut checkpoint = steer::reset(None, "s", "", Vec::new(), OPERATOR);
         let mut target = claim(&policy(other_rows, 1), &[], None).unwrap();

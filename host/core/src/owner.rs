@@ -1,4 +1,5 @@
-//! Whose a checkpoint and its state are. Internal to the host; not a stable API.
+//! Identifies the sink that owns a checkpoint and its associated state, such as the ledger and dead
+//! letters. Internal to the host; not a stable API.
 
 use std::fmt;
 
@@ -6,23 +7,25 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::checkpoint::binding::{Binding, Claim, Claimed, Origin, QueryNames, Receiver};
 
-/// `N` bytes, stored as hexadecimal digits. A component controls its checkpoint, so nothing else from
-/// there may become part of a path. `KIND` only makes digests of different things different types.
+/// `N` bytes, serialized as hexadecimal digits. This makes a value safe to use in a file path even
+/// though it comes from a checkpoint, which an untrusted component controls. `KIND` is only a
+/// marker that gives each kind of digest its own type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Hex<const N: usize, const KIND: char = '_'>(pub [u8; N]);
 
-/// A digest of where a checkpoint is.
+/// A digest of the location at which a checkpoint is stored.
 pub type AddressDigest = Hex<8, 'a'>;
-/// A digest of where a checkpoint is, as seen from the database of its dead letters.
+/// A digest of a checkpoint's location relative to the database that stores its dead letters.
 pub type RelativeAddressDigest = Hex<8, 'd'>;
-/// A digest of a target, and of the Materialize that feeds it if the host stores the checkpoint.
+/// A digest of a target. If the host stores the checkpoint, the digest also covers the Materialize
+/// server that feeds the target.
 pub type TargetDigest = Hex<8, 't'>;
-/// A digest of a target alone.
+/// A digest of a target's location, regardless of the Materialize server that feeds it.
 pub type LocationDigest = Hex<8, 'l'>;
 /// A digest of the URL of Materialize.
 pub type ServerDigest = Hex<8, 's'>;
-/// A digest of where events go.
+/// A digest of the destination of an event sink's events.
 pub type ReceiverDigest = Hex<8, 'r'>;
 /// A digest of the SQL of a query.
 pub type QueryDigest = Hex<8, 'q'>;
@@ -48,34 +51,35 @@ impl<const N: usize, const KIND: char> fmt::Display for Hex<N, KIND> {
     }
 }
 
-/// Names the state of a checkpoint, within its tenant and sink id.
+/// Identifies the state that belongs to one checkpoint, among sinks with the same tenant and id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
-    /// Drawn at the sink's first claim.
+    /// A random id, generated when the sink first claims its checkpoint.
     pub identity: Hex<16>,
-    /// A digest of where the checkpoint was last claimed. It tells a clone from its original.
+    /// A digest of the location at which the checkpoint was last claimed, which distinguishes a
+    /// copied checkpoint from its original.
     pub address: AddressDigest,
 }
 
-/// Marks state as that of one sink.
+/// An ownership label that is stored with a sink's state, such as its ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     /// The sink's id.
     pub sink_id: String,
-    /// Its identity and address.
+    /// The sink's random identity, and the address of its checkpoint.
     pub owner: Owner,
-    /// A digest of its target, by which it is recognised when its checkpoint is gone.
+    /// A digest of the sink's target, by which the sink is recognised if its checkpoint is lost.
     pub target: TargetDigest,
-    /// The id of its Materialize environment. Older releases record none.
+    /// The id of the sink's Materialize environment. `None` in stamps of older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
-    /// The name of its component. Older releases record none.
+    /// The name of the sink's component. `None` in stamps of older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub component: Option<String>,
 }
 
 impl Stamp {
-    /// Whether both stamps are of the same sink, at any address.
+    /// Returns whether both stamps belong to the same sink, even if its checkpoint has moved.
     pub fn is_same_sink(&self, other: &Self) -> bool {
         self.sink_id == other.sink_id && self.owner.identity == other.owner.identity
     }

@@ -8,8 +8,9 @@
 //!   -1 (8, new)       ─────>      delete (8, new)    delete   (8, new)
 //! ```
 //!
-//! A batch has whole timestamps, so pairing needs no state, and a repeated change is paired as it was
-//! the first time. Rows keep their order, and an update has the place and the ordinal of its addition.
+//! A batch contains whole timestamps, so pairing needs no state between batches, and a redelivered
+//! change is paired in the same way. Rows keep their order, and an update takes the position and
+//! ordinal of its addition.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -30,20 +31,22 @@ mod tests;
 
 pub use columns::{extended, is_update, reserved_column};
 
-/// The memory of an entry in the index of keys, with its share of the spare capacity.
+/// The approximate bytes that an entry in the key index occupies, including spare capacity.
 const ENTRY_BYTES: usize = 96;
 
-/// The link of a row that has no partner.
+/// The value in `Pairs::links` for a row that is not part of an update.
 const UNPAIRED: usize = usize::MAX;
-/// The link of a retraction that has become part of an update.
+/// The value in `Pairs::links` for a retraction that was merged into an update, and is not
+/// delivered separately.
 const ABSORBED: usize = usize::MAX - 1;
 
-/// Extends the rows of a snapshot.
+/// Adds the pairing columns to snapshot rows, with `mz_kind` set to `snapshot` and no previous row.
 pub fn of_snapshot(chunk: &Chunk) -> Chunk {
     without_before(chunk, "snapshot")
 }
 
-/// Extends changes whose partners are no longer known.
+/// Adds the pairing columns to changes that can no longer be paired, with `mz_kind` set to
+/// `unknown` and no previous row.
 pub fn of_unknown_kind(chunk: &Chunk) -> Chunk {
     without_before(chunk, "unknown")
 }
@@ -85,7 +88,7 @@ impl AddedColumns {
     }
 }
 
-/// The changes of one key at one timestamp, by position.
+/// The changes of one key at one timestamp. The fields are row positions.
 #[derive(Clone, Copy)]
 enum KeyChanges {
     Retraction(usize),
@@ -116,25 +119,26 @@ impl KeyChanges {
     }
 }
 
-/// Which changes of one view belong together. It keeps eight bytes for each row, and no values.
+/// The pairing of one view's retractions and additions. It stores eight bytes per row, and no
+/// values.
 ///
-/// Create it, [split](Self::split) it into parts that fit into memory, and [read](Self::read) each.
-/// Positions count the rows of all segments.
+/// After creating the pairs, [split](Self::split) them into parts that fit into memory, and
+/// [read](Self::read) each part. Row positions run consecutively through all segments.
 pub struct Pairs {
     view: View,
     segments: Vec<Segment>,
-    /// The position of each segment's first row, and then the number of rows.
+    /// The position of each segment's first row, followed by the total number of rows.
     starts: Vec<usize>,
     /// For each row: the position of the row that it replaces, [`UNPAIRED`] or [`ABSORBED`].
     links: Vec<usize>,
 }
 
 impl Pairs {
-    /// Finds the pairs among whole timestamps. It indexes about `memory` bytes of keys at a time, and
-    /// loads every segment once for each index.
+    /// Finds the pairs in `segments`, which must contain whole timestamps. Indexes about `memory`
+    /// bytes of keys per pass, and loads every segment once per pass.
     ///
     /// # Errors
-    /// Those of `load`.
+    /// Returns any error from `load`.
     pub fn new<E>(
         view: &View,
         segments: Vec<Segment>,
@@ -162,7 +166,9 @@ impl Pairs {
                     let hash = xxh3_128(&key);
                     if hash % passes == pass {
                         let change = KeyChanges::of(&chunk, row, start + row);
-                        let entry = index.entry(hash).and_modify(|it| *it = it.and(change));
+                        let entry = index
+                            .entry(hash)
+                            .and_modify(|seen| *seen = seen.and(change));
                         entry.or_insert(change);
                     }
                 }
@@ -181,22 +187,27 @@ impl Pairs {
         })
     }
 
-    /// The segments, each with the number of rows that the sink gets of it.
+    /// Returns the segments, with their row counts reduced to the rows that the sink receives after
+    /// pairing.
     pub fn segments(&self) -> impl Iterator<Item = Segment> {
-        let ranges = self.starts.windows(2).map(|it| it[0]..it[1]);
-        self.segments.iter().zip(ranges).map(|(it, range)| Segment {
-            rows: self.rows(range),
-            ..it.clone()
-        })
+        let ranges = self.starts.windows(2).map(|bounds| bounds[0]..bounds[1]);
+        self.segments
+            .iter()
+            .zip(ranges)
+            .map(|(segment, range)| Segment {
+                rows: self.rows(range),
+                ..segment.clone()
+            })
     }
 
-    /// The number of rows that [`Self::read`] returns for these positions.
+    /// Returns the number of rows that [`Self::read`] yields for `positions`.
     pub fn rows(&self, positions: Range<usize>) -> usize {
         let links = self.links[positions].iter();
         links.filter(|link| **link != ABSORBED).count()
     }
 
-    /// Consecutive ranges of positions, each with about `max_bytes` of old and new rows.
+    /// Splits the row positions into consecutive ranges, each with about `max_bytes` of previous
+    /// and new rows.
     pub fn split(&self, max_bytes: usize) -> Vec<Range<usize>> {
         let size = |position| {
             let segment = &self.segments[self.segment_of(position)];
@@ -218,16 +229,16 @@ impl Pairs {
         parts
     }
 
-    /// The rows at these positions, with the columns of the [`extended`] view.
+    /// Reads the paired rows at `positions`, with the columns of the [`extended`] view.
     ///
     /// # Errors
-    /// Those of `load`.
+    /// Returns any error from `load`.
     pub fn read<E>(
         &self,
         positions: Range<usize>,
         mut load: impl FnMut(&Segment) -> Result<Arc<Chunk>, E>,
     ) -> Result<Chunk, E> {
-        let kept: Vec<_> = positions.filter(|it| self.links[*it] != ABSORBED).collect();
+        let kept: Vec<_> = positions.filter(|at| self.links[*at] != ABSORBED).collect();
         let links = || kept.iter().map(|position| self.links[*position]);
         let mut replaced: Vec<_> = links().filter(|link| *link != UNPAIRED).collect();
         replaced.sort_unstable();
@@ -256,7 +267,7 @@ impl Pairs {
         self.starts.partition_point(|start| *start <= position) - 1
     }
 
-    /// Copies the rows at ascending positions.
+    /// Copies the rows at `positions`, which must be ascending, into one chunk.
     fn gather<E>(
         &self,
         positions: &[usize],
@@ -269,7 +280,8 @@ impl Pairs {
             let at = self.segment_of(*first);
             let chunk = load(&self.segments[at])?;
             let inside;
-            (inside, rest) = rest.split_at(rest.partition_point(|it| *it < self.starts[at + 1]));
+            (inside, rest) =
+                rest.split_at(rest.partition_point(|next| *next < self.starts[at + 1]));
             for position in inside {
                 rows.push_from(&chunk, position - self.starts[at]);
             }
@@ -283,7 +295,8 @@ impl Pairs {
         out.push(b'[');
         for (at, column) in self.view.columns.iter().enumerate() {
             let is_same = match (old.0.columns[at].get(old.1), new.0.columns[at].get(new.1)) {
-                // Unlike `==`, this agrees with the values' text: NaN is unchanged, and -0 is not 0.
+                // Use `total_cmp` so that the comparison agrees with the printed values: NaN equals
+                // NaN, and -0 differs from 0.
                 (Value::Float(a), Value::Float(b)) => a.total_cmp(&b).is_eq(),
                 (a, b) => a == b,
             };

@@ -1,79 +1,85 @@
-//! Mistakes that the simulator plants into this crate, to show that it finds them.
+//! Deliberate bugs that the simulator can enable in this crate, to show that its checks detect
+//! them.
 //!
-//! Each stands in one place as `if planted::is(..)`, which is `false` at compile time without the
-//! feature `planted-bugs`. Only the simulator may turn that on: `cargo xtask checks` holds
-//! everybody else to it, and a release build with it does not compile.
+//! Each bug is guarded by `planted::is(..)`, which is a compile-time `false` without the
+//! `planted-bugs` feature. Only the simulator may enable that feature: `cargo xtask checks`
+//! enforces this, and a release build with the feature does not compile.
 
 #[cfg(all(feature = "planted-bugs", not(debug_assertions)))]
 compile_error!("planted-bugs is for the simulator only: this would be a broken product");
 
-/// A mistake.
+/// A deliberate protocol bug that the simulator must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// The first progress row, which only repeats AS OF, is taken for a closed snapshot.
+    /// Treats the first progress row, which only repeats AS OF, as the end of the snapshot.
     CommitAtFirstProgress,
-    /// Resumes at the frontier instead of one below: changes at the frontier are lost.
+    /// Resumes at the frontier instead of one millisecond earlier, which loses the changes at the
+    /// frontier.
     ResumeAtFrontier,
-    /// Resumes two below the frontier, and takes what comes a second time.
+    /// Resumes two milliseconds before the frontier, and accepts the changes that are delivered
+    /// twice.
     ResumeTooEarly,
     /// Keeps the first change of a key in a batch instead of the last.
     NettingKeepsFirst,
-    /// Texts of attempts do not differ.
+    /// Omits the nonce, so that the checkpoints of different write attempts are identical.
     NoNonce,
-    /// An equal epoch of another worker is taken for ours.
+    /// Mistakes another worker's checkpoint for its own if the epochs are equal.
     EpochOfAnother,
-    /// After an unknown outcome, writes again without reading back.
+    /// Retries a write with an unknown outcome without first reading the checkpoint back.
     NoReadBack,
-    /// An unknown outcome is taken for a success.
+    /// Treats a write with an unknown outcome as committed.
     UnknownIsCommitted,
-    /// The generation is not raised before the first snapshot.
+    /// Does not increment the generation before the first snapshot.
     GenerationNotRaised,
-    /// The generation is not raised before a snapshot that replaces another.
+    /// Does not increment the generation before a snapshot that replaces an earlier snapshot.
     GenerationNotRaisedAgain,
-    /// Releases up to the largest frontier of several views instead of the least.
+    /// Releases changes up to the largest frontier of several views instead of the smallest.
     LargestFrontier,
-    /// A batch ends after its first segment, and so inside a timestamp.
+    /// Ends a batch after its first segment, which can split a timestamp.
     SplitTimestamp,
-    /// Commits the frontier of what is held instead of what was taken.
+    /// Commits the frontier of all buffered changes instead of the frontier of the batch.
     FrontierOfHeld,
-    /// A changed object is not noticed.
+    /// Does not detect that an object differs from the object in the checkpoint.
     IdentityIgnored,
-    /// A snapshot that is announced already counts as what the target holds.
+    /// Records a view's new identity in the checkpoint before its snapshot has committed.
     FormerForgotten,
-    /// A key violation leaves the old row in the target.
+    /// Leaves the old row in the target after a key violation.
     KeyViolationIgnored,
-    /// A reconnect resumes from what is committed, though more was handed over.
+    /// Resumes from the committed frontier after a reconnect, although later changes were already
+    /// handed to the writer.
     HandedOverForgotten,
-    /// Changes that were not closed are kept over a reconnect.
+    /// Keeps buffered changes at unclosed timestamps across a reconnect.
     UnclosedKept,
-    /// An empty FETCH with a timeout is taken for the end of the stream.
+    /// Mistakes a FETCH that timed out without rows for the end of the stream.
     EmptyFetchIsEnd,
-    /// Ordinals go on over timestamps.
+    /// Does not reset row ordinals at each new timestamp.
     OrdinalGoesOn,
-    /// Several views do not start at one time.
+    /// Takes the snapshots of several views at different timestamps.
     SnapshotsApart,
 }
 
-/// A broken rule of the ledger. Internal; not a stable API.
+/// A deliberate ledger bug that the simulator must detect. Internal to the host; not a stable API.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LedgerBug {
-    /// The keys of a batch in flight are not in doubt.
+    /// The keys of an uncommitted batch are not marked as in doubt.
     NoMark,
-    /// A commit clears doubts beyond its frontier.
+    /// A commit overrides the in-doubt marks of changes beyond its frontier.
     MarkClearedEarly,
     /// A replaced worker can still add to the ledger and send its batch.
     NoFence,
-    /// A ledger is rebuilt before the commits have passed what a predecessor may have sent.
+    /// The ledger is rebuilt before the committed frontier has passed the changes that a previous
+    /// worker may have sent.
     RebuiltTooEarly,
-    /// The checkpoint is not read again between recording a batch and its first effect.
+    /// The checkpoint is not read again between recording a batch in the ledger and writing it to
+    /// the target.
     NoSecondRead,
     /// A pending resync is not recorded in the checkpoint.
     ResyncNotRecorded,
 }
 
-/// Whether the simulator has planted this bug on this thread.
+/// Returns whether the simulator has planted this bug on this thread.
 #[doc(hidden)]
 #[inline]
 pub fn has_ledger_bug(bug: LedgerBug) -> bool {
@@ -91,24 +97,24 @@ mod switch {
     use super::{LedgerBug, Planted};
 
     thread_local! {
-        static NOW: Cell<Option<Planted>> = const { Cell::new(None) };
+        static PROTOCOL: Cell<Option<Planted>> = const { Cell::new(None) };
         pub(super) static LEDGER: Cell<Option<LedgerBug>> = const { Cell::new(None) };
     }
 
-    /// Plants a ledger bug on this thread, or none.
+    /// Enables a ledger bug on the current thread. `None` disables it.
     #[doc(hidden)]
     pub fn plant_in_ledger(bug: Option<LedgerBug>) {
         LEDGER.set(bug);
     }
 
-    /// Plants a mistake on this thread, or none.
+    /// Enables a protocol bug on the current thread. `None` disables it.
     pub fn plant(bug: Option<Planted>) {
-        NOW.set(bug);
+        PROTOCOL.set(bug);
     }
 
-    /// Whether it is planted on this thread.
+    /// Returns whether `bug` is enabled on the current thread.
     pub(crate) fn is(bug: Planted) -> bool {
-        NOW.get() == Some(bug)
+        PROTOCOL.get() == Some(bug)
     }
 }
 
@@ -117,7 +123,7 @@ pub(crate) use switch::is;
 #[cfg(feature = "planted-bugs")]
 pub use switch::{plant, plant_in_ledger};
 
-/// Whether it is planted: never.
+/// Returns false, because no bug can be enabled without the `planted-bugs` feature.
 #[cfg(not(feature = "planted-bugs"))]
 pub(crate) const fn is(_: Planted) -> bool {
     false

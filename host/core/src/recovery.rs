@@ -1,5 +1,5 @@
-//! Whether a view resumes, resyncs, takes a snapshot, skips or stops. Internal to the host; not a
-//! stable API.
+//! Decides whether a view resumes, resyncs, takes a snapshot, skips ahead or stops. Internal to the
+//! host; not a stable API.
 //!
 //! ```text
 //!   Settings, Keywords ──resolve──> SinkSpec ──┐
@@ -7,12 +7,13 @@
 //!   checkpoint, catalog, ledger ──> Situation ─┘
 //! ```
 //!
-//! The session decides twice. When it detects a gap, it schedules the recovery that it would prefer.
-//! After its claim and a new lookup, it decides again with the actual ledger and frontiers, and records
-//! the result in the checkpoint before the first row. `check` and `status` make the second decision for
-//! the stored checkpoint.
+//! The session decides twice. When it detects a gap, it schedules its preferred recovery. After
+//! claiming the checkpoint and looking the objects up again, it decides with the actual ledger and
+//! frontiers, and records the result in the checkpoint before writing the first row. The `check`
+//! and `status` commands predict that second decision from the stored checkpoint.
 //!
-//! The released `SourcePolicy` and `SourceOptions` convert to a `SinkSpec`. The program does not use them.
+//! The released types `SourcePolicy` and `SourceOptions` exist only for compatibility, and convert
+//! to a `SinkSpec`.
 
 mod decision;
 mod forecast;

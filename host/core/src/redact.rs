@@ -1,13 +1,14 @@
 //! Hides what may be secret in text that reaches a terminal or a log.
 
-/// Stands for a value that may be secret.
+/// The placeholder that is shown instead of a value that may be secret.
 pub const HIDDEN: &str = "HIDDEN";
 
-/// A shorter segment of a path is taken for a name.
+/// The minimum length of a URL path segment that may be a token. Shorter segments are assumed to be
+/// names.
 const MIN_TOKEN_BYTES: usize = 20;
 
-/// Hides the segments of a URL's path that look like tokens, as in Slack's webhooks: they are long, and
-/// have a capital or a digit.
+/// Hides the segments of a URL's path that look like tokens, as in Slack's webhook URLs. A segment
+/// looks like a token if it is long and contains an upper-case letter or a digit.
 pub fn without_tokens(url: &str) -> String {
     let is_token = |segment: &str| {
         segment.len() >= MIN_TOKEN_BYTES
@@ -15,7 +16,13 @@ pub fn without_tokens(url: &str) -> String {
     };
     // The path begins after the third slash.
     let segments = url.split('/').enumerate();
-    let shown = segments.map(|(at, it)| if at > 2 && is_token(it) { HIDDEN } else { it });
+    let shown = segments.map(|(at, segment)| {
+        if at > 2 && is_token(segment) {
+            HIDDEN
+        } else {
+            segment
+        }
+    });
     Vec::from_iter(shown).join("/")
 }
 

@@ -2,27 +2,27 @@
 
 use std::time::Duration;
 
-/// When and how often to try again.
+/// The limits of retries with exponential backoff and jitter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// How many retries in a row there may be. Waits that the other side asked for are counted
-    /// separately, and there may be ten times as many.
+    /// The maximum number of consecutive retries. Retries after a delay that the server requested
+    /// are counted separately, with a limit ten times as high.
     pub attempts: u32,
-    /// Longest wait before the first retry.
+    /// The upper bound of the jittered wait before the first retry.
     pub min_backoff: Duration,
-    /// Longest wait before any retry, unless the other side asked for a longer one.
+    /// The upper bound of the wait before any retry, unless the server requests a longer delay.
     pub max_backoff: Duration,
-    /// A success without progress resets the count only if the last failure was at least this long
-    /// ago.
+    /// The time since the last failure after which a success without progress resets the failure
+    /// count.
     pub reset_after: Duration,
 }
 
-/// The smallest part of a backoff that is waited.
-const FLOOR: f64 = 0.05;
+/// The minimum jitter factor, so that a retry always waits for some fraction of its backoff.
+const MIN_JITTER: f64 = 0.05;
 
-/// The longest wait that the other side may ask for: a mistake in its answer must not stop a worker
+/// The longest delay that a server may request, so that a wrong `Retry-After` cannot stall a worker
 /// for a day.
-const MAX_ASKED: Duration = Duration::from_secs(3600);
+const MAX_REQUESTED_DELAY: Duration = Duration::from_secs(3600);
 
 impl Default for RetryPolicy {
     fn default() -> Self {
@@ -36,15 +36,15 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// The longest time that all retries can take together.
+    /// Returns the longest total backoff of a full series of retries.
     pub fn budget(&self) -> Duration {
         (0..self.attempts)
             .map(|n| self.cap(n))
             .fold(Duration::ZERO, Duration::saturating_add)
     }
 
-    /// The wait after so many failures in a row, whatever the budget. `jitter` is uniform in
-    /// `[0, 1)`.
+    /// Returns the wait after `failures` consecutive failures, ignoring the limit on attempts.
+    /// `jitter` is uniform in `[0, 1)`.
     pub fn backoff(&self, failures: u32, jitter: f64) -> Duration {
         backoff(self.cap(failures), jitter)
     }
@@ -56,7 +56,7 @@ impl RetryPolicy {
     }
 }
 
-/// Failures in a row.
+/// Counts consecutive failures against a [`RetryPolicy`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Retries {
     failures: u32,
@@ -65,35 +65,36 @@ pub struct Retries {
 }
 
 impl Retries {
-    /// To be called after a success that made progress.
+    /// Resets the failure count. Call this after a success that made progress.
     pub fn reset(&mut self) {
         *self = Self::default();
     }
 
-    /// To be called after a success without progress, at the time `now`. Something that fails again
-    /// and again may succeed in between, so this resets the count only if the last failure is long
-    /// ago.
+    /// Resets the failure count if the last failure was at least `reset_after` before `now`. Call
+    /// this after a success without progress, which can also occur between the failures of a
+    /// persistent fault.
     pub fn reset_if_old(&mut self, policy: &RetryPolicy, now: Duration) {
         if now.saturating_sub(self.last) >= policy.reset_after {
             self.reset();
         }
     }
 
-    /// Failures counted so far.
+    /// Returns the number of failures since the last reset, including throttled attempts.
     pub fn failures(&self) -> u32 {
         self.failures + self.throttled
     }
 
-    /// Counts an immediate repeat that is not a failure, at the time `now`. Returns false when the
-    /// limit is reached, which is the same as for waits that the other side asked for.
+    /// Counts an immediate retry that is not caused by a failure. Returns false once the limit is
+    /// exceeded, which is shared with retries after a server-requested delay.
     pub fn again(&mut self, policy: &RetryPolicy, now: Duration) -> bool {
         self.last = now;
         self.throttled += 1;
         self.throttled <= policy.attempts.saturating_mul(10)
     }
 
-    /// How long to wait after one more failure, at the time `now`; `None` when the budget is spent.
-    /// `jitter` is uniform in `[0, 1)`; `asked` is what the other side asked for.
+    /// Counts a failure at `now`, and returns how long to wait before retrying, or `None` if the
+    /// retries are exhausted. `jitter` is uniform in `[0, 1)`, and `asked` is the delay that the
+    /// server requested, if any.
     pub fn next_wait(
         &mut self,
         policy: &RetryPolicy,
@@ -104,13 +105,13 @@ impl Retries {
         self.last = now;
         if let Some(asked) = asked {
             let cap = policy.cap(self.throttled);
-            let may = self.again(policy, now);
+            let may_retry = self.again(policy, now);
             // `Retry-After: 0` must not lead to a busy loop.
             let wait = match asked < policy.min_backoff {
                 true => backoff(cap, jitter).max(asked),
-                false => asked.min(MAX_ASKED),
+                false => asked.min(MAX_REQUESTED_DELAY),
             };
-            return may.then_some(wait);
+            return may_retry.then_some(wait);
         }
         let cap = policy.cap(self.failures);
         self.failures += 1;
@@ -118,13 +119,13 @@ impl Retries {
     }
 }
 
-/// Full jitter, with a smallest wait so that it never becomes a busy loop.
+/// Applies full jitter to `cap`, with a minimum wait so that retries never become a busy loop.
 fn backoff(cap: Duration, jitter: f64) -> Duration {
-    cap.mul_f64(jitter.clamp(FLOOR, 1.0))
+    cap.mul_f64(jitter.clamp(MIN_JITTER, 1.0))
 }
 
-/// A small generator (SplitMix64) for jitter and nonces; seeded by the caller, since this crate
-/// has no randomness of its own.
+/// A SplitMix64 random number generator for jitter and nonces. The caller supplies the seed,
+/// because this crate has no source of randomness.
 #[derive(Clone, Debug)]
 pub(crate) struct Entropy(u64);
 
@@ -141,7 +142,7 @@ impl Entropy {
         z ^ (z >> 31)
     }
 
-    /// Uniform in `[0, 1)`.
+    /// Returns a number that is uniformly distributed in `[0, 1)`.
     pub(crate) fn unit(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1u64 << 53) as f64
     }

@@ -1,4 +1,4 @@
-//! What a server, or the connection to it, reported: raw, not yet classified.
+//! Raw errors from a server or from the connection to it, before they are classified.
 
 use crate::excerpt::{MAX_ERROR, excerpt};
 use crate::message::{Message, foreign};
@@ -13,24 +13,24 @@ pub enum ErrorKind {
     Connection,
 }
 
-/// An error as it was reported. Never contains credentials.
+/// An unclassified error from a server or its connection. Never contains credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", excerpt(&(self.report() + &part("; hint: ", .hint)), MAX_ERROR))]
 pub struct ServerError {
-    /// Where it came from.
+    /// Whether the server or the connection reported the error.
     pub kind: ErrorKind,
     /// SQLSTATE; `None` when the connection itself failed.
     pub code: Option<String>,
     /// The primary message.
     pub message: String,
-    /// More about it.
+    /// The server's optional detail message.
     pub detail: Option<String>,
     /// Advice for the operator. A server's own hint is in quotation marks.
     pub hint: Option<String>,
 }
 
 impl ServerError {
-    /// The message and the detail.
+    /// Returns the message followed by the detail. Text from the server is marked as a quotation.
     fn report(&self) -> String {
         let report = self.message.clone() + &part("; ", &self.detail);
         match self.kind {
@@ -39,7 +39,8 @@ impl ServerError {
         }
     }
 
-    /// The error after `prefix`, with the host's advice as its remedy. Internal.
+    /// Converts the error to a [`Message`] that starts with `prefix` and has the host's advice as
+    /// its remedy. Internal to the host.
     #[doc(hidden)]
     #[allow(
         clippy::disallowed_methods,

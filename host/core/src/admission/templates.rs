@@ -1,8 +1,9 @@
 //! Settings that route rows by their key, such as `namespace = "docs-{tenant}"`.
 //!
-//! Readers apply the same template, so rows that were written with another one reach the wrong reader.
-//! Unlike other stored settings, a template is therefore not picked up by a snapshot that the host
-//! takes by itself, for example after lost history. The sink cannot tell the two kinds apart.
+//! Applications that read the target apply the same template, so rows that were written with a
+//! different template reach the wrong reader. Unlike other stored settings, a changed template is
+//! therefore adopted only by a snapshot that an operator requests, not by an automatic snapshot,
+//! such as after lost history. The host enforces this because the sink cannot distinguish the two.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use crate::catalog::CatalogError;
 use crate::checkpoint::{Annotations, Checkpoint, ViewIdentity};
 
-/// The top-level strings of `[sink]` that have placeholders, without URLs.
+/// The top-level string settings of `[sink]` that contain placeholders, except URLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Templates(Vec<Template>);
 
@@ -25,7 +26,7 @@ struct Template {
 
 impl Template {
     fn parse(setting: &str, value: &Value) -> Option<Self> {
-        // An address may change.
+        // URLs are not treated as templates, because a server's address may change.
         let text = value.as_str().filter(|text| !text.contains("://"))?;
         let opened = text.split('{').skip(1);
         let placeholders: Vec<_> = opened
@@ -38,11 +39,12 @@ impl Template {
         })
     }
 
-    /// Whether it names a key column of `view`, or a position in its key.
+    /// Returns whether a placeholder names a key column of `view`, or a position in its key.
     fn routes(&self, view: &ViewIdentity) -> bool {
         self.placeholders.iter().any(|name| {
             let position = name.parse::<usize>();
-            view.key.contains(name) || position.is_ok_and(|it| (1..=view.key.len()).contains(&it))
+            view.key.contains(name)
+                || position.is_ok_and(|index| (1..=view.key.len()).contains(&index))
         })
     }
 }
@@ -62,15 +64,17 @@ impl Templates {
             .collect()
     }
 
-    /// Records them in a worker's checkpoint. One that has none yet adopts them only with a write that
-    /// `advances` its frontier, because a sink that knows its earlier template refuses just those.
+    /// Records the template digests in a worker's next checkpoint. A checkpoint without recorded
+    /// templates adopts them only in a write that `advances` the frontier, because a sink that
+    /// remembers a different template refuses only such writes.
     pub(crate) fn record(&self, next: &mut Annotations, views: &[ViewIdentity], advances: bool) {
         if advances || next.templates.is_some() {
             next.templates = Some(self.digests(views));
         }
     }
 
-    /// Refuses other templates than the recorded ones, unless a command has just asked for a snapshot.
+    /// Refuses templates that differ from the recorded ones, unless a command has just requested a
+    /// snapshot.
     pub(crate) fn check(
         &self,
         stored: &Checkpoint,
@@ -114,7 +118,7 @@ mod tests {
         Templates::of(&json!({ "namespace": namespace }))
     }
 
-    /// A worker's checkpoint.
+    /// Returns the checkpoint that a worker would write with this `namespace` setting.
     fn written(namespace: &str, advances: bool) -> Checkpoint {
         let view = ViewIdentity {
             name: "docs".into(),
@@ -155,7 +159,10 @@ mod tests {
             let mut stored = written(then, true);
             assert_eq!(admits(now, &stored), is_same, "{then} {now}");
             let requested = steer::ask_for_snapshot(&stored, &[], OPERATOR);
-            assert!(requested.is_ok_and(|it| admits(now, &it)), "{then} {now}");
+            assert!(
+                requested.is_ok_and(|checkpoint| admits(now, &checkpoint)),
+                "{then} {now}"
+            );
             stored.views[0].needs_snapshot = true;
             assert_eq!(admits(now, &stored), is_same, "interrupted: {then} {now}");
         }

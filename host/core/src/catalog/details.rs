@@ -1,4 +1,4 @@
-//! The catalog queries for the properties of objects whose ids are known, and their responses.
+//! Builds the catalog queries that fetch object properties by id, and parses their responses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::{CatalogError, Refresh, ResolvedObject, Table, column_type, frontiers
 use crate::statements::{self, literals};
 use crate::types::Column;
 
-/// A query about all objects of a batch.
+/// A catalog query that fetches one property for all objects of a batch lookup.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Detail {
     Columns,
@@ -37,7 +37,7 @@ impl Detail {
                 "SELECT name, nullable, type, type_mod, id FROM mz_catalog.mz_columns \
                  WHERE id IN ({list}) ORDER BY position"
             ),
-            // A replacement leaves several global ids on one shard.
+            // DISTINCT is needed because a replaced object has several global ids on one shard.
             Self::Shard => format!(
                 "SELECT DISTINCT s.shard_id, g.id FROM mz_internal.mz_object_global_ids g \
                  JOIN mz_internal.mz_storage_shards s ON s.object_id = g.global_id \
@@ -47,8 +47,9 @@ impl Detail {
                 "SELECT strategy, value, id FROM mz_internal.mz_history_retention_strategies \
                  WHERE id IN ({list})"
             ),
-            // This also lists clusters without an index, to see whether the session's exists. So
-            // it always has a row, which carries the environment too.
+            // The LEFT JOIN also lists clusters without an index, to check that the session's
+            // cluster exists. The result therefore always has a row, which carries the environment
+            // id too.
             Self::Index => format!(
                 "SELECT i.name, c.name, i.on_id, mz_environment_id() FROM mz_catalog.mz_clusters c \
                  LEFT JOIN mz_catalog.mz_indexes i ON i.cluster_id = c.id AND i.on_id IN ({list}) \
@@ -72,7 +73,7 @@ impl Detail {
     ) -> Result<(), CatalogError> {
         let object = &mut found.object;
         let id = object.id.as_str();
-        // The rows that are not about another object.
+        // Selects the rows whose id column is this object's id, or NULL.
         let rows = |id_column| {
             let all = 0..table.rows.len();
             all.filter(move |row| table.text(*row, id_column).is_none_or(|of| of == id))

@@ -7,10 +7,14 @@ use crate::typed::{catalog_name, lacks_element_types};
 use crate::types::ColumnType;
 
 impl Object {
-    /// `None` if no column needs it. The server folds this query to a constant, so it builds no dataflow
-    /// (recording `nested_types`).
+    /// Returns the SQL that fetches the full column types, or `None` if no column lacks element
+    /// types. The server folds the query to a constant and builds no dataflow (recording
+    /// `nested_types`).
     pub(super) fn element_types_query(&self) -> Option<String> {
-        let columns = self.columns.iter().filter(|it| lacks_element_types(&it.1));
+        let columns = self
+            .columns
+            .iter()
+            .filter(|(_, sql)| lacks_element_types(sql));
         let calls: Vec<_> = columns
             .map(|(column, _)| format!("pg_typeof({})", identifier(&column.name)))
             .collect();
@@ -23,24 +27,26 @@ impl Object {
         })
     }
 
-    /// Takes the response to [`Self::element_types_query`]. A column without a plausible type stays text.
+    /// Applies the response to [`Self::element_types_query`]. If a reported type does not match the
+    /// column's catalog type, the column's values are still delivered as text.
     pub(super) fn set_element_types(&mut self, table: &Table) {
         let columns = self
             .columns
             .iter_mut()
-            .filter(|it| lacks_element_types(&it.1));
+            .filter(|(_, sql)| lacks_element_types(sql));
         for (at, (column, sql)) in columns.enumerate() {
-            if let Some(full) = table.text(0, at).filter(|it| catalog_name(it) == *sql) {
+            if let Some(full) = table.text(0, at).filter(|name| catalog_name(name) == *sql) {
                 column.ty = ColumnType::Other(full.into());
                 full.clone_into(sql);
             }
         }
     }
 
-    /// Values stay text only if the server can never run the query. After any other error, such as a
-    /// privilege that is granted late, that would mix both forms in the target.
+    /// Converts a failure of the element types query to an error, or to `None` if the server can
+    /// never run that query, in which case values fall back to text. Falling back after a fixable
+    /// error, such as a missing privilege, would mix text and typed values in the target.
     pub(super) fn element_types_error(&self, error: &ServerError) -> Option<CatalogError> {
-        // Not supported, a syntax error, or an ambiguous column.
+        // The SQLSTATEs for an unsupported feature, a syntax error and an ambiguous column.
         let is_unsupported = matches!(error.code.as_deref(), Some("0A000" | "42601" | "42702"));
         (!is_unsupported).then(|| CatalogError::ElementTypes {
             object: self.name(),

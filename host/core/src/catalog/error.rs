@@ -1,4 +1,4 @@
-//! Why an object cannot be subscribed to.
+//! The errors of catalog lookups, and of comparing their results with the checkpoint.
 
 use std::time::Duration;
 
@@ -9,92 +9,93 @@ use crate::server_error::ServerError;
 #[error("{}", self.message())]
 #[non_exhaustive]
 pub enum CatalogError {
-    /// A name with more than three parts, or none.
+    /// The name is malformed: it is not an SQL name of one to three parts.
     BadName(String),
-    /// No such object.
+    /// No object has this name.
     Unknown(String),
-    /// An object that was there before.
+    /// The object existed earlier, but was dropped or renamed.
     Dropped(String),
-    /// An object that a following sink waits for.
+    /// The object was dropped or renamed, and the sink waits for another object to take its name.
     #[doc(hidden)]
     Awaited(String),
-    /// A short name that several objects have.
+    /// A partially qualified name matches several objects.
     Ambiguous {
-        /// Configured.
+        /// The configured name.
         name: String,
-        /// The full names.
+        /// The full names of the matching objects, separated by commas.
         found: String,
     },
-    /// A query that cannot be a source.
+    /// The configured query cannot be used as a source, for the given reason.
     #[doc(hidden)]
     BadQuery(String),
-    /// A query that the server does not accept.
+    /// The server rejected the configured query.
     #[doc(hidden)]
     QueryRefused(ServerError),
-    /// A query names something that does not exist.
+    /// The configured query refers to an object or schema that does not exist.
     #[doc(hidden)]
     UnknownInput(String),
-    /// An input was dropped during the lookup, or the catalog is behind.
+    /// An input of the query was dropped during the lookup, or the catalog is lagging.
     #[doc(hidden)]
     QueryUnsettled,
-    /// The server has refused `pg_typeof`.
+    /// The `pg_typeof` query for the element types of an object's columns failed.
     #[doc(hidden)]
     ElementTypes { object: String, message: String },
-    /// A plain view or a query that no hold covers.
+    /// A plain view or query has no history to resume from, and no read transaction holds the
+    /// history of its inputs.
     #[doc(hidden)]
     NotHeld(String),
-    /// Not something that can be subscribed to.
+    /// The catalog item is of a kind that cannot be subscribed to, such as an index.
     NotDurable {
-        /// The object.
+        /// The full name of the item.
         name: String,
-        /// As the catalog calls it.
+        /// The item's type, as the catalog spells it.
         kind: String,
-        /// What to do.
+        /// Advice for the operator.
         remedy: String,
     },
-    /// A key column that is not there.
+    /// A configured key column does not exist in the object.
     NoKeyColumn {
-        /// The object.
+        /// The full name of the object.
         object: String,
-        /// Configured.
+        /// The configured key column.
         column: String,
-        /// What there is.
+        /// The object's column names, separated by commas.
         columns: String,
     },
-    /// The upsert envelope without a key.
+    /// The upsert envelope needs a key, but none is configured.
     NoKey {
-        /// The object.
+        /// The full name of the object.
         object: String,
-        /// What there is.
+        /// The object's column names, separated by commas.
         columns: String,
     },
-    /// An index serves reads with a one-second history.
+    /// The object has an index, which would serve the subscription with only one second of history.
     Indexed {
-        /// The object.
+        /// The full name of the object.
         object: String,
-        /// The index.
+        /// The name of the index.
         index: String,
     },
-    /// The history is shorter than the time that all retries can take.
+    /// The object retains less history than a full series of retries can take.
     ShortRetention {
-        /// The object.
+        /// The full name of the object, quoted for SQL.
         object: String,
-        /// Its kind in SQL.
+        /// The object's kind as SQL spells it, such as `MATERIALIZED VIEW`.
         kind: String,
-        /// Kept.
+        /// The history that the object retains.
         kept: Duration,
-        /// Needed.
+        /// The history that the sink needs.
         needed: Duration,
-        /// Hours that are enough, at least 1.
+        /// The retention to recommend, in whole hours and at least 1.
         advice: u64,
     },
-    /// An answer without the columns that were asked for.
+    /// The response to a catalog query has an unexpected format. Names what was queried.
     Shape(&'static str),
-    /// Other columns than the checkpoint was written for.
+    /// The object's columns differ from the columns in the checkpoint.
     SchemaMismatch {
-        /// The object.
+        /// The full name of the object.
         object: String,
-        /// Which.
+        /// A description of the columns that differ.
         difference: String,
     },
     /// The object does not have the columns that the sink declares.
@@ -107,132 +108,136 @@ pub enum CatalogError {
         /// The columns that differ.
         difference: String,
     },
-    /// The sink does not declare `mz:schema-changes`.
+    /// The columns changed, but the sink cannot follow because it does not declare
+    /// `mz:schema-changes`.
     CannotFollow {
-        /// The object.
+        /// The full name of the object.
         object: String,
         /// The columns that differ.
         difference: String,
     },
-    /// The stored rows were written with other sink settings.
+    /// The target's rows were written with different sink settings.
     SettingsChanged {
         /// The name of the view.
         view: String,
-        /// The names of the settings.
+        /// The names of the changed settings, separated by commas.
         settings: String,
     },
-    /// The same for several views. Internal.
+    /// Like [`Self::SettingsChanged`], for several views at once. Internal to the host.
     #[doc(hidden)]
     SettingsChangedInViews {
         /// The names of the views.
         views: Vec<String>,
-        /// Whether the sink has no others.
+        /// Whether `views` lists all views of the sink.
         is_every_view: bool,
-        /// The names of the settings.
+        /// The names of the changed settings, separated by commas.
         settings: String,
     },
-    /// The stored rows were written by a component with other declarations.
+    /// The target's rows were written by a component with a different name or guarantee.
     OtherComponent {
-        /// In the checkpoint.
+        /// The component that the checkpoint records.
         then: String,
-        /// Configured.
+        /// The configured component.
         now: String,
         /// Whether only the name differs.
         may_be_rename: bool,
     },
-    /// A command needs the rows of a snapshot that was only requested.
+    /// A command cannot run because a requested snapshot of this view has not been written yet.
     SnapshotPending(String),
-    /// A command has found other columns, which the sink follows once it runs.
+    /// A command cannot run until the sink has run and applied a change of the object's columns.
     SchemaChangePending {
-        /// The object.
+        /// The full name of the object.
         object: String,
-        /// Which columns differ.
+        /// A description of the columns that differ.
         difference: String,
     },
-    /// Another object has the name now.
+    /// A different object, with different storage, has taken the name.
     Replaced {
-        /// The object.
+        /// The full name of the object.
         object: String,
-        /// Then.
+        /// The shard that the checkpoint records.
         from: String,
-        /// Now.
+        /// The shard of the current object.
         to: String,
     },
-    /// The configuration has changed in a way that the target's contents do not survive.
+    /// A source setting has changed in a way that invalidates the rows in the target.
     ConfigurationChanged {
-        /// Which setting.
+        /// The name of the setting, such as `source.key`.
         setting: &'static str,
-        /// Configured.
+        /// The configured value.
         now: String,
-        /// In the checkpoint.
+        /// The value that the checkpoint records.
         then: String,
     },
-    /// Times that cannot be compared with those of the other views.
+    /// The object has its own timeline, so its timestamps cannot be compared with those of the
+    /// other views.
     OwnTimeline(String),
-    /// Two views with one name.
+    /// Two configured views have the same name.
     SameName(String),
-    /// The checkpoint is of other views.
+    /// The checkpoint was written for a different set of views.
     OtherViews {
         /// Views in the checkpoint.
         then: String,
         /// Views in the configuration.
         now: String,
     },
-    /// The end of the stream is before its beginning.
+    /// The configured `up_to` is already in the past when the first snapshot would be taken.
     Over {
-        /// The object.
+        /// The full name of the object.
         object: String,
-        /// Configured.
+        /// The configured end of the stream.
         up_to: u64,
-        /// Of the object.
+        /// The object's write frontier.
         write: u64,
     },
-    /// A cluster that is not there.
+    /// The session's cluster does not exist.
     NoCluster {
-        /// That of the session.
+        /// The name of the session's cluster.
         name: String,
-        /// What there is.
+        /// The names of the usable clusters, separated by commas.
         known: String,
     },
-    /// A checkpoint that is ahead of the object.
+    /// The checkpoint's frontier is ahead of the object's write frontier.
     CheckpointAhead {
-        /// The object.
+        /// The full name of the object.
         object: String,
-        /// In the checkpoint.
+        /// The committed frontier in the checkpoint.
         frontier: u64,
-        /// Of the object.
+        /// The object's write frontier.
         write: u64,
     },
-    /// An object whose time does not advance, so that events of a new snapshot cannot be told from
-    /// earlier ones.
+    /// The object's frontier is not advancing, so the events of a new snapshot could not be
+    /// distinguished from earlier events.
     StandsStill {
-        /// The object.
+        /// The full name of the object.
         object: String,
-        /// From where the snapshot may be taken.
+        /// The frontier from which the object must advance before the snapshot can be taken.
         frontier: u64,
     },
-    /// The catalog lists a new object's shard a moment after the object.
+    /// The catalog lists no shard for the object. This is normal for a moment after its creation.
     NoStorage(String),
-    /// An object that was complete has changes again.
+    /// The checkpoint says that the object can never change again, but its frontier is still open.
     GoesOn(String),
-    /// The names in an unchanged query resolve to other objects, whose full names these are.
+    /// The query's text is unchanged, but its names resolve to different objects. Carries the full
+    /// names of those objects.
     #[doc(hidden)]
     OtherInputs(String),
-    /// The checkpoint records that the target is shared, and the configuration does not.
+    /// The checkpoint records that the target is shared with other writers, but the configuration
+    /// does not say so.
     #[doc(hidden)]
     SharedTarget,
     /// The checkpoint was written from another Materialize environment.
     #[doc(hidden)]
     OtherEnvironment {
-        /// In the checkpoint.
+        /// The environment id that the checkpoint records.
         then: String,
-        /// Of the connection.
+        /// The environment id of the connected server.
         now: String,
     },
 }
 
 impl CatalogError {
-    /// Whether the same lookup may succeed in a moment. Internal.
+    /// Returns whether retrying the lookup shortly may succeed. Internal to the host.
     #[doc(hidden)]
     pub fn is_temporary(&self) -> bool {
         matches!(

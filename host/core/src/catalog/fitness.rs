@@ -1,4 +1,4 @@
-//! Whether an object can be read by a sink as it is.
+//! Checks whether an object's indexes, retention and frontiers allow a sink to read it.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use super::{CatalogError, Frontiers, Object};
 use crate::types::{CLOSED, Frontier};
 use crate::view_identity::ViewIdentity;
 
-/// A checkpoint may be this much ahead of what the catalog says of an object, in milliseconds:
-/// the catalog lags by a second or two.
+/// How far a checkpoint may be ahead of the write frontier in the catalog, in milliseconds. The
+/// catalog normally lags by a second or two.
 const CATALOG_LAG_MS: u64 = 60_000;
 
 impl Object {
-    /// Refuses an object with an index. The index would be read instead, and it has almost no
-    /// history.
+    /// Refuses a stored object that has an index. SUBSCRIBE would read the index instead of
+    /// storage, and an index has almost no history.
     ///
     /// # Errors
-    /// [`CatalogError::Indexed`].
+    /// Returns [`CatalogError::Indexed`] if the check fails.
     pub fn check_index(&self) -> Result<(), CatalogError> {
-        // A plain view has no longer history that the index could hide.
+        // An index on a plain view is harmless, because the view has no stored history to hide.
         match self.index.clone().filter(|_| !self.is_computed()) {
             None => Ok(()),
             Some(index) => Err(CatalogError::Indexed {
@@ -30,7 +30,7 @@ impl Object {
     /// Refuses an object whose timestamps cannot be compared with those of the other objects.
     ///
     /// # Errors
-    /// [`CatalogError::OwnTimeline`].
+    /// Returns [`CatalogError::OwnTimeline`] if the check fails.
     pub fn check_timeline(&self, views: usize) -> Result<(), CatalogError> {
         match self.has_own_timeline && views > 1 {
             true => Err(CatalogError::OwnTimeline(self.name())),
@@ -42,7 +42,7 @@ impl Object {
     /// take. `kind` is the object's kind in SQL.
     ///
     /// # Errors
-    /// [`CatalogError::ShortRetention`].
+    /// Returns [`CatalogError::ShortRetention`] if the check fails.
     pub fn check_retention(&self, kind: &str, needed: Duration) -> Result<(), CatalogError> {
         match self.retention < needed {
             true if self.is_computed() => Err(CatalogError::NotHeld(self.name())),
@@ -57,10 +57,11 @@ impl Object {
         }
     }
 
-    /// Refuses a frontier that the object has not reached: it was not committed on this server.
+    /// Refuses a committed frontier that the object has not reached yet, because such a checkpoint
+    /// cannot come from this server.
     ///
     /// # Errors
-    /// [`CatalogError::CheckpointAhead`]; [`CatalogError::GoesOn`].
+    /// Returns [`CatalogError::CheckpointAhead`] or [`CatalogError::GoesOn`] if the check fails.
     pub fn check_reached(&self, from: Frontier) -> Result<(), CatalogError> {
         match self.frontiers {
             Some(found) if from > found.write.saturating_add(CATALOG_LAG_MS) => Err(match from {
@@ -75,24 +76,27 @@ impl Object {
         }
     }
 
-    /// [`Self::check_reached`] for a frontier that was committed for these views. The stream of a
-    /// plain view can end although its inputs continue, as with `WHERE false`.
+    /// Like [`Self::check_reached`], but accepts a closed frontier for a plain view or query that
+    /// is among the `committed` views. Its stream can end although its inputs continue, as with
+    /// `WHERE false`.
     pub(crate) fn check_resumable(
         &self,
         from: Frontier,
         committed: &[ViewIdentity],
     ) -> Result<(), CatalogError> {
-        if from == CLOSED && self.is_computed() && committed.iter().any(|it| it.shard == self.shard)
+        if from == CLOSED
+            && self.is_computed()
+            && committed.iter().any(|view| view.shard == self.shard)
         {
             return Ok(());
         }
         self.check_reached(from)
     }
 
-    /// Refuses an `up_to` that has passed: a first run begins with a current snapshot.
+    /// Refuses an `up_to` that is in the past, because a first run begins with a current snapshot.
     ///
     /// # Errors
-    /// [`CatalogError::Over`].
+    /// Returns [`CatalogError::Over`] if the check fails.
     pub fn check_not_over(&self, up_to: Frontier) -> Result<(), CatalogError> {
         match self.frontiers {
             Some(found) if found.write != CLOSED && up_to < found.write => {
@@ -106,11 +110,12 @@ impl Object {
         }
     }
 
-    /// How long a sink could stop now and still go on from `committed`, in milliseconds. If this is
-    /// negative, it could not. `found` are the current frontiers.
+    /// Returns how many milliseconds a sink could stay stopped and still resume from `committed`,
+    /// given the current frontiers `found`. A negative result means that the history is already
+    /// gone.
     ///
-    /// The history of a new object is short, but that is no problem: nothing is removed from it
-    /// until it is as long as the retention.
+    /// A new object gets its full retention as the margin. Its history is still short, but nothing
+    /// is compacted until the history is as long as the retention.
     pub fn history_left(&self, found: Frontiers, committed: Frontier) -> i128 {
         let as_of = i128::from(committed) - 1;
         let (read, write) = (i128::from(found.read), i128::from(found.write));

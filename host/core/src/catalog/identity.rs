@@ -1,4 +1,4 @@
-//! Whether an object is still the one that the target's contents came from.
+//! Checks whether an object is still the one from which the target's rows were read.
 
 use super::{CatalogError, Object};
 use crate::planted::{self, Planted};
@@ -6,75 +6,80 @@ use crate::typed::are_same_columns;
 use crate::types::{Envelope, View};
 use crate::view_identity::ViewIdentity;
 
-/// What an operator allows to change.
+/// The changes to an object that the operator allows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IdentityPolicy {
-    /// Another object of the same name and columns is followed, with a new snapshot.
+    /// Whether to follow a different object with the same name and columns, by taking a new
+    /// snapshot.
     pub refollow: bool,
-    /// Added columns are left out instead of refused.
+    /// Whether added columns are ignored instead of causing an error.
     pub ignore_new_columns: bool,
 }
 
-/// What has changed, within what is allowed.
+/// An allowed difference between a view and its record in the checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// A replacement was applied: another catalog id on the same storage, which resumes.
+    /// A replacement was applied in Materialize. The object has a new catalog id but the same
+    /// storage, so the sink can resume.
     Replaced {
-        /// Catalog id then.
+        /// The catalog id in the checkpoint.
         from: String,
-        /// Catalog id now.
+        /// The current catalog id.
         to: String,
     },
-    /// Another object has the name: its contents have to be read again.
+    /// A different object has taken the name, so a new snapshot is needed.
     Refollowed {
-        /// Catalog id then.
+        /// The catalog id in the checkpoint.
         from: String,
-        /// Catalog id now.
+        /// The current catalog id.
         to: String,
     },
-    /// Somebody has asked for a new snapshot.
+    /// The checkpoint requests a new snapshot of the view.
     SnapshotAsked,
-    /// Another release of Materialize may print the view's keys in another way.
+    /// The server runs a different release of Materialize, which may print the view's keys
+    /// differently.
     #[doc(hidden)]
     Respelled,
     /// The view was added to the sink.
     Added,
     /// The view was removed from the sink.
     Removed,
-    /// A change of the object or its columns is followed.
+    /// The object or its columns changed, and the schema policy follows the change.
     Followed {
-        /// What changed.
+        /// A description of the change, for messages.
         difference: String,
-        /// False for an event sink that continues with the changes of the new object.
+        /// Whether the change needs a snapshot. False for an event sink that simply continues with
+        /// the changes of the new object.
         takes_snapshot: bool,
     },
-    /// Another object has the name, and the sink gets the difference from the old one.
+    /// A different object has taken the name, and the sink receives only the rows that differ from
+    /// the old object.
     #[doc(hidden)]
     Swapped {
-        /// What changed.
+        /// A description of the change, for messages.
         difference: String,
     },
-    /// Columns were added that the target does not have.
+    /// The object has gained columns, which are ignored and do not reach the target.
     NewColumns {
-        /// Their names.
+        /// The names of the added columns.
         names: Vec<String>,
     },
 }
 
-/// An object as the sink sees it from now on.
+/// The result of comparing an object with its record in the checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reconciled {
-    /// What the sink sees.
+    /// The view that the sink sees.
     pub view: View,
-    /// What the next checkpoints say of it.
+    /// The description of the view that later checkpoints record.
     pub identity: ViewIdentity,
-    /// What has changed.
+    /// The differences from the checkpoint.
     pub changes: Vec<Change>,
 }
 
 impl Reconciled {
-    /// Whether the target's contents have to be read again.
+    /// Returns whether any of the changes requires a new snapshot.
     pub fn needs_snapshot(&self) -> bool {
         self.changes.iter().any(|change| {
             matches!(
@@ -93,11 +98,11 @@ impl Reconciled {
 }
 
 impl Object {
-    /// Compares the object with what the target's contents came from.
+    /// Compares the object with `then`, the checkpoint's record of the object from which the
+    /// target's rows were read.
     ///
     /// # Errors
-    /// When the contents do not belong to the current object, and the policy does not allow the
-    /// change.
+    /// Returns an error if the object has changed in a way that `policy` does not allow.
     pub fn reconcile(
         &self,
         then: &ViewIdentity,
@@ -158,11 +163,11 @@ impl Object {
     }
 }
 
-/// Compares what is there now with what the checkpoint was written for. An equal shard under
-/// another id is a replacement that was applied, and resumes.
+/// Compares a view's current identity with the identity in the checkpoint. A different catalog id
+/// with the same shard is accepted, because it means that a replacement was applied.
 ///
 /// # Errors
-/// When the target's contents do not belong to what is there now.
+/// Returns an error if the name, object, envelope, key, columns or shard differ.
 pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), CatalogError> {
     let changed = |setting, now: String, then: String| {
         Err(CatalogError::ConfigurationChanged { setting, now, then })
@@ -213,7 +218,8 @@ pub fn check_identity(then: &ViewIdentity, now: &ViewIdentity) -> Result<(), Cat
             },
         });
     }
-    // Earlier versions stored no shard if the catalog did not list it yet.
+    // Older releases stored no shard if the catalog did not list the shard yet. Accept such a
+    // checkpoint as long as the catalog id is the same.
     let was_unlisted = then.shard.is_none() && then.id == now.id;
     if then.shard != now.shard && !was_unlisted {
         let show = |shard: &Option<String>| shard.clone().unwrap_or_else(|| "none".into());

@@ -1,4 +1,5 @@
-//! Plain views and queries have no storage. Their history is that of the stored objects that they read.
+//! Resolves the inputs of plain (non-materialized) views and queries. These have no storage, so
+//! their history depends on the stored objects that they read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +13,10 @@ use crate::statements::literals;
 use crate::types::CLOSED;
 use crate::view_identity::{is_computed, query_shard};
 
-/// The objects that the views and queries of a lookup read, down to the stored ones.
+/// The transitive inputs of the plain views and queries in a lookup, down to the stored objects.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inputs {
-    /// By catalog id.
+    /// The lookup result of each input, by catalog id.
     pub(super) objects: BTreeMap<String, LookUpResult>,
     /// The direct inputs of each view and query.
     edges: BTreeMap<String, BTreeSet<String>>,
@@ -24,7 +25,7 @@ pub(super) struct Inputs {
 }
 
 impl Inputs {
-    /// Adds a view whose inputs are to be found.
+    /// Queues a view so that the next query looks up its direct inputs.
     pub(super) fn add_view(&mut self, id: &str) {
         if !self.edges.contains_key(id) {
             self.edges.insert(id.into(), BTreeSet::new());
@@ -32,10 +33,10 @@ impl Inputs {
         }
     }
 
-    /// Notes that `reader` reads `input`.
+    /// Records that the view or query with the id `reader` depends on `input`.
     pub(super) fn add(&mut self, reader: &str, input: Candidate) {
         let id = input.id.clone();
-        // Types and functions are dependencies too.
+        // Skip dependencies that cannot be subscribed to, such as types and functions.
         let Ok(found) = input.accept() else { return };
         if found.object.is_computed() {
             self.add_view(&id);
@@ -49,7 +50,8 @@ impl Inputs {
         self.pending.is_empty()
     }
 
-    /// Asks for one level, because the transitive dependencies continue through materialized views.
+    /// Returns the SQL for the direct dependencies of the pending views. It fetches one level at a
+    /// time, because the transitive dependencies would continue through materialized views.
     pub(super) fn query(&self) -> String {
         format!(
             "SELECT n.id, n.object_type, n.database_name, n.schema_name, n.name, d.object_id \
@@ -92,20 +94,21 @@ impl Inputs {
         Ok(stored)
     }
 
-    /// Gives a view or a query the properties that follow from its inputs. `sql` is the configured
-    /// text of a query.
+    /// Derives the frontiers, timeline and refresh schedule of a view or query from its inputs. For
+    /// a query, `sql` is the configured text, from which its pseudo-shard is also derived.
     pub(super) fn complete(
         &self,
         found: &mut ResolvedObject,
         sql: Option<&str>,
     ) -> Result<(), CatalogError> {
         let stored = self.stored(&found.object.id)?;
-        found.stored_inputs = stored.iter().map(|it| it.object.id.clone()).collect();
-        found.object.frontiers = meet(stored.iter().map(|it| it.object.frontiers));
-        found.object.has_own_timeline = stored.iter().any(|it| it.object.has_own_timeline);
-        let is_open = |it: &&&ResolvedObject| it.object.frontiers.is_none_or(|f| f.write != CLOSED);
-        // The frontier is that of the input that is refreshed most often.
-        let refreshes = stored.iter().filter(is_open).map(|it| it.refresh);
+        found.stored_inputs = stored.iter().map(|input| input.object.id.clone()).collect();
+        found.object.frontiers = intersect(stored.iter().map(|input| input.object.frontiers));
+        found.object.has_own_timeline = stored.iter().any(|input| input.object.has_own_timeline);
+        let is_open =
+            |input: &&&ResolvedObject| input.object.frontiers.is_none_or(|f| f.write != CLOSED);
+        // The combined frontier advances with the input that is refreshed most often.
+        let refreshes = stored.iter().filter(is_open).map(|input| input.refresh);
         let refresh = refreshes.min_by_key(|refresh| match refresh {
             Refresh::OnCommit => (0, None),
             Refresh::Every(period) => (1, Some(*period)),
@@ -113,12 +116,18 @@ impl Inputs {
         });
         found.refresh = refresh.unwrap_or(Refresh::OnCommit);
         if let Some(sql) = sql {
-            let named = self.of(&found.object.id).map(|it| Ok(it?.object.clone()));
+            let named = self
+                .of(&found.object.id)
+                .map(|input| Ok(input?.object.clone()));
             found.named_inputs = named.collect::<Result<_, CatalogError>>()?;
-            // Checkpoints store this, so it must never change. The definition would not do: an upgrade of
-            // the server can print it differently, and a replacement changes ids but not the history.
+            // Checkpoints store this digest, so the way it is computed must never change. It hashes
+            // the configured SQL rather than the server's definition, because a server upgrade can
+            // print the definition differently, and a replacement changes its ids but not the
+            // history.
             let inputs = found.named_inputs.iter();
-            let inputs: BTreeSet<_> = inputs.map(|it| (&it.full_name, &it.shard)).collect();
+            let inputs: BTreeSet<_> = inputs
+                .map(|input| (&input.full_name, &input.shard))
+                .collect();
             let digest = Sha256::digest(json!([sql, inputs]).to_string());
             found.object.shard = Some(query_shard(&digest[..16]));
         }
@@ -126,19 +135,20 @@ impl Inputs {
     }
 }
 
-/// The times at which all can be read. `None` if that is unknown for one of them.
-fn meet(mut all: impl Iterator<Item = Option<Frontiers>>) -> Option<Frontiers> {
+/// Intersects the readable time ranges of several objects. Returns `None` if any range is unknown.
+fn intersect(mut all: impl Iterator<Item = Option<Frontiers>>) -> Option<Frontiers> {
     let (read, write) = (0, CLOSED);
-    all.try_fold(Frontiers { read, write }, |met, next| {
+    all.try_fold(Frontiers { read, write }, |common, next| {
         Some(Frontiers {
-            read: met.read.max(next?.read),
-            write: met.write.min(next?.write),
+            read: common.read.max(next?.read),
+            write: common.write.min(next?.write),
         })
     })
 }
 
 impl Object {
-    /// Whether it is a plain view or a query, which each reader computes unless it has an index.
+    /// Returns whether this is a plain view or a query, which each subscription computes anew
+    /// unless there is an index.
     pub(crate) fn is_computed(&self) -> bool {
         self.shard.as_deref().is_some_and(is_computed)
     }
@@ -147,7 +157,8 @@ impl Object {
         self.id.starts_with('(')
     }
 
-    /// The id for checkpoints and logs, which should not have the text of a query.
+    /// Returns the id to use in checkpoints and logs. For a query this is its digest, because they
+    /// must not contain the SQL.
     pub(crate) fn short_id(&self) -> &str {
         let digest = self.shard.as_deref().filter(|_| self.is_query());
         digest.unwrap_or(&self.id)
@@ -165,12 +176,13 @@ impl From<&Object> for HoldTarget {
 
 #[doc(hidden)]
 impl ResolvedObject {
-    /// Refuses a query that reads an object outside a tenant's `patterns`. Only the server knows what a
-    /// query reads, whereas names are checked with the configuration.
+    /// Refuses a query that reads an object outside a tenant's `patterns`. This needs a lookup
+    /// because only the server knows what a query reads. Plain object names are checked when the
+    /// configuration is loaded.
     pub fn restrict(self, patterns: Option<&[String]>) -> LookUpResult {
         if let Some(patterns) = patterns
             && let mut inputs = self.named_inputs.iter()
-            && let Some(input) = inputs.find(|it| !is_allowed(patterns, Some(&it.full_name)))
+            && let Some(input) = inputs.find(|input| !is_allowed(patterns, Some(&input.full_name)))
         {
             return Err(CatalogError::BadQuery(format!(
                 "reads {}, which is not among the tenant's objects ({}); ask the operator",
@@ -181,7 +193,8 @@ impl ResolvedObject {
         Ok(self)
     }
 
-    /// The objects that a reader names, and needs privileges on: itself, or a query's inputs.
+    /// Returns the objects that a subscription names, and therefore needs privileges on: the inputs
+    /// of a query, or else the object itself.
     pub fn named(&self) -> &[Object] {
         if self.object.is_query() {
             &self.named_inputs
@@ -190,21 +203,22 @@ impl ResolvedObject {
         }
     }
 
-    /// What a transaction must name to keep it readable.
+    /// Returns the objects that a read transaction must name to keep this object's history
+    /// readable.
     pub fn hold_targets(&self) -> Vec<HoldTarget> {
         self.named().iter().map(HoldTarget::from).collect()
     }
 
-    /// The catalog ids whose frontiers decide its own. Never empty.
+    /// Returns the catalog ids whose frontiers determine this object's frontiers. Never empty.
     pub fn frontier_ids(&self) -> impl Iterator<Item = &str> {
         let named = self.named().iter().map(|object| &object.id);
         named.chain(&self.stored_inputs).map(String::as_str)
     }
 
-    /// Its frontiers, given those of [`Self::frontier_ids`].
+    /// Computes this object's frontiers from `all`, the frontiers of [`Self::frontier_ids`].
     pub fn frontiers_in(&self, all: &BTreeMap<String, Frontiers>) -> Option<Frontiers> {
         if self.object.is_computed() {
-            meet(self.stored_inputs.iter().map(|id| all.get(id).copied()))
+            intersect(self.stored_inputs.iter().map(|id| all.get(id).copied()))
         } else {
             all.get(&self.object.id).copied()
         }

@@ -1,5 +1,5 @@
-//! Looks objects up by name, with a number of statements that does not depend on how many they are.
-//! Only configured queries and element types need statements of their own.
+//! Looks objects up by name. The number of statements does not grow with the number of objects,
+//! except that configured queries and element types need separate statements for each object.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::{CatalogError, LookUpResult, Object, ResolvedObject, Table};
 use crate::classify::{ErrorClass, Phase, classify};
 use crate::server_error::ServerError;
 
-/// A name that moves to another object more often than this during a lookup is an error.
+/// How often a lookup restarts because a name has moved to a different object, before it fails.
 const MAX_RESTARTS: u32 = 5;
 
 /// Looks up several objects together. Alternate [`Self::query`] and [`Self::handle`] until the
@@ -19,11 +19,12 @@ const MAX_RESTARTS: u32 = 5;
 #[derive(Clone, Debug)]
 pub struct BatchLookUp {
     names: Vec<ObjectName>,
-    /// Whether the objects are never resumed, so that their history does not matter.
+    /// Whether to accept objects without storage, for subscriptions that never resume and so need
+    /// no history.
     allows_missing_storage: bool,
-    /// Read only when a name is ambiguous without it.
+    /// The connection's search path, fetched only if a name is ambiguous without it.
     search_path: Option<SearchPath>,
-    /// Of the names that are queries, by position.
+    /// The description of each configured query, by its position in `names`.
     descriptions: BTreeMap<usize, Result<Description, CatalogError>>,
     results: Vec<LookUpResult>,
     inputs: Inputs,
@@ -33,13 +34,14 @@ pub struct BatchLookUp {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// This and `Names` run first and last, because the other responses are from different moments.
+    /// Describes the configured query at this position. `Query` and `Names` run both first and
+    /// last, to detect a name that moved to a different object between the other steps.
     Query(usize, Box<QueryLookUp>),
     Names,
     SearchPath,
     Inputs,
     Details(usize),
-    /// The position of a name, and the query.
+    /// Fetches element types. Carries the object's position in `names`, and the SQL to run.
     ElementTypes(usize, String),
 }
 
@@ -60,7 +62,7 @@ impl BatchLookUp {
         look_up
     }
 
-    /// The query to run next.
+    /// Returns the SQL to run next.
     pub fn query(&self) -> String {
         match &self.step {
             Step::Query(_, query) => query.statement(),
@@ -72,7 +74,8 @@ impl BatchLookUp {
         }
     }
 
-    /// The queries that follow [`Self::query`] unless an object fails, as far as they are known. Internal.
+    /// Returns the queries that are already known to follow [`Self::query`], provided that no
+    /// object fails. Internal to the host.
     #[doc(hidden)]
     pub fn next_queries(&self) -> Vec<String> {
         let Step::Details(at) = self.step else {
@@ -89,8 +92,8 @@ impl BatchLookUp {
         listed.map(|object| object.id.as_str()).collect()
     }
 
-    /// Returns whether an error of [`Self::query`] concerns only one name. If so, continue
-    /// with an empty response. Internal.
+    /// Returns whether an error from running [`Self::query`] affects only one name. If so, the
+    /// caller continues by passing an empty table to [`Self::handle`]. Internal to the host.
     #[doc(hidden)]
     pub fn handle_error(&mut self, error: &ServerError) -> bool {
         match &mut self.step {
@@ -111,8 +114,8 @@ impl BatchLookUp {
         }
     }
 
-    /// Takes the response to [`Self::query`]. After the last one, returns a result for each name.
-    /// `cluster` is the cluster of the session.
+    /// Handles the response to [`Self::query`]. After the final step, returns a result for each
+    /// name. `cluster` is the session's cluster.
     pub fn handle(&mut self, table: &Table, cluster: &str) -> Option<Vec<LookUpResult>> {
         self.step = match self.step {
             Step::Query(at, ref mut query) => {
@@ -157,20 +160,25 @@ impl BatchLookUp {
         self.results_if_all_failed()
     }
 
-    /// The step for the first query at or after this position, or else for the names.
+    /// Returns the step that describes the first configured query at or after position `from`, or
+    /// `Step::Names` if no query is left.
     fn describe_from(&self, from: usize) -> Step {
         let mut names = self.names.iter().enumerate().skip(from);
         let Some((at, query)) = names.find_map(|(at, name)| Some((at, name.query.clone()?))) else {
             return Step::Names;
         };
-        let earlier = self.descriptions.get(&at).and_then(|it| it.clone().ok());
+        let earlier = self
+            .descriptions
+            .get(&at)
+            .and_then(|result| result.clone().ok());
         let number = self.restarts as usize * self.names.len() + at;
         Step::Query(at, Box::new(QueryLookUp::new(query, number, earlier)))
     }
 
     fn element_types_from(&self, from: usize) -> Step {
-        let mut wanted = (from..self.names.len()).filter(|at| self.names[*at].needs_element_types);
-        let step = wanted.find_map(|at| {
+        let mut positions =
+            (from..self.names.len()).filter(|at| self.names[*at].needs_element_types);
+        let step = positions.find_map(|at| {
             let object = &self.results[at].as_ref().ok()?.object;
             Some(Step::ElementTypes(at, object.element_types_query()?))
         });
@@ -278,7 +286,7 @@ impl LookUp {
     /// Starts looking up `name`: `object`, `schema.object` or `database.schema.object`.
     ///
     /// # Errors
-    /// [`CatalogError::BadName`].
+    /// Returns [`CatalogError::BadName`] if the name is malformed.
     pub fn new(name: &str) -> Result<Self, CatalogError> {
         Ok(Self {
             batch: BatchLookUp::new(vec![ObjectName::parse(name)?]),
@@ -286,26 +294,27 @@ impl LookUp {
         })
     }
 
-    /// The same for a subscription that is never resumed, which needs no storage.
+    /// Like [`Self::new`], for a subscription that is never resumed and so accepts objects without
+    /// storage.
     ///
     /// # Errors
-    /// [`CatalogError::BadName`].
+    /// Returns [`CatalogError::BadName`] if the name is malformed.
     pub fn live(name: &str) -> Result<Self, CatalogError> {
         let mut look_up = Self::new(name)?;
         look_up.batch.allows_missing_storage = true;
         Ok(look_up)
     }
 
-    /// The query to run next.
+    /// Returns the SQL to run next.
     pub fn query(&self) -> String {
         self.batch.query()
     }
 
-    /// Takes the response to [`Self::query`], and returns the object after the last one. `cluster`
-    /// is the cluster of the session.
+    /// Handles the response to [`Self::query`], and returns the object after the final step.
+    /// `cluster` is the session's cluster.
     ///
     /// # Errors
-    /// When the object cannot be subscribed to.
+    /// Returns an error if the object cannot be subscribed to.
     pub fn answer(&mut self, table: &Table, cluster: &str) -> Result<Option<Object>, CatalogError> {
         let results = self.batch.handle(table, cluster);
         if let Some(Ok(found)) = self.batch.results.first() {
@@ -315,7 +324,7 @@ impl LookUp {
         Ok(found.map(|found| found.object))
     }
 
-    /// The object's kind as SQL writes it, once known.
+    /// Returns the object's kind as SQL spells it, or an empty string until the name is resolved.
     pub fn sql_kind(&self) -> String {
         self.kind.clone()
     }

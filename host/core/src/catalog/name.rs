@@ -17,7 +17,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// Reads a row that starts with id, type, database, schema and name.
+    /// Parses a result row whose first columns are id, type, database, schema and name.
     pub(super) fn parse(items: &Table, row: usize) -> Self {
         let text = |column| items.text(row, column).unwrap_or_default().to_owned();
         Self {
@@ -27,7 +27,7 @@ impl Candidate {
         }
     }
 
-    /// Refuses items that cannot be subscribed to.
+    /// Converts the item to an object without details, or fails if it cannot be subscribed to.
     pub(super) fn accept(self) -> LookUpResult {
         let refuse = |remedy: &str| CatalogError::NotDurable {
             name: self.full_name.join("."),
@@ -65,23 +65,24 @@ impl SearchPath {
     }
 }
 
-/// What a view reads, as it is configured. Internal.
+/// The configured source of a view: an object name or a query. Internal to the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ObjectRef {
-    /// A catalog item.
+    /// The name of a catalog item.
     Named(String),
-    /// One SELECT.
+    /// The SQL of a single SELECT.
     Query(String),
 }
 
 impl ObjectRef {
-    /// A query without the whitespace around it and its final semicolon.
+    /// Creates a query reference, trimming surrounding whitespace and trailing semicolons.
     pub fn query(sql: &str) -> Self {
         let sql = sql.trim_end_matches(|c: char| c == ';' || c.is_whitespace());
         Self::Query(sql.trim_start().into())
     }
 
-    /// Its name for messages, which must not have the text of a query.
+    /// Returns the name to use in messages. A query is just `query`, because messages must not
+    /// contain its SQL.
     pub fn label(&self) -> &str {
         match self {
             Self::Named(name) => name,
@@ -89,15 +90,18 @@ impl ObjectRef {
         }
     }
 
-    /// Refuses a malformed name, and SQL that is empty or could hold a second statement.
+    /// Parses the reference. Refuses a malformed name, and SQL that is empty or could contain a
+    /// second statement.
     pub fn parse(&self) -> Result<ObjectName, CatalogError> {
         let refuse = |why: &str| Err(CatalogError::BadQuery(why.into()));
-        // The wire protocol cannot carry NUL, and one such name would fail a whole batch.
+        // NUL is refused here because the wire protocol cannot carry it, so one name with a NUL
+        // would fail the lookup of the whole batch.
         let (parts, query) = match self {
             Self::Named(name) => (split_name(name).filter(|_| !name.contains('\0')), None),
             Self::Query(sql) if sql.contains('\0') => return refuse("contains NUL; remove it"),
             Self::Query(sql) if sql.is_empty() => return refuse("is empty; write one SELECT"),
-            // Also in strings and comments, so that this does not depend on how the server reads them.
+            // Semicolons are refused even in strings and comments, so that this check does not
+            // depend on how the server tokenizes the SQL.
             Self::Query(sql) if sql.contains(';') => {
                 return refuse(
                     "has a semicolon before its end, but must be exactly one SELECT; in a string, \
@@ -120,7 +124,7 @@ impl ObjectRef {
 #[derive(Clone, Debug)]
 pub struct ObjectName {
     configured: String,
-    /// Empty for a query.
+    /// The dot-separated parts of the name. Empty for a query.
     parts: Vec<String>,
     pub(super) query: Option<String>,
     pub(super) needs_element_types: bool,
@@ -129,7 +133,8 @@ pub struct ObjectName {
 }
 
 impl ObjectName {
-    /// Sets whether its lookup resolves the element types of lists, maps and records. Internal.
+    /// Sets whether the lookup of this name resolves the element types of lists, maps and records.
+    /// Internal to the host.
     #[doc(hidden)]
     #[must_use]
     pub fn with_element_types(mut self, are_needed: bool) -> Self {
@@ -137,7 +142,9 @@ impl ObjectName {
         self
     }
 
-    /// The result of this name's lookup, if a plain lookup of the same full name has all of it. Internal.
+    /// Derives this name's lookup result from `found`, an earlier result. Returns `None` if `found`
+    /// has a different full name, lacks needed element types, or has unpredictable frontiers.
+    /// Internal to the host.
     #[doc(hidden)]
     pub fn reuse(&self, found: &ResolvedObject) -> Option<ResolvedObject> {
         let lacks_types = self.needs_element_types && found.object.element_types_query().is_some();
@@ -154,12 +161,12 @@ impl ObjectName {
     /// Parses a name as SQL does.
     ///
     /// # Errors
-    /// [`CatalogError::BadName`].
+    /// Returns [`CatalogError::BadName`] if the name is malformed.
     pub fn parse(name: &str) -> Result<Self, CatalogError> {
         ObjectRef::from_released(name).parse()
     }
 
-    /// A query for a superset of the items that match one of `names`.
+    /// Returns SQL that lists a superset of the catalog items that match any of `names`.
     pub(super) fn query(names: &[Self]) -> String {
         let condition = |(depth, column): (usize, &str)| {
             let names = names.iter().filter(|name| name.query.is_none());
@@ -180,8 +187,8 @@ impl ObjectName {
         )
     }
 
-    /// Picks this name's item from the response to [`Self::query`]: the one that the search path
-    /// selects, or else the only match.
+    /// Picks this name's item from the response to [`Self::query`]. Prefers the match on the search
+    /// path, and otherwise requires a unique match.
     pub(super) fn resolve(
         &self,
         items: &Table,
@@ -221,7 +228,7 @@ impl ObjectName {
     }
 }
 
-/// The elements of a one-dimensional array in text format.
+/// Parses the elements of a one-dimensional array in PostgreSQL's text format.
 fn array_elements(array: &str) -> Vec<String> {
     let (mut elements, mut element) = (Vec::new(), String::new());
     let mut chars = array.chars().skip(1);
@@ -237,8 +244,8 @@ fn array_elements(array: &str) -> Vec<String> {
     elements
 }
 
-/// Whether one of the patterns allows the object. A pattern is a full name in which `*` stands for any
-/// part, or `*` alone for everything. Internal.
+/// Returns whether any of the patterns allows the object. A pattern is a full name in which `*`
+/// matches any part, or `*` alone, which matches everything. Internal to the host.
 #[doc(hidden)]
 pub fn is_allowed(patterns: &[String], full_name: Option<&[String; 3]>) -> bool {
     patterns.iter().any(|pattern| {
@@ -252,8 +259,8 @@ pub fn is_allowed(patterns: &[String], full_name: Option<&[String; 3]>) -> bool 
     })
 }
 
-/// Splits a name at dots outside quotes, folding what is unquoted to lower case as SQL does. `None`
-/// when it is not a name of one to three parts.
+/// Splits a name at dots outside quotes, and folds unquoted text to lower case as SQL does. Returns
+/// `None` unless the name has one to three valid parts.
 pub fn split_name(name: &str) -> Option<Vec<String>> {
     let mut parts = vec![String::new()];
     let mut chars = name.chars().peekable();

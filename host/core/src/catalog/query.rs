@@ -1,11 +1,13 @@
-//! A query as a source. The server, not this program, decides what the query means.
+//! Resolves a configured SQL query as a source. The host does not parse the SQL, but has the server
+//! describe it through a temporary view.
 //!
 //! ```text
 //!   temporary view ──> its definition and columns ──> drop it ──> the objects in its plan
 //! ```
 //!
-//! A view's definition is one query without comments that names each object by its catalog id. Only
-//! that text is subscribed to, so it is safe in parentheses, and a swap cannot change what it reads.
+//! The server stores a view's definition as a single query without comments that names each object
+//! by catalog id. The host subscribes only to that definition, so it is safe to put in parentheses,
+//! and a swap cannot change what it reads.
 
 use std::collections::BTreeSet;
 
@@ -20,12 +22,12 @@ use crate::types::Column;
 #[cfg(test)]
 mod tests;
 
-/// What the server makes of a query.
+/// The server's description of a configured query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Description {
     pub(super) definition: String,
     pub(super) columns: Vec<(Column, String)>,
-    /// The objects that it names.
+    /// The objects that the query refers to directly.
     pub(super) inputs: Vec<Candidate>,
 }
 
@@ -43,20 +45,22 @@ enum Step {
     Refused(CatalogError),
 }
 
-/// Describes one query.
+/// The state machine that fetches the [`Description`] of one query.
 #[derive(Clone, Debug)]
 pub(super) struct QueryLookUp {
     sql: String,
-    /// The catalog lists the temporary views of all sessions, so the name must be unique.
+    /// The name of the temporary view. It must be unique, because the catalog lists the temporary
+    /// views of all sessions.
     view: String,
-    /// An earlier description, which saves steps if the definition is the same.
+    /// A previous description of this query, which is reused if the definition has not changed.
     earlier: Option<Description>,
     found: Description,
     step: Step,
 }
 
 impl QueryLookUp {
-    /// `number` must differ between the lookups of a connection.
+    /// Starts a lookup. `number` goes into the temporary view's name, so it must differ between the
+    /// lookups on one connection.
     pub(super) fn new(sql: String, number: usize, earlier: Option<Description>) -> Self {
         Self {
             sql,
@@ -71,16 +75,18 @@ impl QueryLookUp {
         let view = &self.view;
         match &self.step {
             Step::Session => "SELECT pg_backend_pid()".into(),
-            // Nothing follows the query, so there is nothing for it to hide or break out of.
+            // The user's SQL ends the statement, so it cannot comment out or escape any surrounding
+            // SQL.
             Step::Create => format!("CREATE TEMPORARY VIEW {view} AS {}", self.sql),
             Step::Definition => format!(
                 "SELECT id, definition FROM mz_catalog.mz_views WHERE name = {}",
                 literal(view)
             ),
             Step::Columns { id } => Detail::Columns.query(&[id.as_str()].into()),
-            // While the view exists, its inputs cannot be dropped without CASCADE.
+            // Drop the view promptly: while it exists, its inputs cannot be dropped without
+            // CASCADE.
             Step::Drop { .. } | Step::Refused(_) => format!("DROP VIEW IF EXISTS mz_temp.{view}"),
-            // Unlike the definition, the plan also has what functions read.
+            // Unlike the definition, the plan also lists the objects that SQL functions read.
             Step::Plan => format!("EXPLAIN RAW PLAN AS JSON FOR {}", self.found.definition),
             Step::Inputs { global_ids } => format!(
                 "SELECT n.id, n.object_type, n.database_name, n.schema_name, n.name, g.global_id \
@@ -92,12 +98,13 @@ impl QueryLookUp {
         }
     }
 
-    /// Returns whether the error is the query's fault. If so, it is the result of the next response.
+    /// Returns whether the configured query caused `error`. If so, the next call of
+    /// [`Self::handle`] returns the error.
     pub(super) fn handle_error(&mut self, error: &ServerError) -> bool {
         let class = classify(Phase::SetUp, error.code.as_deref(), &error.message);
-        let is_own = matches!(self.step, Step::Create | Step::Plan)
+        let is_caused_by_query = matches!(self.step, Step::Create | Step::Plan)
             && matches!(class, ErrorClass::Fatal | ErrorClass::StreamPoisoned);
-        if is_own {
+        if is_caused_by_query {
             self.step = Step::Refused(match classify::unknown_name(&error.message) {
                 Some(name) => CatalogError::UnknownInput(name.into()),
                 None if matches!(self.step, Step::Plan) && classify::is_dropped_id(error) => {
@@ -106,10 +113,10 @@ impl QueryLookUp {
                 None => CatalogError::QueryRefused(error.clone()),
             });
         }
-        is_own
+        is_caused_by_query
     }
 
-    /// Takes the response to [`Self::statement`], and returns the result after the last one.
+    /// Handles the response to [`Self::statement`]. Returns the result after the final step.
     pub(super) fn handle(&mut self, table: &Table) -> Option<Described> {
         let drop_view = |outcome| Step::Drop { outcome };
         self.step = match std::mem::replace(&mut self.step, Step::Session) {
@@ -177,12 +184,12 @@ impl QueryLookUp {
     }
 }
 
-/// Rows are decoded by column name.
+/// Refuses duplicate column names, because rows are decoded by column name.
 fn check_unique(columns: &[(Column, String)]) -> Result<(), CatalogError> {
     let mut seen = BTreeSet::new();
     match columns
         .iter()
-        .map(|(it, _)| &it.name)
+        .map(|(column, _)| &column.name)
         .find(|name| !seen.insert(*name))
     {
         Some(name) => Err(CatalogError::BadQuery(format!(
@@ -192,8 +199,8 @@ fn check_unique(columns: &[(Column, String)]) -> Result<(), CatalogError> {
     }
 }
 
-/// Finds each `"Global": {"User": 7}` in a plan. The format is not a stable API, so a plan without
-/// one, or with any other global id, is refused.
+/// Extracts the id of each `"Global": {"User": 7}` in a JSON plan. The format is not a stable API,
+/// so a plan is refused if it has no user id, or any other kind of global id.
 fn global_ids(plan: &str) -> Result<BTreeSet<String>, CatalogError> {
     let plan: String = plan.split_whitespace().collect();
     let user_id = |rest: &str| {

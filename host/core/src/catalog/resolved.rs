@@ -7,44 +7,45 @@ use super::{CatalogError, Object, Table};
 use crate::declared::Declaration;
 use crate::types::{CLOSED, Envelope, Frontier, View};
 
-/// The history window of an object without `RETAIN HISTORY`. Views and queries get it too, because an
-/// index on any input can shorten theirs at any time.
+/// The history window of an object without `RETAIN HISTORY`. Plain views and queries are assumed to
+/// have this window too, because an index on any input can shorten their history at any time.
 const DEFAULT_RETENTION: Duration = Duration::from_secs(1);
 
 /// The outcome of a lookup for one name.
 pub type LookUpResult = Result<ResolvedObject, CatalogError>;
 
-/// When an object's contents change.
+/// The refresh schedule of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refresh {
-    /// With its inputs.
+    /// The object changes whenever its inputs do.
     OnCommit,
-    /// `REFRESH EVERY`, with the shortest period.
+    /// The object has `REFRESH EVERY`. Carries the shortest of its periods.
     Every(Duration),
-    /// `REFRESH AT`.
+    /// The object has only `REFRESH AT` times.
     AtTimes,
 }
 
-/// Everything that is known about an object before it is read.
+/// The complete result of looking up one object in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResolvedObject {
     /// The catalog entry.
     pub object: Object,
-    /// Its kind as SQL writes it.
+    /// The object's kind as SQL spells it, such as `MATERIALIZED VIEW`.
     pub kind: String,
-    /// When it changes.
+    /// The object's refresh schedule.
     pub refresh: Refresh,
-    /// The id of its Materialize environment. Internal.
+    /// The id of the Materialize environment in which the object was found. Internal to the host.
     #[doc(hidden)]
     pub environment: Option<String>,
-    /// The [release](crate::spelling::release) of that server. Internal.
+    /// The [release](crate::spelling::release) of the server that answered the lookup. Internal to
+    /// the host.
     #[doc(hidden)]
     pub release: Option<u32>,
-    /// Sets of column positions that are proved unique.
+    /// The unique keys that Materialize's optimizer has proved, each as column positions.
     keys: Vec<Vec<usize>>,
-    /// The objects that a query names.
+    /// The objects that a query refers to directly. Empty unless this object is a query.
     pub(super) named_inputs: Vec<Object>,
     /// The catalog ids of the stored objects that a plain view or a query reads.
     pub(super) stored_inputs: Vec<String>,
@@ -53,7 +54,7 @@ pub struct ResolvedObject {
 }
 
 impl ResolvedObject {
-    /// An object that is refreshed on commit and has no proved key.
+    /// Wraps `object`, assuming that it is refreshed on commit and has no proved key.
     pub fn new(object: Object, kind: String) -> Self {
         Self {
             object,
@@ -68,7 +69,8 @@ impl ResolvedObject {
         }
     }
 
-    /// Whether the object's frontiers advance with the clock, so that an earlier lookup predicts them. Internal.
+    /// Returns whether the object's frontiers advance with the wall clock, so that they can be
+    /// predicted from an earlier lookup. Internal to the host.
     #[doc(hidden)]
     pub fn follows_clock(&self) -> bool {
         let write = self.object.frontiers.map(|frontiers| frontiers.write);
@@ -77,8 +79,9 @@ impl ResolvedObject {
             && !self.object.has_own_timeline
     }
 
-    /// Whether a new connection has reached the server of this lookup. An address can lead to another
-    /// environment by now, in which the same ids mean other objects. Internal.
+    /// Returns whether a new connection has reached the same environment and release as this lookup
+    /// did. The same address may lead to a different environment, in which the ids mean other
+    /// objects. Internal to the host.
     #[doc(hidden)]
     pub fn is_from_server(&self, environment: &Table, release: Option<u32>) -> bool {
         self.environment.is_some()
@@ -86,7 +89,7 @@ impl ResolvedObject {
             && self.release == release
     }
 
-    /// An object whose details have yet to be looked up.
+    /// Creates an object whose details have yet to be looked up.
     pub(super) fn named_only(id: String, full_name: [String; 3], kind: String) -> Self {
         let object = Object {
             id,
@@ -103,7 +106,8 @@ impl ResolvedObject {
 
     /// Restricts [`Self::view`] to the columns that a sink declares.
     pub(super) fn set_declaration(&mut self, declaration: Arc<Declaration>) {
-        // A declaration does not distinguish these types, so neither may the checkpoint.
+        // A declaration does not distinguish `character varying` from `text`, so the checkpoint
+        // must not either.
         for (_, sql) in &mut self.object.columns {
             if sql == "character varying" {
                 "text".clone_into(sql);
@@ -112,19 +116,20 @@ impl ResolvedObject {
         self.declaration = Some(declaration);
     }
 
-    /// Whether its frontier jumps ahead of the clock, to the next refresh.
+    /// Returns whether the object has a refresh schedule, which makes its frontier jump ahead of
+    /// the clock to the next refresh.
     pub fn is_scheduled(&self) -> bool {
         self.refresh != Refresh::OnCommit
     }
 
-    /// Whether `committed` is the time of the next refresh, so that the current contents are also
-    /// those at `committed - 1`.
+    /// Returns whether `committed` has reached the time of the next refresh, so that the current
+    /// contents equal the contents at `committed - 1`.
     pub fn awaits_refresh_at(&self, committed: Frontier) -> bool {
         self.is_scheduled() && self.object.frontiers.is_some_and(|f| f.write <= committed)
     }
 
-    /// How long a sink can always stop and still resume. Retention counts back from the frontier,
-    /// which a refresh advances by a whole period at once.
+    /// Returns the longest stop after which a sink is sure to be able to resume. Retention counts
+    /// back from the frontier, which a refresh advances by a whole period at once.
     pub fn resumable_for(&self) -> Duration {
         match self.refresh {
             Refresh::OnCommit => self.object.retention,
@@ -133,7 +138,8 @@ impl ResolvedObject {
         }
     }
 
-    /// The statement whose response goes to [`Self::set_keys`].
+    /// Returns the `EXPLAIN` statement that reports the unique keys. Pass its response to
+    /// [`Self::set_keys`].
     pub fn keys_query(&self) -> String {
         format!(
             "EXPLAIN OPTIMIZED PLAN WITH (keys, no fast path) AS VERBOSE TEXT FOR SELECT * FROM {}",
@@ -141,15 +147,15 @@ impl ResolvedObject {
         )
     }
 
-    /// Reads the proved keys from a plan. Its format is not a stable API, so anything unrecognised
-    /// proves nothing.
+    /// Reads the proved keys from an `EXPLAIN` plan. The plan's format is not a stable API, so an
+    /// unrecognised plan yields no keys.
     pub fn set_keys(&mut self, plan: &Table) {
         let arity = self.object.columns.len();
         let keys = plan.text(0, 0).and_then(|plan| parse_keys(plan, arity));
         self.keys = keys.unwrap_or_default();
     }
 
-    /// Whether these columns contain a proved key.
+    /// Returns whether `columns` include all columns of some key that is proved unique.
     pub fn proves(&self, columns: &[String]) -> bool {
         let is_included = |at: &usize| {
             columns
@@ -159,12 +165,13 @@ impl ResolvedObject {
         self.keys.iter().any(|key| key.iter().all(is_included))
     }
 
-    /// The best proved key: one without nullable columns if possible, and then the shortest.
+    /// Returns the best proved key, preferring keys without nullable columns, and then shorter
+    /// keys.
     pub fn proved_key(&self) -> Option<Vec<String>> {
         let column = |at: &usize| &self.object.columns[*at].0;
         let mut keys = self.keys.clone();
         if keys.iter().any(Vec::is_empty) {
-            // There is at most one row, so every column is a key.
+            // An empty key proves that there is at most one row, so every column is a key.
             keys = (0..self.object.columns.len()).map(|at| vec![at]).collect();
         }
         let rank = |key: &Vec<usize>| (key.iter().any(|at| column(at).nullable), key.len());
@@ -172,10 +179,12 @@ impl ResolvedObject {
         Some(best.iter().map(|at| column(at).name.clone()).collect())
     }
 
-    /// The view that a sink sees. Without `key`, the upsert envelope uses the proved key.
+    /// Builds the [`View`] that a sink sees. If `key` is empty, the upsert envelope uses the proved
+    /// key.
     ///
     /// # Errors
-    /// As [`Object::view`], or if the object lacks a column that the sink declares.
+    /// Returns the same errors as [`Object::view`], or if the object lacks a column that the sink
+    /// declares.
     pub fn view(
         &self,
         name: Option<&str>,

@@ -134,8 +134,15 @@ fn element_types_stay_unknown_only_if_the_server_can_never_report_them() {
                 }));
                 return batch.handle(&Table::default(), "cluster");
             }
-            let rows = responses.iter().filter(|it| sql.contains(it.0));
-            let rows = rows.map(|it| it.1.split(',').map(|value| Some(value.into())).collect());
+            let rows = responses
+                .iter()
+                .filter(|(pattern, _)| sql.contains(*pattern));
+            let rows = rows.map(|(_, response)| {
+                response
+                    .split(',')
+                    .map(|value| Some(value.into()))
+                    .collect()
+            });
             batch.handle(
                 &Table {
                     rows: rows.collect(),

@@ -1,4 +1,4 @@
-//! The released checks, which take a [`SourcePolicy`].
+//! Wrappers that keep the released API of the checks, which takes a [`SourcePolicy`].
 
 use super::{Finding, RetentionSupport};
 use crate::catalog::{Object, ResolvedObject};
@@ -6,18 +6,19 @@ use crate::recovery::Forecast;
 use crate::session::{SessionConfig, SourcePolicy};
 use crate::types::{Envelope, Frontier, View};
 
-/// What is known of one configured view.
+/// A configured view together with its catalog object.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// The object.
+    /// The catalog object that the view reads.
     pub object: Object,
-    /// Its kind in SQL.
+    /// The object's kind as SQL spells it, such as `TABLE`.
     pub kind: String,
-    /// As the sink sees it.
+    /// The view as the sink sees it.
     pub view: View,
 }
 
-/// What the target's checkpoint means for a run, and the frontier from which it would resume.
+/// Checks whether a run can continue from the `stored` checkpoint. Returns the findings, and the
+/// frontier from which the run would resume.
 pub fn checkpoint(
     stored: Option<&str>,
     config: &SessionConfig,
@@ -26,25 +27,27 @@ pub fn checkpoint(
     checkpoint_with(stored, config, &SourcePolicy::default(), seen)
 }
 
-/// [`checkpoint`] for a session with a source policy.
+/// Like [`checkpoint`], for a session with a source policy.
 pub fn checkpoint_with(
     stored: Option<&str>,
     config: &SessionConfig,
     policy: &SourcePolicy,
     seen: &[Seen],
 ) -> (Vec<Finding>, Option<Frontier>) {
-    let resolved = |it: Seen| (ResolvedObject::new(it.object, it.kind), it.view);
+    let resolved = |entry: Seen| (ResolvedObject::new(entry.object, entry.kind), entry.view);
     let (objects, views): (Vec<_>, Vec<_>) = seen.iter().cloned().map(resolved).unzip();
     Forecast::new(&policy.to_spec(config), config, &objects).check_checkpoint(stored, &views)
 }
 
-/// Whether `key` stays unique: proved by Materialize, watched, trusted, or none of these.
+/// Reports how the uniqueness of `key` is ensured: proved by Materialize, watched at run time, or
+/// trusted. Warns if none of these applies.
 pub fn key_proof(found: &ResolvedObject, key: &[String], policy: &SourcePolicy) -> Finding {
     let config = SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);
     policy.to_spec(&config).check_key(found, key)
 }
 
-/// [`fitness`](super::fitness), taking holds, the refresh schedule and the server's features into account.
+/// Like [`fitness`](super::fitness), but also considers history holds, the refresh schedule and
+/// whether the server supports `RETAIN HISTORY`.
 pub fn resumability(
     found: &ResolvedObject,
     support: RetentionSupport,

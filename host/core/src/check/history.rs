@@ -1,4 +1,5 @@
-//! Whether a sink could resume reading an object, with advice that works on the server at hand.
+//! Checks whether an object keeps enough history for a sink to resume, and tailors the advice to
+//! the server's features.
 
 use super::{Finding, Level, fitness};
 use crate::catalog::{Refresh, ResolvedObject, Table};
@@ -9,11 +10,11 @@ use crate::server_error::ServerError;
 /// Whether a server accepts `RETAIN HISTORY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetentionSupport {
-    /// It does.
+    /// The server accepts `RETAIN HISTORY`.
     Available,
-    /// The feature flag is off.
+    /// The server's feature flag for `RETAIN HISTORY` is off.
     Disabled,
-    /// The probe failed for another reason.
+    /// The probe statement failed for an unrelated reason, so support is unknown.
     Unknown,
 }
 
@@ -29,7 +30,8 @@ impl RetentionSupport {
 }
 
 impl Forecast<'_> {
-    /// [`fitness`], taking holds, the refresh schedule and the server's features into account.
+    /// Like [`fitness`], but also considers history holds, the refresh schedule and whether the
+    /// server supports `RETAIN HISTORY`.
     pub fn check_history(&self, found: &ResolvedObject, support: RetentionSupport) -> Vec<Finding> {
         let Self { spec, config, .. } = *self;
         let mut findings = fitness(&found.object, &found.kind, config);

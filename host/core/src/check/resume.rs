@@ -8,7 +8,8 @@ use crate::release::resume_as_of;
 use crate::types::{CLOSED, Frontier, View};
 
 impl Forecast<'_> {
-    /// What the target's checkpoint means for a run, and the frontier from which it would resume.
+    /// Checks whether a run can continue from the `stored` checkpoint. Returns the findings, and
+    /// the frontier from which the run would resume.
     pub fn check_checkpoint(
         &self,
         stored: Option<&str>,

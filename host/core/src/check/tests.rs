@@ -63,7 +63,7 @@ fn stored(frontier: Option<Frontier>) -> String {
     checkpoint.encode().unwrap()
 }
 
-/// The worst of the findings, and where a run resumes.
+/// Checks `stored`, and returns the most severe finding and the frontier from which a run resumes.
 fn worst(stored: Option<&str>, config: &SessionConfig) -> (Finding, Option<Frontier>) {
     let (findings, resumes) = checkpoint(stored, config, &[seen(object())]);
     let worst = findings.into_iter().max_by_key(|finding| finding.level);
@@ -77,7 +77,7 @@ fn a_run_resumes_only_from_what_can_still_be_read() {
         (Some(1_500_000), Level::Ok, Some(1_500_000)),
         (Some(1_000_001), Level::Ok, Some(1_000_001)),
         (Some(1_000_000), Level::Error, None),
-        // The catalog lags by a second or two.
+        // A checkpoint slightly ahead of the write frontier is fine, because the catalog lags.
         (Some(2_001_000), Level::Ok, Some(2_001_000)),
         (Some(9_000_000), Level::Error, None),
         (Some(CLOSED), Level::Error, None),
@@ -177,11 +177,11 @@ fn the_margin_of_a_young_object_is_that_of_its_retention() {
     let low = |read, write, committed| {
         object().history_left(Frontiers { read, write }, committed) < 600_000
     };
-    // As old as its history may be.
+    // An object whose history already spans the full retention of one hour.
     assert!(!low(hour, 2 * hour, 2 * hour));
     assert!(low(hour, 2 * hour, hour + 599_000));
-    // Made a minute ago.
+    // An object that was created a minute ago.
     assert!(!low(hour, hour + 60_000, hour + 30_000));
-    // The history behind the commit is gone already.
+    // The history at the committed frontier has already been compacted.
     assert!(low(hour, hour + 60_000, hour - 1));
 }

@@ -1,8 +1,9 @@
-//! What a checkpoint records about its owner, the environment, the component, settings,
-//! accepted changes, the ledger and gaps.
+//! Annotations: the checkpoint's record of its owner, environment, component, settings, accepted
+//! changes, ledger and gaps.
 //!
-//! It is JSON after a space at the end of the nonce. Releases refuse unknown fields but ignore that part of the
-//! nonce, so they can still resume from such a checkpoint.
+//! Annotations are stored as JSON at the end of the nonce, after a space. Older releases refuse
+//! unknown checkpoint fields but ignore that part of the nonce, so they can still resume from an
+//! annotated checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,7 @@ pub(crate) struct Annotations {
     pub(crate) binding: Option<Binding>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) component: Option<Component>,
-    /// The name under which an operator has allowed the component to continue.
+    /// The new component name that an operator has accepted as a rename.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) renamed_to: Option<String>,
     /// The id of the Materialize environment that the rows come from.
@@ -37,39 +38,46 @@ pub(crate) struct Annotations {
     /// The digest of the sink's `mz:stored-settings`.
     #[serde(skip_serializing_if = "Option::is_none")]
     paths: Option<String>,
-    /// The settings of each view that has any.
+    /// By view, the digests of the settings that its rows were written with. Views without such
+    /// settings are omitted.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     settings: BTreeMap<String, Digests>,
-    /// By setting, the digests of the numbers that may locate a leased sink's target.
+    /// By setting name, the digests of numeric settings that may identify a leased sink's target,
+    /// such as a table id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) numbers: Option<Digests>,
-    /// The [endpoints](super::endpoints) of the stored embeddings. Older releases record none.
+    /// The digests of the [endpoints](super::endpoints) that computed the stored embeddings. Empty
+    /// in checkpoints of older releases.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) endpoints: Digests,
-    /// By setting, the digests of the templates that route rows. Older releases record none.
+    /// By setting name, the digests of the templates that route rows by key. `None` in checkpoints
+    /// of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) templates: Option<BTreeMap<String, String>>,
-    /// By view, the digest of the identity that an operator has accepted for its next snapshot.
+    /// By view, a digest of the changed object, key and columns that an operator has accepted for
+    /// the view's next snapshot.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     accepted: BTreeMap<String, String>,
-    /// The tag of the last batch that the [ledger](crate::ledger) has recorded. Releases without a
-    /// ledger drop it, which makes the ledger invalid.
+    /// The tag of the last batch that the [ledger](crate::ledger) has recorded. Releases without
+    /// ledger support drop the tag, which invalidates the ledger.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ledger: Option<String>,
-    /// The views whose resync may have begun.
+    /// The views whose resync may have begun but has not been committed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) resync: BTreeSet<String>,
-    /// Under the diff envelope, the time of each view's last snapshot. It supersedes earlier dead letters.
+    /// Under the diff envelope, the time of each view's last snapshot, which supersedes the view's
+    /// earlier dead letters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) snapshots: BTreeMap<String, Timestamp>,
-    /// By view, the first and last time of the dead letters that were replayed into a target that counts
-    /// rows and cannot be read back. After a crash they are still stored, and must not be added again.
+    /// By view, the time range of the dead letters that were replayed into a target that counts
+    /// rows and cannot be read back. A crash can leave those dead letters in the store, and
+    /// replaying them again would count their rows twice.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) replayed: BTreeMap<String, (Timestamp, Timestamp)>,
-    /// The target of a leased sink. Older releases record none.
+    /// The target that a leased sink has claimed. `None` in checkpoints of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) target: Option<ClaimedTarget>,
-    /// The last gap, for `status`.
+    /// The most recent gap in the delivered history, which the `status` command shows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<Gap>,
 }
@@ -80,15 +88,15 @@ pub(crate) struct Annotations {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Gap {
-    /// The committed frontier before it.
+    /// The committed frontier before the gap.
     pub lower: Frontier,
-    /// The committed frontier after it.
+    /// The committed frontier after the gap was closed.
     pub upper: Frontier,
-    /// A [`GapCause::name`](crate::ledger::GapCause::name).
+    /// The cause of the gap, as a [`GapCause::name`](crate::ledger::GapCause::name).
     pub cause: String,
-    /// Whether a resync closed it, and not a snapshot.
+    /// Whether the gap was closed by a resync rather than a snapshot.
     pub resync: bool,
-    /// The rows that were written to close it.
+    /// The number of rows that were written to close the gap.
     pub rows: u64,
 }
 
@@ -117,7 +125,7 @@ impl Annotations {
         }
     }
 
-    /// The annotations of a worker's checkpoint with these views.
+    /// Returns the annotations for a worker's next checkpoint, which lists `views`.
     pub(crate) fn next(&self, settings: &StoredSettings, views: &[ViewIdentity]) -> Self {
         let mut accepted = self.accepted.clone();
         accepted.retain(|name, _| {
@@ -158,7 +166,8 @@ impl Annotations {
         self.accepted.get(&view.name) == Some(&fingerprint(view))
     }
 
-    /// Refuses another component than the recorded one. Older releases record none.
+    /// Refuses a component that differs from the recorded component, unless the operator has
+    /// accepted a rename. Checkpoints of older releases record no component, and always pass.
     pub(crate) fn check_component(&self, now: &StoredSettings) -> Result<(), CatalogError> {
         let Some((then, now)) = self.component.as_ref().zip(now.component.as_ref()) else {
             return Ok(());
@@ -189,7 +198,7 @@ impl Annotations {
         })
     }
 
-    /// Takes over what another checkpoint records about the writer of the target's rows.
+    /// Copies the component, settings and endpoints from `other`, if `other` records a component.
     pub(crate) fn inherit_writer(&mut self, other: &Self) {
         if other.component.is_some() {
             self.component.clone_from(&other.component);
@@ -199,7 +208,7 @@ impl Annotations {
         }
     }
 
-    /// The names of the settings that differ from those that the view's rows were written with.
+    /// Returns the names of the settings that have changed since the view's rows were written.
     pub(crate) fn changed_settings(
         &self,
         now: &StoredSettings,
@@ -210,16 +219,19 @@ impl Annotations {
             self.settings.get(&view.name).unwrap_or(&Digests::new()),
             &now.of_view(view),
         );
-        // Digests of other paths cannot be compared, but the form of values does not depend on them.
+        // If the sink declares a different list of stored settings, their digests are not
+        // comparable. Only the typed-values setting is independent of that list.
         if self.paths != now.paths_digest() {
             names.retain(|name| name == typed::SETTING);
         }
         names
     }
 
-    /// Whether the last worker delivered typed values.
+    /// Returns whether the last worker delivered typed values.
     pub(crate) fn has_typed_values(&self) -> bool {
         let path = format!("{FULL_NAME}{}", typed::SETTING);
-        self.settings.values().any(|it| it.contains_key(&path))
+        self.settings
+            .values()
+            .any(|digests| digests.contains_key(&path))
     }
 }

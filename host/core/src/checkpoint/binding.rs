@@ -1,4 +1,5 @@
-//! What a claim records so that the next start recognizes its sink. Internal to the host; not a stable API.
+//! The facts that a writer records when it claims a checkpoint, so that the next start can
+//! recognize the same sink. Internal to the host; not a stable API.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,90 +7,96 @@ use super::Checkpoint;
 use crate::catalog::ResolvedObject;
 use crate::owner::{Hex, Owner, QueryDigest, ReceiverDigest, RelativeAddressDigest};
 
-/// Where a lookup has found the configured views.
+/// The Materialize environment and the objects to which a lookup resolved the configured views.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// The id of the Materialize environment.
     pub environment: Option<String>,
-    /// The sorted full names of the objects that a query names.
+    /// The sorted full names of the objects that the configured queries refer to.
     pub inputs: Vec<[String; 3]>,
     /// The [release](crate::spelling::release) of the server.
     pub release: Option<u32>,
 }
 
 impl Origin {
-    /// The origin of the objects of one sink.
+    /// Derives the origin from the resolved objects of one sink.
     pub fn of(objects: &[ResolvedObject]) -> Self {
-        let queries = objects.iter().filter(|it| it.object.is_query());
+        let queries = objects.iter().filter(|found| found.object.is_query());
         let inputs = queries.flat_map(ResolvedObject::named);
-        let mut inputs: Vec<_> = inputs.map(|it| it.full_name.clone()).collect();
+        let mut inputs: Vec<_> = inputs.map(|input| input.full_name.clone()).collect();
         inputs.sort();
         Self {
-            environment: objects.first().and_then(|it| it.environment.clone()),
+            environment: objects.first().and_then(|found| found.environment.clone()),
             inputs,
-            release: objects.first().and_then(|it| it.release),
+            release: objects.first().and_then(|found| found.release),
         }
     }
 }
 
-/// Where an event sink sends its events.
+/// Identifies the destination of an event sink's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receiver {
-    /// A digest of the settings that locate it.
+    /// A digest of the settings that locate the receiver.
     pub digest: ReceiverDigest,
-    /// Whether a flag has set it.
+    /// Whether a command-line flag selected the receiver.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_from_flag: bool,
 }
 
-/// Digests of a query and of what its names have resolved to.
+/// Digests of a configured query and of the objects that its names resolved to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryNames {
-    /// Of its SQL.
+    /// The digest of the query's SQL.
     pub text: QueryDigest,
-    /// Of [`Origin::inputs`].
+    /// The digest of [`Origin::inputs`].
     pub inputs: Hex<8>,
 }
 
-/// The facts that tie a checkpoint to its source, its receiver and its stores.
+/// The query, event receiver and stores that a checkpoint was written for, recorded so that the
+/// next start can detect a change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Binding {
-    /// `None` unless the sink sends events.
+    /// The destination of the events. `None` unless this is an event sink.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receiver: Option<Receiver>,
-    /// `None` unless the sink reads a query.
+    /// The digests of the configured query. `None` unless the sink reads a query.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub query: Option<QueryNames>,
-    /// Whether a named store has this sink's dead letters under its address, and not under its id alone.
+    /// Whether a named dead-letter store keeps this sink's entries under the checkpoint's address,
+    /// rather than under the plain sink id.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_partition: bool,
-    /// `None` unless the dead letters are in a table.
+    /// The checkpoint's location relative to the dead-letter database. `None` unless dead letters
+    /// are stored in a table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relative_address: Option<RelativeAddressDigest>,
-    /// Whether the last writer was configured for typed values. A reset records no other settings.
+    /// Whether the last writer was configured for typed values. This is the only setting that a
+    /// checkpoint reset records.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_typed_values: bool,
-    /// [`Origin::release`], if the sink stores rows under keys that another one may spell differently.
-    /// The session records it, so a claim leaves it empty.
+    /// The server's [`Origin::release`], if the sink has keys that another release may print
+    /// differently. The session records this field, so a claim leaves it empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<u32>,
 }
 
-/// What a writer's claim puts into the checkpoint.
+/// The data that a writer adds to the checkpoint when it claims a new epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Whose the state is.
+    /// The owner of the sink's state, such as its ledger and dead letters.
     pub owner: Owner,
-    /// The facts of this start.
+    /// The source, receiver and stores with which this writer started.
     pub binding: Binding,
-    /// Whether another sink has written to the target since this one did.
+    /// Whether a snapshot is needed because another sink has written to the target since this sink
+    /// did.
     pub needs_snapshot: bool,
 }
 
 impl Claim {
-    /// Records this in a command's checkpoint. A command adopts only missing facts, so that it does not
-    /// hide a change from the next worker, except that a request for snapshots accepts a query's names.
+    /// Records the claim in a command's checkpoint. A recorded receiver or query is kept, so that
+    /// the command does not hide a change from the next worker. The exception is a request to
+    /// snapshot all views, which accepts the current query.
     pub fn annotate(self, checkpoint: &mut Checkpoint) {
         let keeps_rows = checkpoint.views.iter().any(|view| !view.needs_snapshot);
         checkpoint.annotate(|annotations| {
@@ -98,7 +105,8 @@ impl Claim {
             annotations.binding = Some(Binding {
                 receiver: recorded.receiver.or(self.binding.receiver),
                 query: recorded.query.filter(|_| keeps_rows).or(self.binding.query),
-                // Even a missing one can tell the next worker to take a snapshot.
+                // Keep the release even if it is `None`, because its absence can make the next
+                // worker take a snapshot.
                 release: recorded.release,
                 ..self.binding
             });
@@ -106,25 +114,26 @@ impl Claim {
     }
 }
 
-/// What a stored checkpoint says about its sink. Older releases record less, and a damaged one nothing.
+/// The claim data that a stored checkpoint records. Older releases record fewer fields, and a
+/// corrupt checkpoint yields the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claimed {
-    /// Whose its state is.
+    /// The owner of the sink's state, such as its ledger and dead letters.
     pub owner: Option<Owner>,
-    /// The environment that its rows come from.
+    /// The Materialize environment that the target's rows come from.
     pub environment: Option<String>,
-    /// The name of the component that has written them.
+    /// The name of the component that wrote the target's rows.
     pub component: Option<String>,
-    /// The facts of the last claim.
+    /// The source, receiver and stores that the last claim recorded.
     pub binding: Option<Binding>,
-    /// The tag that its ledger lists.
+    /// The ledger tag, which a matching ledger lists in its manifest.
     pub tag: Option<String>,
-    /// Whether every view gets a snapshot next.
+    /// Whether the next run begins with a snapshot of every view.
     pub awaits_snapshot: bool,
 }
 
 impl Claimed {
-    /// Reads a stored checkpoint.
+    /// Extracts the claim data from an encoded checkpoint.
     pub fn of(text: &str) -> Self {
         let Ok(checkpoint) = serde_json::from_str::<Checkpoint>(text) else {
             return Self::default();
@@ -133,7 +142,7 @@ impl Claimed {
         Self {
             owner: annotations.owner,
             environment: annotations.environment,
-            component: annotations.component.map(|it| it.name),
+            component: annotations.component.map(|component| component.name),
             binding: annotations.binding,
             tag: annotations.ledger,
             awaits_snapshot: checkpoint.frontier.is_none()

@@ -1,4 +1,4 @@
-//! What a checkpoint records of the component that writes its target.
+//! The checkpoint's record of the component that writes the target.
 
 use std::fmt;
 
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Guarantee;
 
-/// Names come from an untrusted component.
+/// Limits the length of the name, which comes from an untrusted component.
 const MAX_NAME_CHARS: usize = 128;
 
-/// The declarations that a rebuild keeps.
+/// Identifies a component by its declared name and guarantee, which survive a rebuild.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Component {
     pub(crate) name: String,

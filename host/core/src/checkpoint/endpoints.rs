@@ -1,23 +1,27 @@
 //! Records which service has computed the stored embeddings.
 //!
-//! A new endpoint may be the same service at another address, or another model under the same name. Only
-//! the operator knows which, so a change is reported until it is accepted or the model is changed.
+//! A new endpoint may be the same service at another address, or a different model with the same
+//! name. Only the operator knows which, so a changed endpoint is reported until the operator
+//! accepts it or configures another model.
 
 use serde_json::{Value, json};
 
 use super::settings::{Digests, address, digest};
 
-/// The list comes from an untrusted configuration, and is stored with every commit.
+/// Limits the number of transforms, because they come from an untrusted configuration and are
+/// stored with every commit.
 const MAX_TRANSFORMS: usize = 64;
 
-/// The most records of transforms that are no longer configured.
+/// Limits how many endpoint digests are kept for transforms that are no longer configured.
 const MAX_FORMER: usize = 16;
 
-/// Recorded once workers have used two endpoints, so that changing the setting back ends no warning.
+/// Replaces the endpoint digest once workers have used two endpoints, so that reverting the setting
+/// does not silence the warning.
 const MIXED: &str = "mixed";
 
-/// The transforms in the setting that `mz:embeddings` names. A checkpoint stores the digest of each one's
-/// endpoint, by a digest of the settings under which its vectors are reused.
+/// The embedding transforms in the setting that `mz:embeddings` names. A checkpoint stores a digest
+/// of each transform's endpoint, keyed by a digest of its attribute, model and dimensions, which
+/// determine whether stored vectors are reused.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Endpoints(Vec<Transform>);
 
@@ -47,7 +51,8 @@ impl Endpoints {
         Self(entries.filter_map(transform).collect())
     }
 
-    /// The digests of the configured endpoints. Transforms of several views can share a key.
+    /// Returns the digests of the configured endpoints. Transforms of several views can share a
+    /// key, in which case their digests are concatenated.
     pub(crate) fn configured(&self) -> Digests {
         let mut digests = Digests::new();
         for transform in &self.0 {
@@ -59,7 +64,8 @@ impl Endpoints {
         digests
     }
 
-    /// The digests for a worker's next checkpoint, given the `recorded` ones.
+    /// Returns the digests for a worker's next checkpoint, given those `recorded` in the current
+    /// checkpoint.
     pub(super) fn next(&self, recorded: &Digests) -> Digests {
         let mut digests = self.configured();
         for (key, endpoint) in &mut digests {
@@ -67,7 +73,8 @@ impl Endpoints {
                 *endpoint = MIXED.into();
             }
         }
-        // A snapshot with another model can be abandoned, and the former vectors are then reused.
+        // Keep the digests of unconfigured models too: a snapshot with a new model can be
+        // abandoned, and the old vectors are then reused.
         let former = recorded
             .iter()
             .filter(|(key, _)| !digests.contains_key(*key));
@@ -80,7 +87,7 @@ impl Endpoints {
         digests
     }
 
-    /// The attributes whose endpoint differs from the recorded one.
+    /// Returns the attributes whose configured endpoint differs from the recorded endpoint.
     pub(super) fn changed(&self, recorded: &Digests) -> Vec<String> {
         let configured = self.configured();
         let differs = |transform: &&Transform| {

@@ -1,4 +1,5 @@
-//! The sink settings that affect stored rows, as `mz:stored-settings` selects them (see `wit/README.md`).
+//! The sink settings that affect stored rows, as `mz:stored-settings` selects them (see
+//! `wit/README.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +11,16 @@ use super::component::Component;
 use super::endpoints::Endpoints;
 use crate::view_identity::ViewIdentity;
 
-/// Paths come from an untrusted component, and are evaluated for every commit.
+/// Limits the setting paths, which come from an untrusted component and are evaluated for every
+/// commit.
 const MAX_PATHS: usize = 64;
 const MAX_PATH_BYTES: usize = 128;
 
-/// Marks a setting's full name among paths.
+/// The prefix that marks a key in [`Digests`] as the full name of a setting, rather than a path.
 pub(super) const FULL_NAME: &str = "=";
 
-/// By path, the digest of what it selects. A path that selects nothing is absent.
+/// Maps each setting path to the digest of the values that it selects. A path that selects nothing
+/// is absent.
 pub(super) type Digests = BTreeMap<String, String>;
 
 /// The settings of a sink that affect its stored rows.
@@ -25,20 +28,22 @@ pub(super) type Digests = BTreeMap<String, String>;
 pub struct StoredSettings {
     paths: BTreeSet<String>,
     values: Value,
-    /// What the host has bound to the checkpoint, by the full names of the settings.
+    /// The digests of settings that the host tracks in addition to the declared paths, by full
+    /// name.
     bound: Digests,
-    /// The numeric settings of a leased sink that declares no paths. Each may be the id of a table or
-    /// mere tuning, so a change is reported but not refused.
+    /// The digests of the numeric settings of a leased sink that declares no paths. A number may be
+    /// a table id or just a tuning parameter, so a change is reported but not refused.
     pub(super) numbers: Option<Digests>,
-    /// For a leased sink, a digest of all its settings and connections, any of which may locate its target.
+    /// A digest of all settings and connections of a leased sink, any of which may locate its
+    /// target. `None` for other sinks.
     pub(crate) target: Option<String>,
-    /// The component that interprets them.
+    /// The component that the settings configure.
     pub(crate) component: Option<Component>,
-    /// The services that compute its embeddings.
+    /// The services that compute the sink's embeddings.
     pub(crate) endpoints: Endpoints,
 }
 
-/// Leaves out the values.
+/// Omits the values of the settings.
 impl std::fmt::Debug for StoredSettings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("StoredSettings")
@@ -69,13 +74,14 @@ impl StoredSettings {
         }
     }
 
-    /// Adds the settings that locate the target of a leased sink, whose checkpoint is stored elsewhere
-    /// and so would not notice another target. `connections` are the addresses of its databases, by
-    /// setting. Internal.
+    /// Also tracks the settings that locate the target of a leased sink. Its checkpoint is stored
+    /// outside the target, so a change of target would otherwise go unnoticed. `connections` maps
+    /// setting names to database addresses. Internal to the host.
     #[doc(hidden)]
     pub fn bind_to_target(&mut self, connections: BTreeMap<String, String>) {
         self.target = Some(digest(&json!([connections, self.values])));
-        // Without a declaration, any string may be the name of an index, a bucket or a prefix.
+        // If the sink declares no paths, any string setting may name an index, a bucket or a
+        // prefix.
         let is_declared = !self.paths.is_empty();
         let mut target: Map<_, _> = connections
             .into_iter()
@@ -103,14 +109,15 @@ impl StoredSettings {
         settings.filter_map(entry).collect()
     }
 
-    /// A digest of all numeric settings that differ from their defaults. Internal.
+    /// Returns a digest of all numeric settings that differ from their defaults. Internal to the
+    /// host.
     #[doc(hidden)]
     pub fn numbers_digest(&self) -> String {
         digest(&json!(self.number_digests()))
     }
 
-    /// The numeric settings that may locate a leased sink's target, and have changed since a worker
-    /// wrote `checkpoint`. Internal.
+    /// Returns the numeric settings that may locate a leased sink's target and have changed since a
+    /// worker wrote `checkpoint`. Internal to the host.
     #[doc(hidden)]
     pub fn changed_numbers(&self, checkpoint: &str) -> Vec<String> {
         match (
@@ -122,21 +129,24 @@ impl StoredSettings {
         }
     }
 
-    /// The attributes whose stored embeddings come from another endpoint than the configured one. Internal.
+    /// Returns the attributes whose stored embeddings were not computed by the configured endpoint.
+    /// Internal to the host.
     #[doc(hidden)]
     pub fn changed_endpoints(&self, checkpoint: &str) -> Vec<String> {
         self.endpoints
             .changed(&Checkpoint::annotations_in(checkpoint).endpoints)
     }
 
-    /// Records that `setting` is turned on, so that turning it on or off needs a snapshot. Internal.
+    /// Records that `setting` is turned on, so that turning it on or off needs a snapshot. Internal
+    /// to the host.
     #[doc(hidden)]
     pub fn bind_flag(&mut self, setting: &str) {
         self.bound
             .insert(format!("{FULL_NAME}{setting}"), digest(&true.into()));
     }
 
-    /// The names of the settings that differ in `other` for a view whose columns are not known.
+    /// Returns the names of the settings for `view` that differ in `other`. The view's columns are
+    /// not known, so the settings of every column are compared.
     pub fn difference(&self, other: &Self, view: &str) -> Vec<String> {
         changed(
             view,
@@ -145,7 +155,8 @@ impl StoredSettings {
         )
     }
 
-    /// Identifies the list of paths. Only settings with the same list can be compared. Internal.
+    /// Returns a digest of the tracked setting paths. Settings are comparable only if this digest
+    /// is equal. Internal to the host.
     #[doc(hidden)]
     pub fn paths_digest(&self) -> Option<String> {
         (!self.paths.is_empty()).then(|| digest(&json!(self.paths)))
@@ -175,7 +186,7 @@ impl StoredSettings {
     }
 }
 
-/// A setting reduced to its numbers, or `None` if it has none.
+/// Strips everything but numbers from a setting's value. Returns `None` if it has no numbers.
 fn numbers(value: &Value) -> Option<Value> {
     let reduced: Value = match value {
         Value::Number(_) => value.clone(),
@@ -200,7 +211,8 @@ fn locations(name: &str, value: &Value, only_urls: bool, found: &mut Vec<String>
             }
         }
         Value::Object(values) => {
-            // The order of a table's entries must not count.
+            // Sort the entries, so that the digest does not depend on their order in the
+            // configuration.
             for (name, value) in values.iter().collect::<BTreeMap<_, _>>() {
                 locations(name, value, only_urls, found);
             }
@@ -209,7 +221,7 @@ fn locations(name: &str, value: &Value, only_urls: bool, found: &mut Vec<String>
     }
 }
 
-/// A URL without its credentials and its trailing slash. Internal.
+/// Returns `url` without its credentials and trailing slashes. Internal to the host.
 #[doc(hidden)]
 pub fn address(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
@@ -258,7 +270,7 @@ fn select(
     (!selected.is_empty()).then(|| selected.into())
 }
 
-/// The settings whose digests differ, as the configuration file names them.
+/// Returns the settings whose digests differ, named as in the configuration file.
 pub(super) fn changed(view: &str, then: &Digests, now: &Digests) -> Vec<String> {
     let paths: BTreeSet<_> = then.keys().chain(now.keys()).collect();
     let name = |path: &String| {

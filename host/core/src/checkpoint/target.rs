@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// What a leased sink does with rows that it has not written.
+/// How a leased sink treats rows in its target that it did not write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OtherRows {
-    /// A first snapshot stops if the target has rows.
+    /// The first snapshot is refused if the target already has rows.
     Refuse,
-    /// The target is shared, so the sink deletes only keys that it has put.
+    /// The target is shared, so the sink deletes only keys that it wrote itself.
     Keep,
-    /// The target belongs to the sink alone.
+    /// The target belongs to the sink alone, so the sink may delete all other rows.
     Replace,
 }
 
@@ -24,6 +24,7 @@ pub(crate) struct ClaimedTarget {
     pub(crate) other_rows: Option<OtherRows>,
     /// A digest of the settings that may locate the target.
     pub(crate) settings: String,
-    /// The views that may have rows there. This includes a view whose first snapshot is unfinished.
+    /// The views that may have rows in the target, including any whose first snapshot is
+    /// unfinished.
     pub(crate) views: BTreeSet<String>,
 }

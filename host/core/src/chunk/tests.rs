@@ -1,4 +1,4 @@
-//! A chunk does what a list of rows does.
+//! Model tests that compare a chunk with a plain list of rows.
 
 use proptest::prelude::*;
 
@@ -60,7 +60,8 @@ fn read(chunk: &Chunk) -> Model {
         .collect()
 }
 
-/// The lists have one entry per row, and a bitmap has no bit beyond the last row.
+/// Asserts that each vector has one entry per row, and that no validity bit is set beyond the last
+/// row.
 fn check_shape(chunk: &Chunk) {
     let rows = chunk.rows();
     assert_eq!(chunk.ops.len(), rows);

@@ -1,5 +1,6 @@
-//! Errors that a view computes. Their messages can quote row values in any position and without
-//! quotation marks, so only known phrases are kept.
+//! Recognises and redacts the errors that a view evaluates to, such as a division by zero. Their
+//! messages can contain row values anywhere and without quotation marks, so only known phrases are
+//! kept.
 
 use crate::server_error::ServerError;
 
@@ -11,7 +12,8 @@ const CATEGORIES: [&str; 5] = [
     "Invalid data in source",
 ];
 
-/// Phrases that name the kind of an error, longer ones before their parts.
+/// Phrases that are safe to show and name the kind of an error. A longer phrase precedes any phrase
+/// that it contains.
 const KINDS: &[&str] = &[
     "division by zero",
     "more than one record produced in subquery",
@@ -53,9 +55,11 @@ const KINDS: &[&str] = &[
 
 const OMITTED: &str = "(details omitted, because they can quote a row)";
 
-/// Up to v26.40 the code is XX000. Later, a SELECT has the code of the specific error.
+/// Returns whether the error comes from evaluating a view. Up to v26.40 the SQLSTATE is XX000. On
+/// newer servers, a SELECT reports the code of the specific error.
 pub(super) fn matches(code: &str, message: &str) -> bool {
-    // Timestamps and session variables have the two other codes.
+    // 22000 and 22023 are excluded because the server uses them for invalid timestamps and session
+    // variables.
     let is_data_exception = code.starts_with("22") && !matches!(code, "22000" | "22023");
     is_data_exception || code == "21000" || category(message).is_some()
 }
@@ -68,12 +72,14 @@ fn is_view_error(error: &ServerError) -> bool {
 }
 
 fn category(message: &str) -> Option<&'static str> {
-    CATEGORIES.into_iter().find(|it| message.starts_with(it))
+    CATEGORIES
+        .into_iter()
+        .find(|category| message.starts_with(category))
 }
 
-/// The part of a message that says what went wrong, and has no value.
+/// Extracts the part of a message that names the kind of error and contains no row values.
 fn kind(cause: &str) -> Option<&str> {
-    // These two name a column or a type, which are part of the schema.
+    // The next two forms are safe to keep: they name a column or a type, which is schema, not data.
     if cause.starts_with("column \"") && cause.ends_with("\" must not be null") {
         return Some(cause);
     }
@@ -109,10 +115,11 @@ pub fn redact(error: ServerError) -> ServerError {
     }
 }
 
-/// Adds the statements that show a view's whole error. `relations` are in SQL.
+/// If `error` comes from evaluating a view, adds a hint with the `SELECT` statements that show the
+/// unredacted error. `relations` must already be quoted for SQL.
 pub fn add_hint(error: &mut ServerError, relations: impl IntoIterator<Item = impl AsRef<str>>) {
     let statement = |relation: &str| {
-        // The text of a query does not belong in a log.
+        // A parenthesized relation is a configured query, whose SQL must not be logged.
         if relation.starts_with('(') {
             "the query".to_owned()
         } else {
@@ -121,7 +128,7 @@ pub fn add_hint(error: &mut ServerError, relations: impl IntoIterator<Item = imp
     };
     let statements: Vec<_> = relations
         .into_iter()
-        .map(|it| statement(it.as_ref()))
+        .map(|relation| statement(relation.as_ref()))
         .collect();
     if is_view_error(error) && !statements.is_empty() {
         let statements = statements.join(" or ");

@@ -1,4 +1,5 @@
-//! Whatever the views do and however they are read: every cut is one time in all of them.
+//! Property tests: however the views advance and are consumed, every cut covers all views up to the
+//! same frontier.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,15 +12,16 @@ use crate::decode::tests::{change, decoder, empty, progress};
 use crate::release::{SegmentId, Start};
 use crate::types::CLOSED;
 
-/// A step of one of the views, or of the consumer.
+/// An action of a view's stream, or of the consumer.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Changes of a view this much later, each with a name of this many bytes.
+    /// Sends changes. The fields are the view, the time advance, the row count and the bytes per
+    /// row.
     Changes(usize, u64, usize, usize),
-    /// Everything of a view so far is closed, and this much more.
+    /// Closes the view's current timestamp and this many further timestamps.
     Progress(usize, u64),
     Take(usize),
-    /// What a view holds over this many bytes is spilled.
+    /// Spills the view's buffer until at most this many bytes remain in memory.
     Spill(usize, usize),
 }
 
@@ -37,7 +39,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..80)
 }
 
-/// A view: what was sent of it, and what was taken.
+/// The model of one view: the changes that it has sent, and those that cuts have taken.
 struct View {
     time: Timestamp,
     frontier: Frontier,

@@ -1,7 +1,9 @@
-//! Which stored dead letters count. Internal to the host; not a stable API.
+//! Tracks which stored dead letters are live, as opposed to duplicated or superseded. Internal to
+//! the host; not a stable API.
 //!
-//! A retried write rejects the same rows under the same ids, and a repeated snapshot under other ids.
-//! So does each read of a duplicated key. Each row is listed, and counts towards the limit, only once.
+//! A retried write rejects the same rows again under the same ids. A repeated snapshot, or another
+//! read of a duplicated key, rejects them under new ids. Each row is listed, and counts towards the
+//! size limit, only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,23 +15,25 @@ use crate::types::Timestamp;
 /// The message of a [`tombstone`].
 const RESOLVED: &str = "the key is unique again";
 
-/// A summary of a store, without its rows.
+/// An in-memory summary of a dead-letter store: ids and sizes, but no row values.
 #[derive(Debug, Default)]
 pub struct Index {
     ids: BTreeSet<u128>,
-    /// The time and the bytes of the latest dead letters of each [`series`].
+    /// The timestamp and total size of the latest dead letters in each [`series`].
     latest: BTreeMap<(u128, bool), (Timestamp, u64)>,
     live_bytes: u64,
     stored_bytes: u64,
 }
 
-/// Parses one line. Returns `None` if this version cannot, and must therefore preserve it.
+/// Parses one stored line. Returns `None` if this version cannot read the line, in which case the
+/// caller must preserve it.
 pub fn parse(line: &[u8]) -> Option<Entry> {
     super::entry(str::from_utf8(line).ok()?.trim_end(), 0).ok()
 }
 
-/// A line that supersedes a key violation and does not count itself, for a file that cannot be rewritten
-/// while other workers append to it. Older releases ignore it, because it repeats an id.
+/// Returns a line that marks the key violation `entry` as resolved, and is not listed itself. This
+/// deletes the entry from a file that cannot be rewritten because other workers append to it. Older
+/// releases ignore the line, because it repeats an id.
 pub fn tombstone(entry: &Entry) -> Option<String> {
     let mut members: serde_json::Map<_, _> = serde_json::from_str(&entry.line).ok()?;
     members.insert("message".into(), RESOLVED.into());
@@ -40,7 +44,9 @@ fn hash(text: &str) -> u128 {
     xxh3_128(text.as_bytes())
 }
 
-/// Names the dead letters of which only the latest count. A rejected change is never replaced.
+/// Returns the series of `entry`, within which newer dead letters supersede older ones. The
+/// snapshot rows of a key form one series, and its key violations another. An ordinary rejected
+/// change is in no series, so it is never superseded.
 fn series(entry: &Entry) -> Option<(u128, bool)> {
     let is_violation = entry.category == KEY_VIOLATION;
     (entry.snapshot || is_violation).then(|| (hash(&entry.key), is_violation))
@@ -51,7 +57,7 @@ fn size(entry: &Entry) -> u64 {
 }
 
 impl Index {
-    /// Counts a stored entry. Returns whether its id is new.
+    /// Adds a stored entry to the index. Returns whether its id is new.
     pub fn add(&mut self, entry: &Entry) -> bool {
         self.stored_bytes += size(entry);
         if let Some(series @ (_, true)) = series(entry)
@@ -59,7 +65,10 @@ impl Index {
         {
             if !self.is_superseded(entry) {
                 let after = (entry.change.time.saturating_add(1), 0);
-                self.live_bytes -= self.latest.insert(series, after).map_or(0, |it| it.1);
+                self.live_bytes -= self
+                    .latest
+                    .insert(series, after)
+                    .map_or(0, |(_, bytes)| bytes);
             }
             return false;
         }
@@ -74,34 +83,38 @@ impl Index {
         is_new
     }
 
-    /// Whether an entry with this id is stored.
+    /// Returns whether an entry with this id is stored.
     pub fn contains(&self, entry: &Entry) -> bool {
         self.ids.contains(&hash(&entry.id))
     }
 
-    /// Whether a later dead letter has replaced it.
+    /// Returns whether a later dead letter or a tombstone supersedes `entry`.
     pub fn is_superseded(&self, entry: &Entry) -> bool {
         self.latest(entry)
             .is_some_and(|(time, _)| time > entry.change.time)
     }
 
-    /// The size of the listed dead letters once `entry` is stored.
+    /// Returns the total size that the live dead letters would have after storing `entry`.
     pub fn live_bytes_with(&self, entry: &Entry) -> u64 {
         if self.contains(entry) || self.is_superseded(entry) {
             return self.live_bytes;
         }
-        let replaced = self.latest(entry).filter(|it| it.0 < entry.change.time);
-        self.live_bytes + size(entry) - replaced.map_or(0, |it| it.1)
+        let replaced = self
+            .latest(entry)
+            .filter(|(time, _)| *time < entry.change.time);
+        self.live_bytes + size(entry) - replaced.map_or(0, |(_, bytes)| bytes)
     }
 
-    /// The same for several entries. It is too high if they replace each other.
+    /// Like [`Self::live_bytes_with`], for several entries. Overestimates if they supersede each
+    /// other.
     pub fn live_bytes_with_all(&self, entries: &[Entry]) -> u64 {
         entries.iter().fold(self.live_bytes, |bytes, entry| {
             (bytes + self.live_bytes_with(entry)).saturating_sub(self.live_bytes)
         })
     }
 
-    /// Whether about half of the store no longer counts, so that compaction costs amortised constant time.
+    /// Returns whether about half of the stored bytes are duplicated or superseded. Compacting only
+    /// then takes amortised constant time per entry.
     pub fn needs_compaction(&self) -> bool {
         self.stored_bytes * 10 > self.live_bytes * 19
     }

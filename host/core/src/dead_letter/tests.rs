@@ -7,10 +7,10 @@ use proptest::prelude::*;
 
 const TYPES: [ColumnType; 2] = [ColumnType::Int64, ColumnType::Text];
 
-/// What version 0.1 wrote before there was a format 2.
+/// A file in format 1, as version 0.1 wrote it.
 const FORMAT_1: &str = include_str!("golden/format1.jsonl");
 
-/// What is written now, except for the optional `columns` and `key_columns`.
+/// A file in the current format, without the optional `columns` and `key_columns` fields.
 const FORMAT_2: &str = include_str!("golden/format2.jsonl");
 
 fn written() -> String {
@@ -41,7 +41,7 @@ fn written() -> String {
 }
 
 #[test]
-fn what_is_written_is_format_2() {
+fn dead_letters_are_written_in_format_2() {
     let column = &view(TYPES).columns[0].name;
     let added = format!(r#""key_columns":["{column}"],"#);
     assert_eq!(written().matches(&added).count(), 3);
@@ -98,13 +98,16 @@ fn a_tombstone_clears_only_the_key_violations_that_have_ended() {
         let mut file = stored.concat();
         let ended = stored
             .iter()
-            .filter_map(|it| resolved.select(it.as_bytes()));
-        file.extend(ended.filter_map(|it| index::tombstone(&it)));
+            .filter_map(|stored_line| resolved.select(stored_line.as_bytes()));
+        file.extend(ended.filter_map(|entry| index::tombstone(&entry)));
         let times = |file: &str| {
             let entries = Letters::parse(file).unwrap().entries;
-            entries.iter().map(|it| it.change.time).collect::<Vec<_>>()
+            entries
+                .iter()
+                .map(|entry| entry.change.time)
+                .collect::<Vec<_>>()
         };
-        // A worker repeats the dead letter after a crash.
+        // A worker stores the same dead letter again after a crash.
         file += &stored[1];
         assert_eq!(times(&file), expected);
         file += &line(("s", KEY_VIOLATION, 30, 1));
@@ -132,7 +135,10 @@ fn a_rejection_and_a_key_violation_at_the_same_position_are_both_kept() {
     // The batch is repeated after a crash.
     let mut file = format!("{violation}{rejection}").repeat(2);
     let entries = Letters::parse(&file).unwrap().entries;
-    let categories: Vec<_> = entries.iter().map(|it| it.category.as_str()).collect();
+    let categories: Vec<_> = entries
+        .iter()
+        .map(|entry| entry.category.as_str())
+        .collect();
     assert_eq!(categories, [KEY_VIOLATION, "too-long"]);
     file += &index::tombstone(&entries[0]).unwrap();
     assert_eq!(Letters::parse(&file).unwrap().text(|_| true), rejection);
@@ -208,7 +214,7 @@ fn both_formats_can_be_read() {
 }
 
 #[test]
-fn a_line_that_was_cut_is_told_and_kept_apart() {
+fn a_truncated_last_line_is_kept_as_a_fragment() {
     let cut = &FORMAT_2[..FORMAT_2.len() - 5];
     let letters = Letters::parse(cut).unwrap();
     assert!(letters.fragment.is_some());
@@ -219,7 +225,7 @@ fn a_line_that_was_cut_is_told_and_kept_apart() {
 }
 
 #[test]
-fn a_line_that_lacks_only_its_end_is_whole() {
+fn a_line_that_lacks_only_its_newline_is_complete() {
     let letters = Letters::parse(FORMAT_2.trim_end()).unwrap();
     assert_eq!((letters.entries.len(), letters.fragment.clone()), (3, None));
     assert_eq!(letters.text(|_| true), FORMAT_2);
@@ -231,13 +237,13 @@ fn a_line_that_lacks_only_its_end_is_whole() {
 }
 
 #[test]
-fn lines_without_anything_on_them_are_left_out() {
+fn blank_lines_are_skipped() {
     let spaced = format!("\n{}\r\n \n", FORMAT_2.replace('\n', "\n\n"));
     assert_eq!(Letters::parse(&spaced).unwrap().entries.len(), 3);
 }
 
 #[test]
-fn a_damaged_line_and_a_newer_format_are_told_by_their_number() {
+fn errors_for_a_damaged_line_or_a_newer_format_have_the_line_number() {
     let second = |line: &str| {
         let mut lines: Vec<&str> = FORMAT_2.lines().collect();
         lines[1] = line;
@@ -253,25 +259,25 @@ fn a_damaged_line_and_a_newer_format_are_told_by_their_number() {
 }
 
 #[test]
-fn a_row_that_was_refused_again_is_there_once() {
+fn a_row_that_was_rejected_twice_is_listed_once() {
     let letters = Letters::parse(&FORMAT_2.repeat(2)).unwrap();
     assert_eq!(letters.entries.len(), 3);
 }
 
 #[test]
-fn those_are_meant_that_fit_all_that_is_given() {
+fn a_selection_matches_entries_that_satisfy_all_of_its_fields() {
     let entries = Letters::parse(FORMAT_2).unwrap().entries;
-    let meant = |selection: Selection| selection.of(&entries).map(|found| found.len());
-    assert_eq!(meant(Selection::default()), Ok(3));
+    let count_selected = |selection: Selection| selection.of(&entries).map(|found| found.len());
+    assert_eq!(count_selected(Selection::default()), Ok(3));
     let first = entries[0].id[..8].to_owned();
     let ids = |id: &str| Selection {
         ids: vec![id.into()],
         ..Selection::default()
     };
-    assert_eq!(meant(ids(&first)), Ok(1));
+    assert_eq!(count_selected(ids(&first)), Ok(1));
     let unknown = SelectionError::Unknown("zz".into());
-    assert_eq!(meant(ids("zz")), Err(unknown));
-    assert_eq!(meant(ids(&first.to_uppercase())), Ok(1));
+    assert_eq!(count_selected(ids("zz")), Err(unknown));
+    assert_eq!(count_selected(ids(&first.to_uppercase())), Ok(1));
     let one = &entries[..1];
     assert_eq!(ids("").of(one).map(|_| ()), Err(SelectionError::Empty));
     let view = |view: &str| Selection {
@@ -279,7 +285,10 @@ fn those_are_meant_that_fit_all_that_is_given() {
         category: Some("too-long".into()),
         ..ids(&first)
     };
-    assert_eq!((meant(view("t")), meant(view("u"))), (Ok(1), Ok(0)));
+    assert_eq!(
+        (count_selected(view("t")), count_selected(view("u"))),
+        (Ok(1), Ok(0))
+    );
 }
 
 proptest! {
@@ -294,7 +303,7 @@ proptest! {
         prop_assume!(FORMAT_2.is_char_boundary(at));
         let cut = &FORMAT_2[..at];
         let letters = Letters::parse(cut).unwrap();
-        // A line may lack its end.
+        // A last line that lacks only its newline counts as complete.
         let is_whole = cut.ends_with('}') && FORMAT_2[at..].starts_with('\n');
         let whole = cut.matches('\n').count() + usize::from(is_whole);
         prop_assert_eq!(letters.entries.len(), whole);

@@ -8,7 +8,7 @@ use super::{Declaration, DeclaredColumn, DeclaredView, KEYWORD};
 use crate::typed::Type;
 use crate::types::ColumnType;
 
-/// The longest name or type, in bytes. It also bounds the nesting of a type.
+/// The maximum length of a name or type, in bytes. This also bounds the nesting depth of a type.
 const MAX_LENGTH: usize = 1024;
 
 const RANGES: [&str; 6] = [
@@ -21,10 +21,11 @@ const RANGES: [&str; 6] = [
 ];
 
 impl Declaration {
-    /// Returns `None` if the schema declares no columns.
+    /// Parses the column declaration in a sink's configuration schema. Returns `None` if the schema
+    /// declares no columns.
     ///
     /// # Errors
-    /// Returns the problem if the keyword is malformed or names an unknown type.
+    /// Returns a message if the declaration is malformed or names an unknown type.
     pub fn parse(config_schema: &str) -> Result<Option<Self>, String> {
         let schema: BTreeMap<String, &RawValue> =
             serde_json::from_str(config_schema).unwrap_or_default();
@@ -63,7 +64,7 @@ impl DeclaredColumn {
     }
 }
 
-/// The members of an object, in the order in which they are written.
+/// Returns the members of a JSON object in source order.
 fn members(object: &RawValue) -> Result<Vec<(String, &RawValue)>, String> {
     let members: BTreeMap<String, &RawValue> =
         serde_json::from_str(object.get()).unwrap_or_default();
@@ -76,7 +77,8 @@ fn members(object: &RawValue) -> Result<Vec<(String, &RawValue)>, String> {
         return Err("a name is empty, is too long or has a control character".into());
     }
     let mut members = Vec::from_iter(members);
-    // The values are slices of the object's text.
+    // Each `RawValue` borrows from the object's text, so sorting by address restores the source
+    // order.
     members.sort_by_key(|(_, value)| value.get().as_ptr());
     Ok(members)
 }
@@ -99,7 +101,8 @@ fn view(name: Option<String>, columns: &RawValue) -> Result<DeclaredView, String
     })
 }
 
-/// The spelling of a type in the catalog, without modifiers.
+/// Returns the catalog's spelling of the type `sql`, without modifiers, or `None` for an unknown
+/// type.
 fn canonical_type(sql: &str) -> Option<String> {
     for (prefix, suffix) in [("", "[]"), ("", " list"), ("map[text=>", "]")] {
         if let Some(element) = sql

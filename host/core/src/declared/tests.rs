@@ -8,7 +8,8 @@ fn parse(columns: &str) -> Result<Declaration, String> {
     Ok(parsed.expect("a declaration"))
 }
 
-/// What the checkpoint records of an object with these columns, the first of which is the key.
+/// Applies `declaration` to an object with `columns`, of which the first is the key. Returns the
+/// columns that the checkpoint would record.
 fn delivered(declaration: &str, columns: &str) -> Result<String, String> {
     let columns = columns.split(", ").map(|column| {
         let (name, sql) = column.split_once(' ').expect("a type");

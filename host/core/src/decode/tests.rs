@@ -1,4 +1,4 @@
-//! Nothing that a server could send makes the decoder panic; and rows for other tests.
+//! Tests that no server input makes the decoder panic, and row builders that other tests share.
 
 use proptest::prelude::*;
 
@@ -48,7 +48,7 @@ pub(crate) fn violation(time: Timestamp, key: i64) -> Row {
     row([Some(&time), Some("f"), state, Some(&key), None])
 }
 
-/// A row of a diff stream.
+/// Builds a row of a stream with the diff envelope.
 pub(crate) fn difference(time: Timestamp, diff: i64, key: i64, name: &str) -> Row {
     let [time, diff, key] = [time.to_string(), diff.to_string(), key.to_string()];
     row([Some(&time), Some("f"), Some(&diff), Some(&key), Some(name)])
@@ -112,7 +112,7 @@ fn any_type() -> impl Strategy<Value = ColumnType> {
     ])
 }
 
-/// Bytes, of which many look like a value of some type.
+/// Generates NULLs and byte strings, many of which resemble a valid value of some type.
 fn any_value() -> impl Strategy<Value = Option<Vec<u8>>> {
     prop::option::of(prop_oneof![
         prop::collection::vec(any::<u8>(), 0..20),
@@ -124,7 +124,7 @@ fn any_value() -> impl Strategy<Value = Option<Vec<u8>>> {
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic_and_no_error_tells_a_value(
+    fn decoding_never_panics_and_errors_never_quote_a_value(
         types in [any_type(), any_type()],
         upsert in any::<bool>(),
         start in prop_oneof![Just("17"), Just("x"), Just("-1")],

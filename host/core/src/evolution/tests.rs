@@ -14,7 +14,8 @@ const OPERATOR: Operator = Operator {
 };
 const OLD: &str = "k integer, v text";
 
-/// An object with its own storage for each list of columns. The key is `k`, or else the first column.
+/// Builds an object whose shard is derived from `columns`, so that different columns mean a
+/// different object. The key is `k`, or else the first column.
 fn object(columns: &str) -> (Object, View, ViewIdentity) {
     let column = |text: &str| {
         let (name, ty) = text.split_once(' ').unwrap();
@@ -254,7 +255,7 @@ fn switching_the_form_of_values_needs_a_requested_snapshot() {
     let mut events = config();
     events.guarantee = Guarantee::AtLeastOnce;
     let (text, typed) = (ValueForm::Text, ValueForm::Typed);
-    // An upgrade may change the stored settings at the same time.
+    // A component upgrade may change `mz:stored-settings` at the same time, so test both schemas.
     for schema in ["{}", r#"{"mz:stored-settings":["format"]}"#] {
         for (then, now, config) in [(text, typed, &events), (typed, text, &config())] {
             let mut stored = stored(&policy("{}", then));
@@ -282,12 +283,12 @@ fn the_advice_covers_every_view_with_changed_settings() {
     });
     stored.views = views
         .iter()
-        .map(|it| object.identity(it, Envelope::Upsert))
+        .map(|view| object.identity(view, Envelope::Upsert))
         .collect();
     policy.set_value_form(ValueForm::Typed);
     let lookup = Lookup {
         environment: None,
-        views: views.map(|it| (&object, it)).into(),
+        views: views.map(|view| (&object, view)).into(),
     };
     for (at, flags) in ["", " --view b --view 'c d'", " --view 'c d'"]
         .into_iter()

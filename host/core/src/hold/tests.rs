@@ -1,6 +1,7 @@
 use super::*;
 
-/// Holds as (timestamp, second of opening), under a limit of 100 s.
+/// Runs [`Demand::assign`] with an age limit of 100 s. Each hold is given as its timestamp and the
+/// second at which it was opened.
 fn assign(
     holds: &[(u64, u64)],
     resume: ResumePoint,

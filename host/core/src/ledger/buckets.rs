@@ -1,4 +1,5 @@
-//! Finds the part of a view that a resync has to read.
+//! Finds the part of a view that a resync has to read. Rows are hashed into buckets by key, and
+//! each bucket's checksum in the ledger is compared with the server's.
 //!
 //! ```text
 //!   ledger ──sum of each bucket──┐
@@ -6,8 +7,8 @@
 //!   server ──sum of each bucket──┘
 //! ```
 //!
-//! The ledger is not fenced while it is summed, so a selection only decides what is read. The resync
-//! itself adds up the entries outside the selection again, and starts over unless they match
+//! The ledger is not fenced while it is summed, so it may change afterwards. The resync therefore
+//! sums the entries outside the selection again, and starts over unless they match
 //! [`Selection::rest`].
 
 use std::fmt;
@@ -22,32 +23,34 @@ use crate::duplicates::{DuplicateKeys, Key};
 use crate::text::parse_unsigned;
 use crate::types::{ColumnType, Frontier, View};
 
-/// A sum takes about 50 bytes on the wire, so all of them cost about 1% of the view.
+/// The bytes of view data to aim for per bucket. A bucket's sum takes about 50 bytes on the wire,
+/// so fetching all sums costs about 1% of reading the view.
 const BUCKET_BYTES: u64 = 8 << 10;
 
 const MIN_BUCKETS: u64 = 64;
 
-/// 1,000 changes then select 0.8% of the rows, with a bitmap of 32 KiB in SQL.
+/// With this many buckets, 1,000 changes select 0.8% of the rows, and the bitmap takes 32 KiB of
+/// SQL.
 const MAX_BUCKETS: u64 = 1 << 17;
 
 /// Asks the driver for the [`BucketSums`] of a view.
 #[derive(Debug)]
 pub struct SumRequest {
-    /// Comes back in the response.
+    /// The request id, which the response echoes.
     pub id: u64,
     pub view: View,
-    /// A power of two.
+    /// The number of buckets, a power of two.
     pub buckets: usize,
     pub committed: Frontier,
 }
 
-/// The number of buckets for a view of this size.
+/// Returns the number of buckets for a view of `bytes` bytes.
 pub(crate) fn bucket_count(bytes: u64) -> usize {
     let buckets = (bytes / BUCKET_BYTES).clamp(MIN_BUCKETS, MAX_BUCKETS);
     buckets.next_power_of_two() as usize
 }
 
-/// The hashes from which the server derives the buckets of these keys.
+/// Hashes `keys` in the same way as the server does to assign rows to buckets.
 fn key_hashes<'a>(
     view: &'a View,
     keys: impl Iterator<Item = &'a Key>,
@@ -68,8 +71,8 @@ fn key_hashes<'a>(
     })
 }
 
-/// A bitmap with the buckets of these keys. Up to 256 keys select at most one in 4,096 other rows, and the
-/// largest bitmap takes 256 KiB in SQL.
+/// Returns a bitmap that selects the buckets of `keys`. With up to 256 keys, it matches at most one
+/// in 4,096 other rows. The largest bitmap takes 256 KiB of SQL.
 pub(crate) fn key_bitmap(view: &View, keys: &[&Key]) -> Vec<u8> {
     let buckets = keys.len().clamp(1, 256).next_power_of_two() << 12;
     let mut bitmap = vec![0; buckets / 8];
@@ -80,12 +83,13 @@ pub(crate) fn key_bitmap(view: &View, keys: &[&Key]) -> Vec<u8> {
     bitmap
 }
 
-/// The count and the sum of the digests of some rows, modulo 2^64.
+/// The checksum of a set of rows: their count, and the sum of their digests modulo 2^64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sum {
     rows: u64,
     digests: u64,
-    /// No sum of the server equals one that is in doubt.
+    /// Whether the target's state is uncertain for some row. Such a sum never equals the server's,
+    /// which forces the bucket to be read.
     is_in_doubt: bool,
 }
 
@@ -125,7 +129,7 @@ impl fmt::Debug for BucketSums {
 }
 
 impl BucketSums {
-    /// Empty buckets.
+    /// Creates `buckets` empty sums.
     pub fn new(salt: String, buckets: usize) -> Self {
         Self {
             salt,
@@ -149,7 +153,7 @@ impl BucketSums {
         rows.fold(0, u64::saturating_add)
     }
 
-    /// Puts the buckets of these keys in doubt.
+    /// Marks the buckets of `keys` as in doubt, so that a resync reads them.
     pub(crate) fn doubt(&mut self, view: &View, keys: &DuplicateKeys) {
         let mask = self.buckets.len() - 1;
         for hash in key_hashes(view, keys.0.iter()) {
@@ -157,7 +161,8 @@ impl BucketSums {
         }
     }
 
-    /// Selects the buckets in which the server differs. Returns `None` if most do.
+    /// Selects the buckets whose sum differs from the server's. Returns `None` if they outnumber
+    /// the non-empty buckets that match.
     pub(crate) fn compare(&self, server: &Self) -> Option<Selection> {
         let mut selection = Selection {
             bitmap: vec![0; self.buckets.len() / 8],
@@ -179,14 +184,14 @@ impl BucketSums {
 /// The buckets of a view that a resync reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
-    /// In the bit order of `get_bit`.
+    /// One bit per bucket, set if the bucket is read, in the bit order of SQL's `get_bit`.
     pub(crate) bitmap: Vec<u8>,
-    /// The server's sum of all other buckets.
+    /// The server's combined sum of the buckets that are not read.
     pub rest: Sum,
 }
 
 impl Selection {
-    /// The number of all buckets.
+    /// Returns the total number of buckets, selected or not.
     pub fn buckets(&self) -> usize {
         self.bitmap.len() * 8
     }
@@ -196,7 +201,10 @@ impl Selection {
     }
 
     pub(crate) fn selected(&self) -> usize {
-        self.bitmap.iter().map(|it| it.count_ones() as usize).sum()
+        self.bitmap
+            .iter()
+            .map(|byte| byte.count_ones() as usize)
+            .sum()
     }
 
     pub(crate) fn unread_rows(&self) -> u64 {
@@ -204,26 +212,29 @@ impl Selection {
     }
 }
 
-/// Derives buckets and sums from the entries of one table.
+/// Computes buckets and their sums from the ledger entries of one view.
 #[derive(Debug)]
 pub struct BucketCodec {
-    /// The fields of a ledger key, each with whether it decides the bucket.
+    /// The type of each field of a ledger key, and whether the field is hashed to choose the
+    /// bucket.
     fields: Vec<(ColumnType, bool)>,
     key: RecordHasher,
-    /// Whole rows have no stored digest.
+    /// Computes row digests if the ledger's keys are whole rows, because such entries store no
+    /// digest.
     row: Option<RecordHasher>,
     mask: usize,
 }
 
 impl BucketCodec {
-    /// `layout` is the view's own, `seed` is that of the manifest, and `buckets` is a power of two.
+    /// Creates a codec. `layout` must be the layout of `view`, `seed` is the manifest's seed, and
+    /// `buckets` must be a power of two.
     pub fn new(view: &View, layout: &Layout, seed: u64, buckets: usize) -> Self {
         let (mut columns, has_whole_rows) = (view.hashed_columns(), layout.has_whole_rows());
         columns.retain(|(_, is_key)| *is_key || has_whole_rows);
         Self {
             fields: columns
                 .iter()
-                .map(|(it, is_key)| (it.ty.clone(), *is_key))
+                .map(|(column, is_key)| (column.ty.clone(), *is_key))
                 .collect(),
             key: RecordHasher::new(""),
             row: has_whole_rows.then(|| RecordHasher::new(&layout.salt(seed))),
@@ -231,7 +242,8 @@ impl BucketCodec {
         }
     }
 
-    /// The bucket of a key, and what its [reduced](super::reduce) entries add to it.
+    /// Returns the bucket of `key`, and the sum that the key's [reduced](super::reduce) entries
+    /// contribute to that bucket.
     ///
     /// # Errors
     /// Returns an error if `key` is not a key in this layout.

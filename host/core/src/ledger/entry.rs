@@ -1,38 +1,40 @@
-//! What the ledger knows about a key, and how several entries of one key combine.
+//! Ledger entries, and the rules for combining several entries of one key.
 
 use serde::{Deserialize, Serialize};
 
 use crate::planted::{LedgerBug, has_ledger_bug};
 use crate::types::{Frontier, Timestamp};
 
-/// What happened to a key at one time. The order of the variants is part of the stored format.
+/// The state of a key in the target as of one timestamp. The order of the variants is part of the
+/// stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum State {
     /// The target has the row with this digest.
     Present([u8; 8]),
-    /// The target has no row.
+    /// The target has no row with this key.
     Deleted,
     /// A change may or may not have reached the target.
     InFlight,
-    /// The change became a dead letter, so the target may have any earlier row.
+    /// The change became a dead letter, so the target may still have any earlier version of the
+    /// row.
     Rejected,
-    /// The diff envelope, where the key is the whole row: a change of its multiplicity.
+    /// A change of a row's multiplicity under the diff envelope, where the whole row is the key.
     Counted {
-        /// The signed change.
+        /// The signed change of the multiplicity.
         diff: i64,
         /// The row's position within its timestamp, from which its idempotency key is derived.
         ordinal: u32,
     },
 }
 
-/// One entry of a key.
+/// A ledger entry: the state of a key at one timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Version {
-    /// When.
+    /// The timestamp of the change.
     pub time: Timestamp,
-    /// What.
+    /// The state of the key after the change.
     pub state: State,
 }
 
@@ -42,7 +44,8 @@ impl Version {
         Self { time, state }
     }
 
-    /// The entry as it counts in a run whose batch is not known to be committed.
+    /// Returns the entry as it must be read from a run whose batch may not have committed: a put or
+    /// delete becomes [`State::InFlight`].
     #[must_use]
     pub fn unconfirmed(self) -> Self {
         match self.state {
@@ -51,7 +54,8 @@ impl Version {
         }
     }
 
-    /// The newest entry wins, so a commit clears only the doubts below its frontier.
+    /// Returns the sort key that selects a key's winning entry. The newest entry wins, so a commit
+    /// does not override an `InFlight` entry beyond its frontier.
     fn precedence(&self) -> (Timestamp, u8) {
         match self.state {
             State::InFlight if has_ledger_bug(LedgerBug::MarkClearedEarly) => (0, 0),
@@ -62,8 +66,9 @@ impl Version {
     }
 }
 
-/// Combines entries of one key, in any order. `committed` is the committed frontier if these are all
-/// of its entries; only then can deletes be dropped and multiplicities be summed.
+/// Compacts the entries of one key, which may be in any order. Pass the committed frontier only if
+/// `versions` has all entries of the key, because only then can deletes be dropped and
+/// multiplicities be summed.
 pub fn reduce(versions: &mut Vec<Version>, committed: Option<Frontier>) {
     let Some(newest) = versions.iter().copied().max_by_key(Version::precedence) else {
         return;
@@ -79,7 +84,8 @@ pub fn reduce(versions: &mut Vec<Version>, committed: Option<Frontier>) {
         State::Counted { diff, ordinal } => (version.time, ordinal, diff),
         _ => (version.time, 0, 0),
     };
-    // A change that was in flight is recorded again by the worker that repeats it.
+    // Remove duplicates, which arise when a worker repeats a change that was already recorded as in
+    // flight.
     versions.sort_unstable_by_key(counted);
     versions.dedup();
     let settled = versions.partition_point(|version| Some(version.time) < committed);
@@ -92,19 +98,20 @@ pub fn reduce(versions: &mut Vec<Version>, committed: Option<Frontier>) {
     }
 }
 
-/// The last state in which the target may have a row.
+/// Describes the latest time at which a row may have been present in the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Presence {
-    /// Since when.
+    /// The timestamp of the last entry after which the row may be present.
     pub time: Timestamp,
-    /// Its highest multiplicity since the last commit.
+    /// The row's highest multiplicity since the last commit.
     pub count: i64,
-    /// Whether a change that is in flight removes it.
+    /// Whether an uncommitted change removes the row.
     pub is_retracted: bool,
 }
 
-/// Whether the target may have the row with these [reduced](reduce) entries.
+/// Returns when the target may last have had the row with these [reduced](reduce) entries, or
+/// `None` if the target cannot have the row.
 pub fn last_presence(versions: &[Version]) -> Option<Presence> {
     let (mut last, mut count, mut highest) = (None, 0_i64, 0);
     for version in versions {

@@ -1,34 +1,38 @@
-//! The delivered rows of a view in memory, at about eight bytes each, for comparison with a snapshot.
+//! A compact in-memory set of a view's delivered rows, at about eight bytes each, for comparison
+//! with a snapshot.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The average number of fingerprints behind one entry of the index.
+/// The average number of fingerprints per index bucket.
 const BUCKET: usize = 16;
 
-/// The number of lookups whose memory is requested together.
+/// The number of lookups whose memory is prefetched together.
 const PREFETCH: usize = 64;
 
-/// A set of pairs of key and digest, which remembers those that were found.
+/// A set of row fingerprints, each a hash of a key and a row digest. The set also tracks which
+/// fingerprints a lookup has found.
 ///
 /// A changed row is mistaken for one of `n` delivered rows with a probability of `n / 2^63`.
 #[derive(Debug)]
 pub struct Fingerprints {
-    /// Sorted. The lowest bit is set once the row was found.
+    /// The sorted fingerprints. The lowest bit is a flag that is set once the row was found.
     values: Vec<u64>,
-    /// Where each range of values begins. They are uniform, so this saves most cache misses.
+    /// The offset in `values` at which each bucket begins. Fingerprints are uniformly distributed,
+    /// so this index avoids most cache misses of a search.
     index: Vec<usize>,
 }
 
 impl Fingerprints {
-    /// Matches no row, because it is odd.
+    /// A placeholder that matches no row, because real fingerprints are even.
     pub const NONE: u64 = 1;
 
-    /// The fingerprint of a row.
+    /// Computes the fingerprint of a row from its key and digest.
     pub fn of(key: &[u8], digest: [u8; 8]) -> u64 {
         xxh3_64_with_seed(key, u64::from_le_bytes(digest)) & !1
     }
 
-    /// The pass, out of `passes`, in which a key is compared.
+    /// Assigns `key` to one of `passes` passes, for a comparison that handles a subset of the keys
+    /// at a time.
     pub fn pass_of(key: &[u8], passes: u64) -> u64 {
         if passes == 1 {
             0
@@ -56,7 +60,8 @@ impl Fingerprints {
         (self.index[bucket]..self.index[bucket + 1]).find(|at| self.values[*at] & !1 == fingerprint)
     }
 
-    /// Marks rows as found, and removes them from `rows`. The others are not in the set.
+    /// Removes from `rows` every row whose fingerprint is in the set, and marks that fingerprint as
+    /// found.
     pub fn take_found(&mut self, rows: &mut Vec<(usize, u64)>) {
         let mut kept = 0;
         for start in (0..rows.len()).step_by(PREFETCH) {
@@ -75,7 +80,8 @@ impl Fingerprints {
         rows.truncate(kept);
     }
 
-    /// Loads without branches let the cache misses of a group overlap.
+    /// Pulls the buckets of `rows` into the CPU cache. The loads do not depend on each other, so
+    /// their cache misses overlap.
     fn prefetch(&self, rows: &[(usize, u64)]) {
         let buckets = self.index.len() - 1;
         let loads = rows.iter().flat_map(|(_, fingerprint)| {
@@ -85,14 +91,15 @@ impl Fingerprints {
         std::hint::black_box(loads.fold(0, u64::wrapping_add));
     }
 
-    /// The rows that were not found. They are usually few, so lookups stay in the cache.
+    /// Keeps only the fingerprints that were never found. These are usually few, so later lookups
+    /// stay in the CPU cache.
     #[must_use]
     pub fn into_missing(mut self) -> Self {
         self.values.retain(|value| value & 1 == 0);
         Self::new(self.values)
     }
 
-    /// Whether the set has a row.
+    /// Returns whether the set contains `fingerprint`.
     pub fn contains(&self, fingerprint: u64) -> bool {
         self.position(fingerprint).is_some()
     }

@@ -11,38 +11,39 @@ use super::rows::Layout;
 use crate::owner::Stamp;
 use crate::types::Timestamp;
 
-/// The format of manifests and pages.
+/// The format version of manifests and pages.
 const FORMAT: u32 = 1;
 
-/// Runs of a similar size are merged when there are this many.
+/// The number of runs of a similar size that triggers a merge.
 const FAN_IN: usize = 8;
 
-/// Runs below this size count as similar, and a table below it is not worth a full merge.
+/// Runs below this size form the smallest merge tier, and a table below this size is not worth a
+/// full merge.
 const SMALL_BYTES: u64 = 16 << 10;
 
-/// Consecutive pages with entries in key order.
+/// A sorted run: consecutive pages whose entries are in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Run {
-    /// Their ids.
+    /// The ids of the run's pages.
     pub pages: Range<u64>,
-    /// Their size.
+    /// The total size of the pages, in bytes.
     pub bytes: u64,
     /// The number of entries.
     pub entries: u64,
-    /// Whether the batch that added it is known to be committed.
+    /// Whether the batch that added the run is known to have committed.
     pub confirmed: bool,
 }
 
-/// The entries of one view.
+/// The ledger's entries for one view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Table {
-    /// How keys and digests were derived.
+    /// The columns from which keys and digests are derived.
     pub layout: Layout,
-    /// In any order.
+    /// The runs that hold the entries, in no particular order.
     pub runs: Vec<Run>,
-    /// The layouts with fewer columns in which some of its rows were delivered, oldest first.
+    /// Earlier layouts with fewer columns, in which some of the rows were delivered, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Layout>,
 }
@@ -58,13 +59,13 @@ impl Table {
         }
     }
 
-    /// All layouts in which its rows were delivered, newest first.
+    /// Returns all layouts in which the table's rows were delivered, newest first.
     pub fn layouts(&self) -> impl Iterator<Item = &Layout> {
         [&self.layout].into_iter().chain(self.earlier.iter().rev())
     }
 
-    /// The runs to merge next. Merging all of them whenever the table has doubled bounds its size,
-    /// and merging similar ones in between bounds their number.
+    /// Returns the runs to merge next, if any. Merging all runs whenever the table has doubled
+    /// bounds its size, and merging runs of a similar size in between bounds their number.
     pub fn next_merge(&self) -> Option<Vec<Run>> {
         let total: u64 = self.runs.iter().map(|run| run.bytes).sum();
         let largest = self.runs.iter().map(|run| run.bytes).max()?;
@@ -80,20 +81,20 @@ impl Table {
     }
 }
 
-/// A few ledger keys, stored as their hashes.
+/// A bounded set of ledger keys, stored as their hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeySet(BTreeSet<u64>);
 
 impl KeySet {
-    /// Every batch rewrites the manifest, so it must stay small.
+    /// Limits the set, because it is part of the manifest, which every batch rewrites.
     const MAX_KEYS: usize = 20_000;
 
-    /// Whether it has this key.
+    /// Returns whether the set contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.0.contains(&xxh3_64(key))
     }
 
-    /// Returns false if the set is full.
+    /// Adds `key` to the set. Returns false if the key is new and the set is full.
     pub fn insert(&mut self, key: &[u8]) -> bool {
         self.contains(key) || (self.0.len() < Self::MAX_KEYS && self.0.insert(xxh3_64(key)))
     }
@@ -104,45 +105,49 @@ impl KeySet {
     }
 }
 
-/// Lists the pages of a ledger, and the checkpoints that it belongs to.
+/// The root record of a ledger, which lists its pages and the checkpoints that it matches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Manifest {
     format: u32,
-    /// Whose it is. Releases without stamps ignore and drop it.
+    /// Identifies the sink that owns the ledger. Older releases ignore this field, and drop it when
+    /// they rewrite the manifest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamp: Option<Stamp>,
-    /// Seeds digests and checksums, so that rows cannot be made to collide.
+    /// The seed of digests and checksums, which prevents crafting rows whose digests collide.
     pub seed: u64,
-    /// The tags of the committed batch and of the one in flight.
+    /// The tags of the last committed batch and of the batch in flight. The ledger matches a
+    /// checkpoint that has either tag.
     pub tags: Vec<String>,
-    /// No recorded row is later.
+    /// An upper bound on the timestamps of the recorded rows.
     pub latest: Timestamp,
-    /// The id of the next page.
+    /// The id to assign to the next page.
     pub next_page: u64,
-    /// By view name.
+    /// The table of each view, by view name.
     pub tables: BTreeMap<String, Table>,
-    /// The views that an event sink no longer reads. Their tables are kept for their return, unless the
-    /// space is needed.
+    /// The views that an event sink no longer reads. Their tables are kept in case the views are
+    /// added again, unless the space is needed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub removed: BTreeSet<String>,
-    /// For a leased sink, the target to which the keys of each view were put.
+    /// By view, the id of the target to which a leased sink wrote the recorded keys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub targets: BTreeMap<String, String>,
-    /// Whether other writers have rows in the target. This outlasts the loss of the checkpoint.
+    /// Whether other writers have rows in the target. Storing this here lets it survive the loss of
+    /// the checkpoint.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
-    /// By view, the keys for which a shared target has rejected every put.
+    /// By view, the keys that the sink never wrote to a shared target, because every put was
+    /// rejected.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub never_put: BTreeMap<String, KeySet>,
-    /// Whether every key is known to come from a view. Up to release 0.1.5, a repair also recorded the
-    /// keys that it deleted.
+    /// Whether every key is known to come from a view. Up to release 0.1.5, a repair also recorded
+    /// the keys that it deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_only_own_keys: bool,
 }
 
 impl Manifest {
-    /// An empty ledger.
+    /// Creates the manifest of an empty ledger.
     pub fn new(seed: u64) -> Self {
         Self {
             format: FORMAT,
@@ -163,33 +168,36 @@ impl Manifest {
     /// Parses a stored manifest.
     ///
     /// # Errors
-    /// Returns an error if it is damaged or has another format. The ledger is then rebuilt.
+    /// Returns an error if the manifest is corrupt or has a different format version. The ledger is
+    /// then rebuilt.
     pub fn parse(json: &str) -> Result<Self, Corrupt> {
         let manifest = serde_json::from_str::<Self>(json).ok();
-        manifest.filter(|it| it.format == FORMAT).ok_or(Corrupt)
+        manifest
+            .filter(|parsed| parsed.format == FORMAT)
+            .ok_or(Corrupt)
     }
 
-    /// The string to store.
+    /// Encodes the manifest as JSON for storage.
     pub fn encode(&self) -> String {
         serde_json::json!(self).to_string()
     }
 
-    /// Whether it describes the target of a checkpoint with this tag.
+    /// Returns whether the ledger matches a checkpoint that has `tag`.
     pub fn belongs_to(&self, tag: Option<&str>) -> bool {
         self.tags.iter().any(|own| Some(own.as_str()) == tag)
     }
 
-    /// The runs of all tables.
+    /// Returns the runs of all tables.
     pub fn runs(&self) -> impl Iterator<Item = &Run> {
         self.tables.values().flat_map(|table| &table.runs)
     }
 
-    /// The ids of all pages that no run uses.
+    /// Returns the ranges of page ids that no run uses.
     pub fn unused_pages(&self) -> Vec<Range<u64>> {
         let mut used: Vec<_> = self.runs().map(|run| run.pages.clone()).collect();
         used.sort_unstable_by_key(|pages| pages.start);
         let starts = [0].into_iter().chain(used.iter().map(|pages| pages.end));
-        // Stores keep ids as signed integers.
+        // End the last range at `i64::MAX`, because stores keep page ids as signed integers.
         let ends = used.iter().map(|pages| pages.start).chain([u64::MAX >> 1]);
         let gaps = starts.zip(ends).map(|(start, end)| start..end);
         gaps.filter(|gap| !gap.is_empty()).collect()
@@ -197,7 +205,8 @@ impl Manifest {
 }
 
 impl Stamp {
-    /// Whether this sink, whose checkpoint has `tag`, may continue or replace a ledger.
+    /// Returns whether the sink with this stamp, whose checkpoint has `tag`, may continue or
+    /// replace `ledger`.
     pub fn may_use(&self, ledger: &Manifest, tag: Option<&str>) -> bool {
         ledger.stamp.as_ref().is_none_or(|other| {
             let is_replaceable = other.owner == self.owner || ledger.tables.is_empty();

@@ -1,4 +1,4 @@
-//! Pages: entries in key order, encoded with postcard, after an XXH3 checksum.
+//! The ledger's page format: an XXH3 checksum, followed by postcard-encoded entries in key order.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{Version, reduce};
 
-/// A page ends after the entry that makes it this large. A merge holds one page of each run.
+/// A page is sealed once it reaches this size. A merge keeps one page of each run in memory.
 const PAGE_BYTES: usize = 64 << 10;
 
 const CHECKSUM_BYTES: usize = 8;
@@ -26,7 +26,7 @@ pub struct PageWriter {
 }
 
 impl PageWriter {
-    /// `seed` is that of the manifest.
+    /// Creates a writer. `seed` is the manifest's seed, which seeds the page checksums.
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -47,7 +47,7 @@ impl PageWriter {
         }
     }
 
-    /// Ends the open page.
+    /// Finishes the current page by writing its checksum. Does nothing if the page is empty.
     pub fn seal(&mut self) {
         if self.open.len() > CHECKSUM_BYTES {
             let mut page = std::mem::replace(&mut self.open, vec![0; CHECKSUM_BYTES]);
@@ -57,7 +57,7 @@ impl PageWriter {
         }
     }
 
-    /// The number of sealed pages that were not taken yet.
+    /// Returns the number of sealed pages that have not been taken yet.
     pub fn sealed(&self) -> usize {
         self.sealed.len()
     }
@@ -67,7 +67,7 @@ impl PageWriter {
         std::mem::take(&mut self.sealed)
     }
 
-    /// The number of entries so far.
+    /// Returns the number of entries written so far.
     pub fn entries(&self) -> u64 {
         self.entries
     }
@@ -85,10 +85,10 @@ pub struct PageReader {
 }
 
 impl PageReader {
-    /// Verifies the page.
+    /// Verifies the checksum of `page`, and returns a reader for its entries.
     ///
     /// # Errors
-    /// Returns an error if it was changed, or belongs to another ledger.
+    /// Returns an error if the page is corrupt, or belongs to a ledger with a different seed.
     pub fn new(page: Vec<u8>, seed: u64) -> Result<Self, Corrupt> {
         let (checksum, entries) = page.split_first_chunk().ok_or(Corrupt)?;
         if u64::from_le_bytes(*checksum) != xxh3_64_with_seed(entries, seed) {
@@ -117,11 +117,12 @@ impl PageReader {
     }
 }
 
-/// Sorts entries in memory.
+/// Collects entries in memory, and sorts them into a run.
 #[derive(Debug, Default)]
 pub struct RunBuilder {
     keys: Vec<u8>,
-    /// Each with the first bytes of its key, which decide most comparisons.
+    /// Each entry as the first eight bytes of its key, the key's range in `keys`, and the version.
+    /// The prefix decides most comparisons without reading `keys`.
     entries: Vec<(u64, Range<usize>, Version)>,
 }
 
@@ -137,7 +138,7 @@ impl RunBuilder {
             .push((u64::from_be_bytes(prefix), start..self.keys.len(), version));
     }
 
-    /// The memory in use.
+    /// Returns the memory that the collected entries use, in bytes.
     pub fn bytes(&self) -> usize {
         self.keys.len() + size_of_val(self.entries.as_slice())
     }

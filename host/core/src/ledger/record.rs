@@ -1,18 +1,19 @@
-//! Hashes rows as Materialize's `seahash(SALT || ROW(...)::text)` does (recordings `row_digests` and
-//! `bucket_digests`).
+//! Hashes rows as Materialize's `seahash(SALT || ROW(...)::text)` does (recordings `row_digests`
+//! and `bucket_digests`).
 //!
-//! Different rows of the same column types have different texts: NULL is empty, an empty string is
-//! quoted, and only values that delimit themselves have commas outside quotes. If the server writes
-//! a value in another way, its bucket differs and is read, so no change is lost.
+//! Different rows with the same column types have different record texts: NULL is empty, an empty
+//! string is quoted, and only self-delimiting values have commas outside quotes. If the server
+//! prints a value differently from this module, the row's bucket appears changed and is read again,
+//! so no change is lost.
 
 use crate::chunk::Value;
 use crate::text;
 use crate::types::ColumnType;
 
-/// Takes the fields of one record after another.
+/// Hashes records one at a time: push each field, then call `finish`.
 #[derive(Debug)]
 pub(super) struct RecordHasher {
-    /// The salt, `(`, and each field with a comma.
+    /// The record text so far: the salt, `(`, and each field followed by a comma.
     text: Vec<u8>,
     start: usize,
     scratch: Vec<u8>,
@@ -49,7 +50,8 @@ impl RecordHasher {
         out.push(b',');
     }
 
-    /// Takes a value as a ledger key has it, where floats have another form than the server's.
+    /// Appends a field from its text in a ledger key. Floats are parsed and printed again, because
+    /// ledger keys format them differently from the server.
     pub(super) fn push_text(&mut self, text: Option<&[u8]>, ty: &ColumnType) {
         let float = |text| match ty {
             ColumnType::Float32 => str::from_utf8(text)
@@ -64,7 +66,7 @@ impl RecordHasher {
         self.push(value.unwrap_or(Value::Null), ty);
     }
 
-    /// Returns the hash, and begins the next record.
+    /// Returns the hash of the current record, and resets the hasher for the next record.
     pub(super) fn finish(&mut self) -> u64 {
         self.text.pop_if(|last| *last == b',');
         self.text.push(b')');
@@ -74,7 +76,8 @@ impl RecordHasher {
     }
 }
 
-/// Arrays, lists and maps are never quoted. The name of a custom type does not show its kind.
+/// Returns whether the value is an array, list or map, which the server never quotes in a record.
+/// The name of a custom type does not reveal its kind, so the text is inspected too.
 fn is_collection(text: &[u8], ty: &ColumnType) -> bool {
     let ColumnType::Other(name) = ty else {
         return false;
@@ -116,7 +119,8 @@ fn write_quoted(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// The shortest digits, without `.0`, and with a sign in the exponent.
+/// Formats a float as the server does: the shortest digits, no trailing `.0`, and a signed
+/// exponent.
 fn write_float(x: f64, ty: &ColumnType, out: &mut Vec<u8>) {
     let mut buffer = ryu::Buffer::new();
     let text = match ty {

@@ -16,30 +16,32 @@ use crate::text;
 use crate::types::{ColumnType, Envelope, Op, Timestamp, View};
 use crate::view_identity::ViewIdentity;
 
-/// The columns from which a table's keys and digests were derived, each with its text form.
+/// The columns from which a ledger table's keys and digests are derived. Each column name maps to
+/// the name of its text form, which types that print equal values identically share.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Layout {
-    /// The key, or all columns under the diff envelope.
+    /// The columns of a ledger key: the view's key, or all columns under the diff envelope.
     key: BTreeMap<String, String>,
-    /// All columns; none under the diff envelope.
+    /// The columns of a row digest: all columns, or none under the diff envelope.
     digested: BTreeMap<String, String>,
-    /// Whether Materialize can compute the digests too. Those of release 71a3aa4 are XXH3.
+    /// Whether digests are seahashes of the record text, which Materialize can compute too. Ledgers
+    /// written by release 71a3aa4 use XXH3 instead.
     #[serde(default)]
     has_record_digests: bool,
 }
 
 impl Layout {
-    /// The layout of a view.
+    /// Returns the layout of `view` under `envelope`.
     pub fn of(view: &View, envelope: Envelope) -> Self {
         let columns = view
             .columns
             .iter()
-            .map(|it| (it.name.clone(), text_form(&it.ty)));
+            .map(|column| (column.name.clone(), text_form(&column.ty)));
         Self::new(columns.collect(), &view.key_names(), envelope)
     }
 
-    /// The layout of a view in a checkpoint.
+    /// Returns the layout of a view as a checkpoint records it.
     pub fn recorded(view: &ViewIdentity) -> Self {
         let column = |(name, ty): (String, String)| (name, text_form(&column_type(&ty, -1)));
         let columns = view.columns.iter().cloned().map(column);
@@ -63,7 +65,7 @@ impl Layout {
         }
     }
 
-    /// The same columns with the digest function of `other`.
+    /// Returns a copy of this layout that uses the digest function of `other`.
     #[must_use]
     pub fn with_digests_of(&self, other: &Self) -> Self {
         Self {
@@ -72,15 +74,17 @@ impl Layout {
         }
     }
 
-    /// The prefix of each digested record. It depends on the columns, so that digests in different
-    /// layouts never match, and it fills all four lanes of seahash. `seed` is that of the manifest.
+    /// Returns the salt that precedes each record when it is digested. The salt depends on the
+    /// columns, so that digests in different layouts never match, and is long enough to fill all
+    /// four lanes of seahash. `seed` is the manifest's seed.
     pub fn salt(&self, seed: u64) -> String {
         let mut input = Vec::new();
         append(&(seed, &self.digested), &mut input);
         hex::encode(Sha256::digest(input))
     }
 
-    /// The layout whose keys identify the rows of a view at a receiver: its key, or else the whole row.
+    /// Returns the layout whose keys identify the rows of `view` to an event receiver: the view's
+    /// key, or the whole row if it has no key.
     pub fn identifying(view: &View) -> Self {
         if view.key.is_empty() {
             Self::of(view, Envelope::Diff)
@@ -89,12 +93,12 @@ impl Layout {
         }
     }
 
-    /// Whether keys are whole rows.
+    /// Returns whether ledger keys are whole rows, as under the diff envelope.
     pub fn has_whole_rows(&self) -> bool {
         self.digested.is_empty()
     }
 
-    /// Whether a key in this layout tells which row of `view` it is.
+    /// Returns whether a ledger key in this layout is enough to identify a row of `view`.
     pub fn identifies_rows_of(&self, view: &View) -> bool {
         let key = Self::identifying(view).key;
         if !self.has_whole_rows() || view.key.is_empty() {
@@ -104,40 +108,45 @@ impl Layout {
             .all(|(name, form)| self.key.get(name) == Some(form))
     }
 
-    /// Whether entries in this layout can be compared with `view`. Previous rows are
-    /// [converted](Self::convert) if their common columns are written in the same way.
+    /// Returns whether a resync can compare entries in this layout with `view`. If the sink
+    /// receives previous rows (`pairs_rows`), stored rows with other columns can be
+    /// [converted](Self::convert), provided that the common columns have the same text form.
     pub fn can_resync(&self, view: &View, envelope: Envelope, pairs_rows: bool) -> bool {
         let (now, mut columns) = (Self::of(view, envelope), self.key.iter());
-        let agrees = columns.all(|(name, form)| now.key.get(name).is_none_or(|it| it == form));
+        let agrees =
+            columns.all(|(name, form)| now.key.get(name).is_none_or(|current| current == form));
         now.has_key_of(self)
             || (pairs_rows && agrees && self.has_whole_rows() && self.identifies_rows_of(view))
     }
 
-    /// Appends `key` in the layout `to`. A column that it lacks, or has in another form, is NULL.
+    /// Converts `key` to the layout `to`, and appends it to `out`. A column becomes NULL if this
+    /// layout lacks it or has it in a different text form.
     ///
     /// # Errors
     /// Returns an error if `key` is not a key in this layout.
     pub fn convert(&self, mut key: &[u8], to: &Self, out: &mut Vec<u8>) -> Result<(), Corrupt> {
-        // Both are in the order of their names.
+        // Both layouts are sorted by column name, so a single merge pass suffices.
         let mut columns = self.key.iter().peekable();
-        for wanted in &to.key {
+        for target_column in &to.key {
             let mut found = None;
-            while let Some(column) = columns.next_if(|(name, _)| *name <= wanted.0) {
+            while let Some(column) = columns.next_if(|(name, _)| *name <= target_column.0) {
                 let value: Option<&[u8]>;
                 (value, key) = postcard::take_from_bytes(key).map_err(|_| Corrupt)?;
-                found = value.filter(|_| column == wanted);
+                found = value.filter(|_| column == target_column);
             }
             append(&found.map(serde_bytes::Bytes::new), out);
         }
         Ok(())
     }
 
-    /// `None` if no key in this layout has two spellings. `view` has the element types, which a layout lacks.
+    /// Returns a converter for keys that releases of Materialize print differently, or `None` if no
+    /// key column is affected. `view` supplies the element types, which a layout lacks.
     pub fn respeller(&self, view: &View) -> Option<KeyRespeller> {
         let type_of = |(name, form): (&String, &String)| {
             let mut columns = view.columns.iter();
-            let column = columns.find(|it| it.name == *name && text_form(&it.ty) == *form);
-            column.map_or_else(|| column_type(form, -1), |it| it.ty.clone())
+            let column =
+                columns.find(|column| column.name == *name && text_form(&column.ty) == *form);
+            column.map_or_else(|| column_type(form, -1), |column| column.ty.clone())
         };
         let types: Vec<_> = self.key.iter().map(type_of).collect();
         types
@@ -146,12 +155,12 @@ impl Layout {
             .then_some(KeyRespeller(types))
     }
 
-    /// Whether a key of one layout identifies the same row in the other.
+    /// Returns whether a key of one layout identifies the same row in the other.
     pub fn has_key_of(&self, other: &Self) -> bool {
         self.key == other.key && self.has_whole_rows() == other.has_whole_rows()
     }
 
-    /// Whether the only difference from `older` is that this layout has more columns.
+    /// Returns whether this layout differs from `older` only by having more columns.
     pub fn adds_columns_to(&self, older: &Self) -> bool {
         if !self.has_whole_rows() {
             return self.extends(older) && self.digested != older.digested;
@@ -160,19 +169,20 @@ impl Layout {
         older.has_whole_rows() && self.key != older.key && older.key.iter().all(is_kept)
     }
 
-    /// Whether digests in the `older` layout can be computed from rows in this one.
+    /// Returns whether digests in the `older` layout can be computed from rows in this layout.
     pub fn extends(&self, older: &Self) -> bool {
         let mut columns = older.digested.iter();
         self.has_key_of(older) && columns.all(|(name, form)| self.digested.get(name) == Some(form))
     }
 }
 
-/// Converts the keys of one layout between [spellings](crate::spelling).
+/// Converts ledger keys between [spellings](crate::spelling): the ways in which different releases
+/// of Materialize print the same value.
 #[derive(Debug)]
 pub struct KeyRespeller(Vec<ColumnType>);
 
 impl KeyRespeller {
-    /// The spelling of a key; `None` if it has only one.
+    /// Returns whether `key` uses the old or the new spelling, or `None` if both are identical.
     ///
     /// # Errors
     /// Returns an error if `key` is not a key in this layout.
@@ -187,10 +197,10 @@ impl KeyRespeller {
         Ok(None)
     }
 
-    /// Appends a key in the new spelling.
+    /// Converts `key` to the new spelling, and appends it to `out`.
     ///
     /// # Errors
-    /// As [`Self::spelling`].
+    /// Returns the same errors as [`Self::spelling`].
     pub fn upgrade(&self, mut key: &[u8], out: &mut Vec<u8>) -> Result<(), Corrupt> {
         for ty in &self.0 {
             let value: Option<&[u8]>;
@@ -203,7 +213,8 @@ impl KeyRespeller {
     }
 }
 
-/// Types with the same name here write equal values as equal text. The names are stored.
+/// Returns the name of a type's text form. Types that share a text form print equal values
+/// identically. Manifests store these names, so they must not change.
 fn text_form(ty: &ColumnType) -> String {
     use ColumnType as T;
     match ty {
@@ -228,24 +239,27 @@ fn text_form(ty: &ColumnType) -> String {
     .into()
 }
 
-/// Encodes the rows of one view.
+/// Encodes the rows of one view as ledger keys and entries.
 #[derive(Debug)]
 pub struct RowCodec {
     types: Vec<ColumnType>,
     key: Vec<usize>,
     digested: Vec<usize>,
-    /// Depends on the layout, so that digests in different layouts never match.
+    /// The seed of XXH3 digests. It depends on the layout, so that digests in different layouts
+    /// never match.
     seed: u64,
     record: Option<RecordHasher>,
-    /// The columns that are digested in their old spelling.
+    /// The positions of the columns that are digested as an older server would have printed them.
     respelled: Vec<usize>,
-    /// The columns that the layout lacks, and that were NULL when it was in use.
+    /// The positions of the columns that were added after the layout was in use. A row counts as
+    /// delivered only while they are NULL.
     added: Vec<usize>,
     scratch: Vec<u8>,
 }
 
 impl RowCodec {
-    /// The view's own layout must [extend](Layout::extends) `layout`. `seed` is that of the manifest.
+    /// Creates a codec for entries in `layout`, which the view's own layout must
+    /// [extend](Layout::extends). `seed` is the manifest's seed.
     pub fn new(view: &View, layout: &Layout, seed: u64) -> Self {
         let positions = |columns: &BTreeMap<String, String>| {
             let position = |name: &String| view.columns.iter().position(|c| c.name == *name);
@@ -267,17 +281,20 @@ impl RowCodec {
         }
     }
 
-    /// Digests values as an older server printed them. `None` if that makes no difference.
+    /// Returns a codec that digests values as an older server printed them, or `None` if no column
+    /// is affected.
     ///
-    /// Keys are left out, so that a row whose key has a new spelling is sent once. Its entry may be
-    /// outdated, because a later delete was recorded under the other spelling.
+    /// Key columns are not respelled, so that a row whose key has a new spelling is sent once more.
+    /// Its old entry may be outdated, because a later delete may have been recorded under the other
+    /// spelling.
     pub fn with_old_spellings(mut self) -> Option<Self> {
         let is_respelled = |at: &&usize| has_spellings(&self.types[**at]) && !self.key.contains(at);
         self.respelled = self.digested.iter().filter(is_respelled).copied().collect();
         (!self.respelled.is_empty()).then_some(self)
     }
 
-    /// Treats a row that has a value in a column that the layout lacks as undelivered.
+    /// Makes the codec treat a row as undelivered if it has a non-NULL value in a column that the
+    /// layout lacks.
     #[must_use]
     pub fn with_null_in_added_columns(mut self) -> Self {
         let is_added = |at: &usize| !self.digested.contains(at) && !self.key.contains(at);
@@ -285,7 +302,8 @@ impl RowCodec {
         self
     }
 
-    /// Replaces `key` with the key of a row: its values in Materialize's text form.
+    /// Overwrites `key` with the ledger key of a row, which encodes the key values in Materialize's
+    /// text format.
     pub fn key(&mut self, chunk: &Chunk, row: usize, key: &mut Vec<u8>) {
         key.clear();
         for column in &self.key {
@@ -297,7 +315,7 @@ impl RowCodec {
         }
     }
 
-    /// The entry for a row.
+    /// Returns the ledger entry that records the change at `row`.
     pub fn version(&mut self, chunk: &Chunk, row: usize) -> Version {
         let (op, count) = (chunk.op(row), chunk.count(row));
         let is_set = |column: &usize| chunk.columns[*column].get(row) != Value::Null;
@@ -311,7 +329,8 @@ impl RowCodec {
             }
             Op::Put if self.added.iter().any(is_set) => State::InFlight,
             Op::Put => State::Present(self.digest(chunk, row)),
-            // A marked key violation, for which the sink may keep its previous row.
+            // A delete with a count above 1 marks a key violation, for which the sink may keep the
+            // previous row.
             Op::Delete if count > 1 => State::Rejected,
             Op::Delete => State::Deleted,
         };
@@ -324,7 +343,7 @@ impl RowCodec {
             _ => None,
         };
         let respelled: Vec<_> = self.respelled.iter().filter_map(respell).collect();
-        let value_of = |column: usize| match respelled.iter().find(|it| it.0 == column) {
+        let value_of = |column: usize| match respelled.iter().find(|(at, _)| *at == column) {
             Some((_, text)) => Value::Text(text.as_bytes()),
             None => chunk.columns[column].get(row),
         };
@@ -352,7 +371,8 @@ impl RowCodec {
         xxh3_64_with_seed(out, self.seed).to_le_bytes()
     }
 
-    /// Appends the row of a key, with NULL in all other columns. A negative `diff` makes it a delete.
+    /// Decodes a ledger key and appends it to `chunk` as a row, with NULL in all other columns. A
+    /// negative `diff` makes the row a delete.
     ///
     /// # Errors
     /// Returns an error if the key does not fit the view's types. The chunk is unchanged then.
@@ -390,13 +410,15 @@ impl RowCodec {
         Ok(())
     }
 
-    /// The key with these values in the view's key columns. `None` if it has other columns too.
+    /// Encodes a ledger key from the values of the view's key columns. Returns `None` if the ledger
+    /// key needs other columns too.
     pub fn key_of_values(&self, view: &View, values: &[Option<String>]) -> Option<Vec<u8>> {
         let texts = view.key_names().into_iter().zip(values.iter().cloned());
         self.key_of_texts(view, &texts.collect())
     }
 
-    /// The key of a dead letter, from its values by column. `None` if it lacks a key column.
+    /// Encodes a ledger key from values by column name, as a dead letter stores them. Returns
+    /// `None` if a key column is missing.
     pub fn key_of_texts(
         &self,
         view: &View,

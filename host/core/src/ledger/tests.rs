@@ -16,7 +16,10 @@ fn reduced(versions: &[(u64, State)], committed: Option<u64>) -> Vec<(u64, State
     reduce(&mut forward, committed);
     reduce(&mut backward, committed);
     assert_eq!(forward, backward);
-    forward.iter().map(|it| (it.time, it.state)).collect()
+    forward
+        .iter()
+        .map(|entry| (entry.time, entry.state))
+        .collect()
 }
 
 #[test]
@@ -54,7 +57,7 @@ fn a_row_may_be_present_until_its_retraction_is_committed() {
         let version = |(time, diff)| Version::new(time, State::Counted { diff, ordinal: 0 });
         let mut versions = changes.map(version).to_vec();
         reduce(&mut versions, committed);
-        last_presence(&versions).map(|it| (it.time, it.count, it.is_retracted))
+        last_presence(&versions).map(|state| (state.time, state.count, state.is_retracted))
     };
     assert_eq!(presence(Some(2)), Some((2, 3, true)));
     assert_eq!(presence(Some(3)), Some((2, 2, true)));
@@ -188,7 +191,7 @@ fn merging_bounds_the_number_of_runs() {
 }
 
 #[test]
-fn fingerprints_remember_what_was_found() {
+fn fingerprints_track_which_rows_were_found() {
     let of = |n: u32| Fingerprints::of(&n.to_le_bytes(), [0; 8]);
     let mut set = Fingerprints::new((0..1000).map(of).collect());
     let mut rows: Vec<_> = (500..1500).map(|n| (n as usize, of(n))).collect();

@@ -28,7 +28,7 @@ fn feed(live: &mut Live, rows: impl IntoIterator<Item = Row>) {
     }
 }
 
-/// Everything that can be shown now, as lines.
+/// Takes all batches that are ready at second `now`, and returns their output lines.
 fn lines(live: &mut Live, now: u64) -> Vec<String> {
     let mut lines = Vec::new();
     while let Some(batch) = live.take(Duration::from_secs(now)) {
@@ -67,14 +67,17 @@ fn nothing_is_shown_before_its_time_is_closed() {
     let [line] = &lines(&mut live, 0)[..] else {
         panic!("one batch")
     };
-    let told: serde_json::Value = serde_json::from_str(line).unwrap();
-    assert_eq!((&told["lower"], &told["upper"]), (&11.into(), &13.into()));
-    assert_eq!(told["snapshot"], false);
-    assert_eq!(told["rows"][1]["op"], "delete");
+    let output: serde_json::Value = serde_json::from_str(line).unwrap();
+    assert_eq!(
+        (&output["lower"], &output["upper"]),
+        (&11.into(), &13.into())
+    );
+    assert_eq!(output["snapshot"], false);
+    assert_eq!(output["rows"][1]["op"], "delete");
 }
 
 #[test]
-fn a_frontier_without_changes_is_told_now_and_then() {
+fn an_idle_frontier_is_reported_once_per_interval() {
     let mut live = Live::new(config());
     feed(&mut live, [progress(10), progress(11)]);
     assert_eq!(lines(&mut live, 0).len(), 1);
@@ -82,15 +85,15 @@ fn a_frontier_without_changes_is_told_now_and_then() {
     feed(&mut live, [progress(12)]);
     assert_eq!(live.idle_until(), Some(Duration::from_secs(10)));
     assert_eq!(lines(&mut live, 9).len(), 0);
-    let told = lines(&mut live, 10);
+    let output = lines(&mut live, 10);
     assert!(
-        told[0].contains(r#""lower":11,"upper":12,"snapshot":false"#),
-        "{told:?}"
+        output[0].contains(r#""lower":11,"upper":12,"snapshot":false"#),
+        "{output:?}"
     );
 }
 
 #[test]
-fn without_the_snapshot_there_is_none() {
+fn no_snapshot_is_reported_unless_requested() {
     for as_of in [None, Some(10)] {
         let config = LiveConfig {
             with_snapshot: false,
@@ -99,14 +102,14 @@ fn without_the_snapshot_there_is_none() {
         };
         let mut live = Live::new(config);
         feed(&mut live, [progress(10), change(11, 1, "a"), progress(12)]);
-        let told = lines(&mut live, 0);
-        assert_eq!(told.len(), 1, "{told:?}");
-        assert!(told[0].contains(r#""snapshot":false"#) && told[0].contains(r#""ts":11"#));
+        let output = lines(&mut live, 0);
+        assert_eq!(output.len(), 1, "{output:?}");
+        assert!(output[0].contains(r#""snapshot":false"#) && output[0].contains(r#""ts":11"#));
     }
 }
 
 #[test]
-fn the_end_is_proven_before_it_is_told() {
+fn the_end_of_the_stream_is_confirmed_before_it_is_reported() {
     let quick = Some((0, Duration::ZERO));
     let slow = Some((0, FETCH_TIMEOUT));
     let mut live = Live::new(LiveConfig {
@@ -124,15 +127,15 @@ fn the_end_is_proven_before_it_is_told() {
     };
     assert!(!sql.contains("timeout"), "{sql}");
     assert_eq!(live.next(quick).unwrap(), Next::End);
-    let told = lines(&mut live, 0);
+    let output = lines(&mut live, 0);
     assert!(
-        told[1].contains(r#""upper":20"#) && told[1].contains("\"b\""),
-        "{told:?}"
+        output[1].contains(r#""upper":20"#) && output[1].contains("\"b\""),
+        "{output:?}"
     );
 }
 
 #[test]
-fn what_waits_too_long_goes_to_disk_and_then_is_the_end() {
+fn a_backlog_spills_to_disk_and_fails_at_the_disk_limit() {
     let mut live = Live::new(LiveConfig {
         memory_bytes: 0,
         spill_bytes: 3 << 20,
@@ -156,7 +159,7 @@ fn what_waits_too_long_goes_to_disk_and_then_is_the_end() {
 }
 
 #[test]
-fn keys_that_several_rows_have_are_told_once_their_time_is_closed() {
+fn duplicated_keys_are_reported_once_their_time_is_closed() {
     let mut live = Live::new(config());
     feed(&mut live, [progress(10), change(10, 1, "a"), progress(11)]);
     lines(&mut live, 0);
@@ -164,14 +167,14 @@ fn keys_that_several_rows_have_are_told_once_their_time_is_closed() {
         &mut live,
         [violation(11, 1), violation(12, 2), progress(12)],
     );
-    let told: serde_json::Value = serde_json::from_str(&lines(&mut live, 0)[0]).unwrap();
-    let violations = told["key_violations"].as_array().unwrap();
+    let output: serde_json::Value = serde_json::from_str(&lines(&mut live, 0)[0]).unwrap();
+    let violations = output["key_violations"].as_array().unwrap();
     assert_eq!(violations.len(), 1);
     assert_eq!(violations[0]["row"]["id"], "1");
 }
 
 #[test]
-fn a_key_that_is_not_there_is_told() {
+fn a_missing_key_column_is_an_error() {
     let mut live = Live::new(LiveConfig {
         key: vec!["nope".into()],
         ..config()
@@ -200,9 +203,10 @@ fn a_comment_at_the_end_of_a_query_hides_nothing() {
 }
 
 proptest! {
-    /// Whenever a look is taken, what was shown is closed, and nothing is shown twice or left out.
+    /// Regardless of when batches are taken, each change appears exactly once and within the bounds
+    /// of its batch.
     #[test]
-    fn what_is_shown_does_not_depend_on_when_one_looks(
+    fn the_output_does_not_depend_on_when_batches_are_taken(
         steps in prop::collection::vec((0u64..3, 0i64..5, any::<bool>()), 1..60)
     ) {
         let mut rows = vec![progress(10)];

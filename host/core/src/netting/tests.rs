@@ -1,4 +1,4 @@
-//! Netting does what a map does.
+//! Model tests that compare netting with inserting the changes into a map.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::decode::tests::{change, decoder, deletion, empty};
 
-/// Short and full of the bytes that end or escape something.
-fn awkward() -> impl Strategy<Value = Vec<u8>> {
+/// Generates short byte strings that often contain the key encoding's terminator and escape bytes.
+fn bytes_with_escapes() -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![Just(0u8), Just(1), Just(0xff), any::<u8>()];
     prop::collection::vec(byte, 0..4)
 }
@@ -70,8 +70,8 @@ proptest! {
 
     #[test]
     fn byte_keys_do_not_run_into_each_other(
-        a in (awkward(), awkward()),
-        b in (awkward(), awkward()),
+        a in (bytes_with_escapes(), bytes_with_escapes()),
+        b in (bytes_with_escapes(), bytes_with_escapes()),
     ) {
         let ordered = |(x, y): &(Vec<u8>, Vec<u8>)| {
             let mut out = Vec::new();

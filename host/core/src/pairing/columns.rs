@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::types::{Column, ColumnType, View};
 
-/// The columns that follow those of the view: name, type, and whether they are nullable.
+/// The name, type and nullability of each column that pairing appends to a view.
 pub(super) const COLUMNS: [(&str, ColumnType, bool); 3] = [
     ("mz_kind", ColumnType::Text, false),
     ("mz_before", ColumnType::Json, true),
@@ -14,7 +14,7 @@ pub(super) const COLUMNS: [(&str, ColumnType, bool); 3] = [
 /// The position of `mz_before` in [`COLUMNS`].
 pub(crate) const BEFORE: usize = 1;
 
-/// The view as a sink sees it.
+/// Returns `view` with the pairing columns appended, as a sink that receives previous rows sees it.
 pub fn extended(view: &View) -> View {
     let mut view = view.clone();
     let added = COLUMNS.map(|(name, ty, nullable)| Column {
@@ -26,13 +26,14 @@ pub fn extended(view: &View) -> View {
     view
 }
 
-/// The first column whose name [`extended`] needs for itself.
+/// Returns the first column of `view` whose name collides with a column that [`extended`] adds.
 pub fn reserved_column(view: &View) -> Option<&str> {
     let mut names = view.columns.iter().map(|column| column.name.as_str());
     names.find(|name| COLUMNS.iter().any(|(reserved, ..)| reserved == name))
 }
 
-/// Whether the values of a dead letter are those of an update.
+/// Returns whether a dead letter's `values` describe an update, according to their `mz_kind`
+/// column.
 pub fn is_update(values: &BTreeMap<String, Option<String>>) -> bool {
     let (kind, ..) = &COLUMNS[0];
     values.get(*kind).and_then(Option::as_deref) == Some("update")

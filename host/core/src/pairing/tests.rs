@@ -6,7 +6,7 @@ use super::*;
 use crate::decode::Decoder;
 use crate::types::{Column, ColumnType, Envelope};
 
-/// Time, diff, key and value.
+/// A test change: timestamp, diff, key and value.
 type Change<'a> = (u64, i64, Option<&'a str>, Option<&'a str>);
 
 fn view(key: &[usize]) -> View {
@@ -44,17 +44,19 @@ fn load(segment: &Segment) -> Result<Arc<Chunk>, Infallible> {
     Ok(segment.chunk.clone().unwrap())
 }
 
-/// For each row: ordinal, count, kind, the value before, the row's value, and the changed columns.
+/// Summarizes each row as its ordinal, count, kind, previous value, current value and changed
+/// columns.
 fn summary(chunk: &Chunk) -> Vec<Json> {
     let mut text = Vec::new();
     json::write_rows(chunk, &extended(&view(&[])), 0, 0..chunk.rows(), &mut text);
-    let parsed = |it: &Json| serde_json::from_str::<Json>(it.as_str().unwrap_or("null")).unwrap();
-    let summarize = |it: Json| {
-        let row = &it["row"];
+    let parsed =
+        |value: &Json| serde_json::from_str::<Json>(value.as_str().unwrap_or("null")).unwrap();
+    let summarize = |change: Json| {
+        let row = &change["row"];
         let (before, changed) = (parsed(&row["mz_before"]), parsed(&row["mz_changed"]));
         json!([
-            it["ord"],
-            it["n"],
+            change["ord"],
+            change["n"],
             row["mz_kind"],
             before["v"],
             row["v"],
@@ -65,14 +67,17 @@ fn summary(chunk: &Chunk) -> Vec<Json> {
     rows.into_iter().map(summarize).collect()
 }
 
-/// Also checks that the result does not depend on segments or memory.
+/// Pairs `changes` and returns their summary. Asserts that the result is the same for every segment
+/// size and memory limit.
 fn paired(key: &[usize], changes: &[Change]) -> Json {
     let (all, mut results) = (chunk(changes), Vec::new());
     for rows in 1..=changes.len() {
         for memory in [1, 200, 1 << 20] {
             let starts = (0..all.rows()).step_by(rows);
             let chunks = starts.map(|at| all.slice(at..all.rows().min(at + rows)));
-            let segments = chunks.map(|it| Segment::alone(Arc::new(it))).collect();
+            let segments = chunks
+                .map(|slice| Segment::alone(Arc::new(slice)))
+                .collect();
             let pairs = Pairs::new(&view(key), segments, memory, load).unwrap();
             let mut result = Vec::new();
             for part in pairs.split(memory) {
@@ -80,7 +85,7 @@ fn paired(key: &[usize], changes: &[Change]) -> Json {
                 assert_eq!(read.rows(), pairs.rows(part));
                 result.extend(summary(&read));
             }
-            let counted: usize = pairs.segments().map(|it| it.rows).sum();
+            let counted: usize = pairs.segments().map(|segment| segment.rows).sum();
             assert_eq!(counted, result.len());
             results.push(result);
         }

@@ -1,9 +1,9 @@
-//! The one function that chooses how a view continues.
+//! The single function that chooses how a view recovers, and the types of its inputs.
 
 use super::spec::{Keyword, SinkSpec, Strategy};
 use crate::session::config::{OnHistoryLoss, OnViewError};
 
-/// How a view continues, in order of severity.
+/// How a view continues after a restart or a gap, in order of increasing severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Recovery {
     Resume,
@@ -17,46 +17,48 @@ pub enum Recovery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     Nothing,
-    /// It is new to the target, or a command or `source.refollow` asks for all of its rows.
+    /// The view is new to the target, or a command or `source.refollow` requests a snapshot.
     Requested,
     HistoryLost(History),
     ViewError,
-    /// Another object has its name.
+    /// A different object has taken the view's name, with the same columns and stored settings.
     Swapped,
-    /// The same, with other columns or stored settings.
+    /// A different object has taken the view's name, and the columns or stored settings differ.
     Reshaped,
-    /// The same object has other columns.
+    /// The object is the same, but its columns have changed.
     Altered,
-    /// Its resync began and did not commit.
+    /// A resync of the view began but did not commit.
     Interrupted,
-    /// The frontier moves back for another view.
+    /// The joint frontier moves back so that another view of the sink can be read in full.
     Rewound,
 }
 
-/// What keeps an object's history.
+/// The mechanism that keeps an object's history: its own retention, or a read transaction that the
+/// host holds open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum History {
     Retained,
     Held,
 }
 
-/// Whether a ledger describes the target.
+/// Whether the ledger is an accurate record of the target's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LedgerState {
     Valid,
-    /// It does, but in columns that do not identify the view's present rows.
+    /// The ledger is accurate, but its key columns cannot identify the view's current rows.
     Incomparable,
     Invalid,
 }
 
-/// Where the committed frontier lies. That of a scheduled or finished view is in the future.
+/// Whether the committed frontier is in the past or the future. It is in the future for a view that
+/// has a refresh schedule or can no longer change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timing {
     Past,
     Future,
 }
 
-/// The facts that are only known at run time.
+/// The inputs of [`decide`] that are known only at run time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Situation {
     pub cause: Cause,
@@ -64,7 +66,7 @@ pub struct Situation {
     pub timing: Timing,
 }
 
-/// Chooses how a view continues. Changes that the schema policy refuses never get here.
+/// Chooses how a view continues. Changes that the schema policy refuses fail before this is called.
 pub fn decide(spec: &SinkSpec, situation: Situation) -> Recovery {
     use Recovery::{Resume, Resync, Skip, Snapshot, Stop};
     let (events, keeps_ledger) = (spec.sends_events(), spec.keeps_ledger());
@@ -74,7 +76,8 @@ pub fn decide(spec: &SinkSpec, situation: Situation) -> Recovery {
         OnHistoryLoss::SkipToNow => Skip,
     };
     let resync = match situation.ledger {
-        // Stored rows with future timestamps would win over a resync. Events are never dated forward.
+        // A keyed target cannot resync from a future frontier, because its rows have later
+        // timestamps and would win over the resynced rows. Events never get future timestamps.
         LedgerState::Valid if keeps_ledger && (events || situation.timing == Timing::Past) => {
             Resync
         }
@@ -82,7 +85,8 @@ pub fn decide(spec: &SinkSpec, situation: Situation) -> Recovery {
         LedgerState::Invalid if spec.settings.schema.shares_target() => configured,
         _ if !events => Snapshot,
         LedgerState::Incomparable if keeps_ledger => Stop,
-        // A snapshot repeats every event and loses the deletes, so the operator has to choose it.
+        // For an event sink, a snapshot repeats every row and loses the deletes, so it is never
+        // automatic. Follow the operator's `on_history_loss` setting.
         _ => configured,
     };
     match situation.cause {
@@ -93,9 +97,10 @@ pub fn decide(spec: &SinkSpec, situation: Situation) -> Recovery {
             _ => configured,
         },
         Cause::ViewError if spec.settings.on_view_error == OnViewError::Stall => Stop,
-        // `skip-to-now` permits only the loss of changes that have expired or never existed.
+        // A view error must not lead to `Skip`: `skip-to-now` only permits losing changes that have
+        // expired or never existed.
         Cause::ViewError if keeps_ledger && resync != Skip => resync,
-        // A keyed target changes its shape only in a snapshot.
+        // A keyed target can change its columns or stored settings only through a snapshot.
         Cause::Reshaped | Cause::Altered if !events => Snapshot,
         Cause::Altered if !spec.declares(Keyword::StoresState) => Resume,
         Cause::Swapped | Cause::Reshaped | Cause::Altered if events && !keeps_ledger => Resume,
@@ -106,7 +111,8 @@ pub fn decide(spec: &SinkSpec, situation: Situation) -> Recovery {
 }
 
 impl SinkSpec {
-    /// The decision if nothing prevents a resync. Any other result than `Resync` is final.
+    /// Returns the recovery for `cause`, assuming that nothing prevents a resync. Only a result of
+    /// `Resync` can change once the actual ledger and frontier are known.
     pub fn preferred(&self, cause: Cause) -> Recovery {
         let (ledger, timing) = (LedgerState::Valid, Timing::Past);
         decide(
@@ -121,7 +127,8 @@ impl SinkSpec {
 }
 
 impl Recovery {
-    /// What a run does, for messages about one object.
+    /// Describes the recovery as a verb phrase, for messages such as "a run resumes after the last
+    /// commit".
     pub fn effect(self) -> &'static str {
         match self {
             Self::Resume => "resumes after the last commit",

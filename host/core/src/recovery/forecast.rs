@@ -9,7 +9,7 @@ use crate::release::resume_as_of;
 use crate::session::config::SessionConfig;
 use crate::types::{CLOSED, Frontier, View};
 
-/// A sink with its objects as the catalog has them now.
+/// Predicts how a sink would recover, given the current catalog state of its objects.
 #[derive(Clone, Copy, Debug)]
 pub struct Forecast<'a> {
     pub spec: &'a SinkSpec,
@@ -18,11 +18,12 @@ pub struct Forecast<'a> {
     pub ledger: LedgerState,
 }
 
-/// Why and how a view continues, and what has changed about it.
+/// The prediction for one view: the cause, the chosen recovery, and the differences from the
+/// checkpoint.
 type Prediction = Result<(Cause, Recovery, Vec<Change>), CatalogError>;
 
 impl<'a> Forecast<'a> {
-    /// Assumes a valid ledger.
+    /// Creates a forecast that assumes a valid ledger.
     pub fn new(
         spec: &'a SinkSpec,
         config: &'a SessionConfig,
@@ -36,9 +37,10 @@ impl<'a> Forecast<'a> {
         }
     }
 
-    /// The decision for a sink that has committed up to `from`.
+    /// Chooses the recovery for `cause`, for a sink whose committed frontier is `from`.
     pub(crate) fn decide(&self, cause: Cause, from: Frontier) -> Recovery {
-        let is_future = !self.is_ticking() || self.objects.iter().any(|it| is_behind(it, from));
+        let is_future =
+            !self.is_ticking() || self.objects.iter().any(|found| is_behind(found, from));
         let timing = if is_future {
             Timing::Future
         } else {
@@ -55,7 +57,7 @@ impl<'a> Forecast<'a> {
         )
     }
 
-    /// The decision once this object's history has expired.
+    /// Returns the recovery that the sink would use if this object's history expired.
     pub fn after_expiry(&self, found: &ResolvedObject) -> Recovery {
         self.decide(self.expiry(found), 0)
     }
@@ -69,23 +71,27 @@ impl<'a> Forecast<'a> {
         }
     }
 
-    /// Whether some object's frontier follows the clock.
+    /// Returns whether at least one object's frontier advances with the wall clock.
     fn is_ticking(&self) -> bool {
-        let is_open = |it: &ResolvedObject| it.object.frontiers.is_none_or(|f| f.write != CLOSED);
+        let is_open =
+            |found: &ResolvedObject| found.object.frontiers.is_none_or(|f| f.write != CLOSED);
         self.objects
             .iter()
-            .any(|it| is_open(it) && !it.is_scheduled())
+            .any(|found| is_open(found) && !found.is_scheduled())
     }
 
-    /// Whether the frontier has to move back before a view can be read whole.
+    /// Returns whether the committed frontier `from` must move back before the view at index `view`
+    /// can be read in full.
     pub(crate) fn must_rewind(&self, view: usize, from: Frontier) -> bool {
-        // Rows of scheduled views can be dated forward instead. Events would wait for the next refresh.
+        // If all views have refresh schedules, snapshot rows can get a future timestamp instead of
+        // rewinding. Events cannot, because they would have to wait for the next refresh.
         let dates_forward = self.objects.iter().all(ResolvedObject::is_scheduled)
             && self.spec.preferred(Cause::Rewound) == Recovery::Snapshot;
         is_behind(&self.objects[view], from) || !(self.is_ticking() || dates_forward)
     }
 
-    /// Says what has happened to an admitted view, and chooses how a change is followed.
+    /// Determines what has happened to a view since `stored`. If the view has a followed change,
+    /// also updates that change in `now` to match the preferred recovery.
     pub(crate) fn classify(&self, stored: &Checkpoint, now: &mut Reconciled) -> Cause {
         let (schema, annotations) = (&self.spec.settings.schema, stored.annotations());
         let then = stored.views.iter().find(|then| then.name == now.view.name);
@@ -119,20 +125,24 @@ impl<'a> Forecast<'a> {
         cause
     }
 
-    /// What a session that started now would do with each view.
+    /// Predicts the recovery of each view for a session that starts now.
     pub fn next_start(&self, stored: &Checkpoint, views: &[View]) -> Vec<Prediction> {
         let both = self.objects.iter().zip(views);
         let mut all: Vec<_> = both
             .map(|(found, view)| self.predict(stored, found, view))
             .collect();
         let from = stored.frontier.unwrap_or_default();
-        let is_reread =
-            |it: &Prediction| matches!(it, Ok((_, Recovery::Resync | Recovery::Snapshot, _)));
+        let is_reread = |prediction: &Prediction| {
+            matches!(
+                prediction,
+                Ok((_, Recovery::Resync | Recovery::Snapshot, _))
+            )
+        };
         if (0..all.len()).any(|view| is_reread(&all[view]) && self.must_rewind(view, from)) {
             for other in all
                 .iter_mut()
                 .flatten()
-                .filter(|it| it.1 == Recovery::Resume)
+                .filter(|(_, recovery, _)| *recovery == Recovery::Resume)
             {
                 (other.0, other.1) = (Cause::Rewound, self.decide(Cause::Rewound, from));
             }
@@ -159,7 +169,7 @@ impl<'a> Forecast<'a> {
         }
         if self.decide(cause, from) == Recovery::Resume {
             found.object.check_resumable(from, &stored.views)?;
-            let read = found.object.frontiers.map_or(0, |it| it.read);
+            let read = found.object.frontiers.map_or(0, |frontiers| frontiers.read);
             if resume_as_of(from) < read && from != CLOSED {
                 cause = self.expiry(found);
             }

@@ -1,4 +1,5 @@
-//! The immutable description of a sink, resolved from its settings and its component's declarations.
+//! The immutable description of a sink, resolved from its settings and its component's
+//! declarations.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::types::{Envelope, Guarantee};
 
 const DEFAULT_HOLD_LIMIT: Duration = Duration::from_secs(15 * 60);
 
-/// Whether `source.on_history_loss` is omitted, `"resync"`, or another value.
+/// Whether the operator asks for resyncs. `source.on_history_loss` maps to `Auto` if omitted,
+/// `Always` if `"resync"`, and otherwise `Never`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Resync {
     Auto,
@@ -29,61 +31,66 @@ pub enum Holds {
     Never,
 }
 
-/// What runs the sink.
+/// Whether the sink runs on its own or under the supervisor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Runner {
     #[default]
     Standalone,
-    /// `serve`, which manages its files and would not restart it once it has finished.
+    /// The `serve` command, which manages the sink's files and would not restart a sink that has
+    /// finished.
     Supervisor,
 }
 
-/// What a component can declare in its configuration schema.
+/// A property that a component can declare in its configuration schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keyword {
     KeyViolations,
     PreviousRows,
-    /// Cancelling a snapshot costs it little, so one is counted first only after a duplicated row.
+    /// The sink can restart a snapshot cheaply. Under the diff envelope, the host then skips
+    /// counting the rows before a snapshot until it has seen a duplicated row.
     RestartsSnapshots,
     StoresState,
     Volatile,
 }
 
-/// The operator's choices.
+/// The operator's settings that affect how a sink reads its views and recovers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// One for each view.
+    /// The object name or query of each view.
     pub objects: Vec<ObjectRef>,
     /// The patterns of the objects that a tenant's query may read.
     pub allowed_objects: Option<Vec<String>>,
     pub resync: Resync,
-    /// Applies where `resync` does not.
+    /// The reaction to lost history when `resync` does not apply.
     pub on_history_loss: OnHistoryLoss,
     pub on_view_error: OnViewError,
     pub schema: SchemaPolicy,
     pub holds: Holds,
     pub retry_attempts: u32,
     pub key_check: KeyCheck,
-    /// Whether a watched key stays in the target while it is duplicated, and its dead letter is cleared
-    /// afterwards. Version 1 of the configuration deletes the key, and keeps the dead letter.
+    /// Whether a watched key stays in the target while it is duplicated, and its dead letter is
+    /// cleared afterwards. Version 1 of the configuration deletes the key, and keeps the dead
+    /// letter.
     pub keeps_duplicated_keys: bool,
-    /// Snapshots of more bytes are written while they are read.
+    /// The size in bytes above which a snapshot is streamed to the sink instead of being buffered
+    /// first.
     pub stream_above: Option<u64>,
     pub memory_budget: Option<MemoryBudget>,
     pub runner: Runner,
 }
 
-/// How a sink closes gaps.
+/// How a sink closes a gap in its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Strategy {
-    /// With a ledger.
+    /// Keeps a ledger, and sends only the difference.
     Resync,
-    /// With a ledger, except that lost history follows [`Settings::on_history_loss`].
+    /// Like `Resync`, except that lost history is handled as [`Settings::on_history_loss`] says.
     ResyncChanges,
     Snapshot,
-    /// `Snapshot` for held objects, and `Configured` for others. Only a `SourcePolicy` selects it.
+    /// Acts as `Snapshot` for objects whose history the host holds, and as `Configured` for others.
+    /// Only the released `SourcePolicy` selects this strategy.
     SnapshotIfHeld,
-    /// Without a ledger, as [`Settings::on_history_loss`] says.
+    /// Keeps no ledger, and handles lost history as [`Settings::on_history_loss`] says.
     Configured,
 }
 
@@ -98,16 +105,18 @@ pub struct SinkSpec {
 }
 
 impl SinkSpec {
-    /// Applies the defaults that depend on the kind of sink.
+    /// Builds the spec, applying the defaults that depend on the kind of sink.
     pub fn resolve(settings: Settings, guarantee: Guarantee, mut keywords: Vec<Keyword>) -> Self {
         let sends_events = guarantee == Guarantee::AtLeastOnce;
-        // Events that were lost with a checkpoint may have been consumed already.
-        keywords.retain(|it| *it != Keyword::Volatile || !sends_events);
+        // Ignore `Volatile` for an event sink: events that were lost together with the checkpoint
+        // may already have been consumed.
+        keywords.retain(|keyword| *keyword != Keyword::Volatile || !sends_events);
         let strategy = match settings.resync {
             // Only the ledger knows which rows of a shared target the sink may delete.
             Resync::Never if settings.schema.shares_target() => Strategy::ResyncChanges,
             Resync::Auto if settings.schema.shares_target() => Strategy::Resync,
-            // Its rows are replaced atomically, so a snapshot is as good as a resync.
+            // A transactional sink replaces its rows atomically, so a snapshot is as good as a
+            // resync.
             Resync::Auto if guarantee == Guarantee::Transactional => Strategy::Snapshot,
             // A cache can lose rows at any time, which only a snapshot restores.
             Resync::Auto if keywords.contains(&Keyword::Volatile) => Strategy::Snapshot,
@@ -144,13 +153,14 @@ impl SinkSpec {
         self.hold_limit
     }
 
-    /// Whether a replaced worker's rows can reach the target although its commit fails.
+    /// Returns whether a replaced worker's rows can reach the target although its commit fails.
     #[doc(hidden)]
     pub fn writes_before_commit(&self) -> bool {
         self.guarantee != Guarantee::Transactional
     }
 
-    /// Whether the target keeps the current rows of a view.
+    /// Returns whether the target stores a view's current rows, as opposed to only receiving
+    /// events.
     pub(crate) fn stores_rows(&self) -> bool {
         !self.sends_events() || self.declares(Keyword::StoresState)
     }
@@ -159,12 +169,15 @@ impl SinkSpec {
         self.guarantee == Guarantee::AtLeastOnce
     }
 
-    /// An operator who lowers the retry budget wants to hear of an outage before the holds expire.
+    /// Returns whether retries may continue for as long as history is held. This is false if the
+    /// operator has lowered the retry budget, and so wants an outage reported before the holds
+    /// expire.
     pub(crate) fn retries_while_held(&self) -> bool {
         self.settings.retry_attempts >= RetryPolicy::default().attempts
     }
 
-    /// How long a sink with holds retries an unavailable target beyond the retry budget.
+    /// Returns how long a sink that holds history keeps retrying an unavailable target after its
+    /// retry budget is spent.
     pub(crate) fn outage_limit(&self) -> Duration {
         if self.retries_while_held() {
             self.hold_limit.unwrap_or(DEFAULT_HOLD_LIMIT)
@@ -173,12 +186,13 @@ impl SinkSpec {
         }
     }
 
-    /// Whether another object may take a view's name.
+    /// Returns whether the sink continues when a different object takes a view's name.
     pub(crate) fn follows(&self, config: &SessionConfig) -> bool {
         self.settings.schema.follows() || config.identity.refollow
     }
 
-    /// What to look up, or the first malformed name or query.
+    /// Parses the configured objects for a catalog lookup. Fails on the first malformed name or
+    /// query.
     pub fn object_names(&self) -> Result<Vec<ObjectName>, CatalogError> {
         let schema = &self.settings.schema;
         let needs_elements = schema.value_form().is_typed() || schema.columns.is_some();
@@ -190,18 +204,21 @@ impl SinkSpec {
         self.settings.objects.iter().map(parse).collect()
     }
 
-    /// [`SessionConfig::connections`], and after those two for each view whose key may be watched.
+    /// Returns the number of long-lived connections: [`SessionConfig::connections`], plus two for
+    /// each view whose key may be watched for duplicates.
     pub fn connections(&self, config: &SessionConfig) -> usize {
         config.connections() + usize::from(self.watches_keys(config)) * 2 * config.views.len()
     }
 
-    /// [`Self::connections`], and after those one that is open only during a streamed snapshot.
+    /// Returns [`Self::connections`], plus one if the sink may stream a snapshot, which needs a
+    /// temporary connection.
     pub fn peak_connections(&self, config: &SessionConfig) -> usize {
         self.connections(config) + usize::from(self.settings.stream_above.is_some())
     }
 
-    /// Those of [`Self::connections`] that count towards a quota. The watch of version 2 does not: it is
-    /// a default, and only a lookup shows whether it is needed.
+    /// Returns how many of [`Self::connections`] count towards a quota. The key watch of
+    /// configuration version 2 is exempt, because it is on by default and only a lookup shows
+    /// whether it is needed.
     pub fn charged_connections(&self, config: &SessionConfig) -> usize {
         if self.keeps_duplicated_keys() {
             config.connections()
@@ -221,10 +238,12 @@ impl SinkSpec {
         self.settings.key_check == KeyCheck::Watch && config.envelope == Envelope::Upsert
     }
 
-    /// Whether a key that the sink [relies on](Self::relies_on_key) is watched.
+    /// Returns whether the host watches `key` for duplicates, given that the sink [relies
+    /// on](Self::relies_on_key) the key.
     pub(crate) fn watches_key(&self, found: &ResolvedObject, key: &[String]) -> bool {
         let can_watch = if self.settings.keeps_duplicated_keys {
-            // Both subscriptions start at a held time, and a default must not fail for lack of one.
+            // The watch and the main subscription must start at the same held timestamp. An object
+            // on its own timeline cannot be held, so skip this default watch instead of failing.
             !found.object.has_own_timeline
         } else {
             !self.declares(Keyword::PreviousRows)
@@ -232,13 +251,14 @@ impl SinkSpec {
         self.settings.key_check == KeyCheck::Watch && can_watch && !found.proves(key)
     }
 
-    /// Whether a duplicated key of this view could make the target wrong.
+    /// Returns whether a duplicated key of this view could make the target wrong.
     pub fn relies_on_key(&self, config: &SessionConfig, view: &ViewConfig) -> bool {
         let is_paired = self.declares(Keyword::PreviousRows) && !view.key.is_empty();
         config.envelope == Envelope::Upsert || is_paired
     }
 
-    /// Whether holds retain this object's history. A transaction cannot span timelines.
+    /// Returns whether the host keeps this object's history with open read transactions. An object
+    /// on its own timeline is never held, because a transaction cannot span timelines.
     pub fn holds(&self, found: &ResolvedObject, config: &SessionConfig) -> bool {
         self.hold_limit.is_some()
             && !found.object.has_own_timeline

@@ -18,9 +18,10 @@ const CAUSES: [(&str, Cause); 10] = [
     ("rewound", Cause::Rewound),
 ];
 
-/// The sink, `on_history_loss`, `on_schema_change` and the cause. Then the decision with a valid ledger,
-/// with a valid one and a future frontier, with an incomparable one and with an invalid one.
-/// The first row that matches counts.
+/// The expected decisions. The first four columns are the sink, `on_history_loss`,
+/// `on_schema_change` and the cause. The last four are the decision with a valid ledger, a valid
+/// ledger and a future frontier, an incomparable ledger, and an invalid ledger. The first matching
+/// row applies.
 const TABLE: &str = "
 *                 *            *      nothing                        Resume   Resume   Resume   Resume
 *                 *            *      requested                      Snapshot Snapshot Snapshot Snapshot
@@ -44,7 +45,8 @@ events,state      stop         stop   interrupted                    Stop     St
 events,state      resnapshot   stop   interrupted                    Snapshot Snapshot Snapshot Snapshot
 events,state      skip         stop   interrupted                    Skip     Skip     Skip     Skip";
 
-/// Each with its column of [`TABLE`].
+/// Every combination of ledger state and timing, with the column of [`TABLE`] that has its expected
+/// decision.
 const FACTS: [(LedgerState, Timing, usize); 6] = [
     (LedgerState::Valid, Timing::Past, 4),
     (LedgerState::Valid, Timing::Future, 5),
@@ -55,7 +57,8 @@ const FACTS: [(LedgerState, Timing, usize); 6] = [
 ];
 
 fn configurations() -> impl Iterator<Item = [&'static str; 3]> {
-    let of_sink = |sink| SETTINGS.map(|it| [[sink, it, "stop"], [sink, it, "follow"]]);
+    let of_sink =
+        |sink| SETTINGS.map(|setting| [[sink, setting, "stop"], [sink, setting, "follow"]]);
     SINKS.into_iter().flat_map(of_sink).flatten()
 }
 
@@ -94,10 +97,13 @@ fn every_configuration_and_situation_has_the_decision_in_the_table() {
     let rows: Vec<_> = TABLE.trim().lines().map(cells).collect();
     let mut unused = rows.clone();
     for names in configurations() {
-        let [waits, stops] = [OnViewError::Wait, OnViewError::Stall].map(|it| resolve(names, it));
+        let [waits, stops] =
+            [OnViewError::Wait, OnViewError::Stall].map(|on_error| resolve(names, on_error));
         for (name, cause) in CAUSES {
-            let fits =
-                |(cell, name): (&&str, &str)| cell.split(',').any(|it| it == "*" || it == name);
+            let fits = |(cell, name): (&&str, &str)| {
+                cell.split(',')
+                    .any(|pattern| pattern == "*" || pattern == name)
+            };
             let key = [names[0], names[1], names[2], name];
             let row = rows
                 .iter()

@@ -4,7 +4,7 @@ use crate::catalog::{BatchLookUp, LookUpResult, ObjectName, ObjectRef, Refresh, 
 use crate::server_error::{ErrorKind, ServerError};
 use crate::statements::{self, Isolation};
 
-/// Id, kind, schema, name, shard, the ids that it reads, and its write frontier.
+/// A catalog item: id, kind, schema, name, shard, the id of its input, and write frontier.
 type Item = [&'static str; 7];
 
 const ITEMS: [Item; 5] = [
@@ -15,12 +15,12 @@ const ITEMS: [Item; 5] = [
     ["u5", "view", "x", "outer", "", "u4", ""],
 ];
 
-/// A server on which every query reads the same objects.
+/// A fake catalog in which every query depends on the objects in `reads`.
 struct Catalog {
     items: Vec<Item>,
     reads: Vec<&'static str>,
     more_in_plan: &'static str,
-    /// What the query reads once its definition was asked for.
+    /// Replaces `reads` after the query's definition was first fetched, to simulate a swap.
     reads_later: Option<Vec<&'static str>>,
     temporary_views: i32,
 }
@@ -36,7 +36,7 @@ impl Catalog {
         }
     }
 
-    /// Rows with `|` between their values.
+    /// Returns the result rows for `sql`, with `|` between the values of a row.
     fn respond(&mut self, sql: &str) -> Vec<String> {
         let is_named = |text: &str| sql.contains(&format!("'{text}'"));
         let named = self.items.iter().filter(|item| is_named(item[0]));
@@ -60,19 +60,23 @@ impl Catalog {
         } else if has("mz_columns") {
             vec!["k|f|text|-1".into()]
         } else if has("g.global_id IN") {
-            named.map(|it| format!("{}|{}", entry(it), it[0])).collect()
-        } else if has("mz_object_dependencies") {
-            let input = |id| self.items.iter().find(|it| it[0] == id).map(entry);
             named
-                .filter_map(|it| Some(format!("{}|{}", input(it[5])?, it[0])))
+                .map(|item| format!("{}|{}", entry(item), item[0]))
+                .collect()
+        } else if has("mz_object_dependencies") {
+            let input = |id| self.items.iter().find(|item| item[0] == id).map(entry);
+            named
+                .filter_map(|item| Some(format!("{}|{}", input(item[5])?, item[0])))
                 .collect()
         } else if has("qualified_names") {
             self.items.iter().map(entry).collect()
         } else if has("mz_storage_shards") {
-            stored.map(|it| format!("{}|{}", it[4], it[0])).collect()
+            stored
+                .map(|item| format!("{}|{}", item[4], item[0]))
+                .collect()
         } else if has("mz_frontiers") {
             stored
-                .map(|it| format!("{0}|{0}|5|{1}", it[0], it[6]))
+                .map(|item| format!("{0}|{0}|5|{1}", item[0], item[6]))
                 .collect()
         } else if has("refresh_strategies") {
             vec!["every|24:00:00|u3".into()]
@@ -84,7 +88,9 @@ impl Catalog {
     }
 
     fn look_up(&mut self, objects: &[&str]) -> Vec<LookUpResult> {
-        let names = objects.iter().map(|it| ObjectName::parse(it).unwrap());
+        let names = objects
+            .iter()
+            .map(|object| ObjectName::parse(object).unwrap());
         let mut batch = BatchLookUp::new(names.collect());
         for _ in 0..200 {
             let sql = batch.query();
@@ -98,7 +104,7 @@ impl Catalog {
                     hint: None,
                 }));
             } else {
-                let row = |row: &String| row.split('|').map(|it| Some(it.into())).collect();
+                let row = |row: &String| row.split('|').map(|value| Some(value.into())).collect();
                 table.rows = self.respond(&sql).iter().map(row).collect();
             }
             if let Some(results) = batch.handle(&table, "cluster") {
@@ -138,7 +144,7 @@ fn a_view_has_the_frontier_and_the_schedule_of_the_stored_objects_that_it_reads(
 fn the_identity_of_a_query_changes_with_its_text_and_with_the_history_behind_each_name() {
     let both = || Catalog::new(&["u1", "u2"]);
     let stored = both().shard(QUERY);
-    // Checkpoints have it.
+    // Checkpoints store this digest, so it must never change.
     assert_eq!(stored, "query:f35c54ea3962dc49ff33978bf937d5a9");
     assert_eq!(
         both().shard(&ObjectRef::query(" SELECT 1;\n").to_released()),
@@ -168,7 +174,9 @@ fn a_swap_during_the_lookup_starts_it_again() {
 fn a_query_is_refused_unless_everything_that_it_reads_is_known_and_allowed() {
     let restricted = |reads: &[&'static str], patterns: &[String]| {
         let found = Catalog::new(reads).look_up(&[QUERY]).remove(0).unwrap();
-        found.restrict(Some(patterns)).map_err(|it| it.to_string())
+        found
+            .restrict(Some(patterns))
+            .map_err(|error| error.to_string())
     };
     let blue = ["db.blue.*".into()];
     restricted(&["u1"], &blue).unwrap();
@@ -206,7 +214,7 @@ fn an_invalid_query_does_not_fail_its_batch() {
 fn a_hold_reads_at_most_one_object_and_never_a_plain_view() {
     let hold = |objects: &[&str]| {
         let found = Catalog::new(&[]).look_up(objects).into_iter().flatten();
-        let targets: Vec<_> = found.flat_map(|it| it.hold_targets()).collect();
+        let targets: Vec<_> = found.flat_map(|resolved| resolved.hold_targets()).collect();
         let [_, sql] =
             statements::cheap_hold(&targets.iter().collect::<Vec<_>>(), Isolation::default());
         sql.replace('"', "")

@@ -67,13 +67,13 @@ fn buckets_and_statements_are_those_of_the_recording_bucket_digests() {
     let rows = |ids: &[&'static str]| Vec::from_iter(ids.iter().map(|id| vec![Some(*id), None]));
     let ledger = sums(&view, Envelope::Upsert, &rows(&["1", "3", "4"]));
     let server = sums(&view, Envelope::Upsert, &rows(&["2", "3", "4"]));
-    // The ids 1 and 2 are in the buckets 2 and 13.
+    // The differing ids 1 and 2 hash to the buckets 2 and 13, which gives the bitmap `0420`.
     let bucket = r#"(seahash(ROW("id")::text) % 16)::int"#;
     assert_eq!(
         statements::in_buckets(&view, &ledger.compare(&server).unwrap().bitmap),
         format!(r"get_bit('\x0420'::bytea, {bucket}) = 1")
     );
-    // Stored digests depend on the salt.
+    // The salt is pinned here, because changing it would invalidate stored digests.
     let digest = r#"seahash('57d5ac00c4197607189c051448af1a642518ea7f2f790ad3d6d693b1f25299ee' || ROW("id", "v")::text)"#;
     assert_eq!(
         statements::bucket_sums("t", &view, &ledger.salt, ledger.buckets.len(), 5),
@@ -135,7 +135,8 @@ fn rows_that_differ_only_in_delimiters_have_different_digests() {
     }
 }
 
-/// So few values that rows often swap them, or occur twice.
+/// Generates rows from only two distinct values, so that duplicate rows and swapped values are
+/// common.
 fn rows() -> impl Strategy<Value = Vec<Vec<Option<&'static str>>>> {
     let value = prop::sample::select(vec![None, Some("")]);
     prop::collection::vec(prop::collection::vec(value, 2), 0..4)
