@@ -1,9 +1,14 @@
-//! Compares what a target holds with its view, while a worker may go on writing.
+//! Compares the rows of a target with its view, while a worker may still be writing.
 //!
-//! A row of the target is read at some moment of the pass, which is not known. So the view is read as
-//! it was before the pass, with every change until its end. A row is right if the view had exactly
-//! this row at some time in between, and a key may be missing if the view had no row for it at some
-//! time in between. If a key did not change meanwhile, this is an exact comparison.
+//! A A *pass* reads all rows of the target, and the exact time at which it reads each row is
+//! unknown. The view is therefore read as a snapshot from before the pass, followed by every change
+//! until the pass ends. A target row is correct if the view had exactly this row at some time
+//! during the pass. A key may be absent if the view had no row for it at some time during the pass.
+//! For a key that did not change during the pass, the comparison is exact. of the pass, which is
+//! not known. So the view is read as it was before the pass, with every change until its end. A row
+//! is right if the view had exactly this row at some time in between, and a key may be missing if
+//! the view had no row for it at some time in between. If a key did not change meanwhile, this is
+//! an exact comparison.
 //!
 //! ```text
 //!   view before the pass, and its changes ──> Form ──> Comparison ──> differences
@@ -32,77 +37,80 @@ pub use page::PageError;
 #[doc(hidden)]
 pub use rejections::Rejections;
 
-/// What a row of the view's stream says.
+/// The effect of a row in the view's stream on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The row was there before the pass, so many times.
+    /// The snapshot from before the pass has this many copies of the row.
     Before(u64),
-    /// The row came, so many times (diff envelope).
+    /// This many copies of the row were inserted (diff envelope).
     Put(u64),
-    /// It is the row of this key now (upsert envelope).
+    /// The row replaces any earlier row with the same key (upsert envelope).
     Replace,
-    /// The row, or the one with this key, went so many times.
+    /// This many copies of the row were deleted. Under the upsert envelope, the key was deleted.
     Delete(u64),
     /// Several rows have this key, so the target cannot hold them.
     Violation,
 }
 
-/// What the view had for a key during the pass.
+/// The rows that the view had for one key during the pass, and the rows found in the target.
 #[derive(Debug, Default)]
-struct Known {
-    /// The latest values beside the key, and the earlier ones, which few keys have.
+struct KeyComparison {
+    /// The non-key values of the view's latest row for this key.
     latest: Option<Box<[u8]>>,
+    /// The non-key values of earlier rows. Empty for most keys, so it rarely allocates.
     earlier: Vec<Box<[u8]>>,
-    /// The number of rows: now, and the least and the most until now.
-    now: u64,
-    least: u64,
-    most: u64,
-    is_unclear: bool,
-    /// Whether the target may have dropped its row by the end of the pass.
+    /// The view's current row count for this key, and its minimum and maximum during the pass.
+    count: u64,
+    min_count: u64,
+    max_count: u64,
+    /// Whether the view had several rows for this key, which the target cannot store.
+    has_key_violation: bool,
+    /// Whether this key's row may have expired in the target by the end of the pass.
     is_expired: bool,
-    /// Rows of the target.
+    /// The number of target rows with this key.
     found: u64,
-    /// How many of those have values that the view had.
+    /// The number of target rows whose values the view had at some time during the pass.
     matching: u64,
-    /// The values of one that the view never had.
+    /// The non-key values of a target row that matches no version of the view's row.
     wrong: Option<Box<[u8]>>,
 }
 
-impl Known {
-    /// Whether the view had these values at some time during the pass.
+impl KeyComparison {
+    /// Returns whether the view had these non-key values at some time during the pass.
     fn had(&self, rest: &[u8]) -> bool {
         let mut versions = self.latest.iter().chain(&self.earlier);
         versions.any(|version| **version == *rest)
     }
 }
 
-/// How many rows are right, and how many are not.
+/// The numbers of matching and differing rows that a comparison found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Rows of the target that the view has, too.
+    /// Rows that are equal in the target and the view.
     pub equal: u64,
     /// Rows of the view that the target does not have.
     pub missing: u64,
     /// Rows of the target that the view does not have.
     pub extra: u64,
-    /// Rows that have other values in the target.
+    /// Rows whose key is on both sides, but with different values.
     pub different: u64,
-    /// Keys that differ because the sink or the host rejected a row. There are dead letters for them.
+    /// Keys that differ because the sink or the host rejected a row, and stored a dead letter for
+    /// it.
     pub rejected: u64,
 }
 
 impl Counts {
-    /// Whether the target is right.
+    /// Returns whether no row is missing, extra or different. Rejected keys are ignored.
     pub fn is_right(&self) -> bool {
         self.wrong() == 0
     }
 
-    /// The number of rows that are not right.
+    /// Returns the total number of missing, extra and different rows.
     pub fn wrong(&self) -> u64 {
         self.missing + self.extra + self.different
     }
 
-    /// Adds the counts of other keys.
+    /// Adds the counts from a comparison of a disjoint set of keys.
     pub fn add(&mut self, other: Self) {
         self.equal += other.equal;
         self.missing += other.missing;
@@ -112,100 +120,104 @@ impl Counts {
     }
 }
 
-/// What is wrong with a row of the target.
+/// The way in which the target differs from the view for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// It is not there, or not often enough.
+    /// The target lacks the row, or has fewer copies than the view.
     Missing,
-    /// It should not be there, or not so often.
+    /// The target has a row that the view lacks, or has more copies than the view.
     Extra,
-    /// It has other values.
+    /// The target's row has different values than the view's row.
     Different,
 }
 
-/// A key for which the target is wrong.
+/// A A key for which the target differs from the view..
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// In the form of [`Row::key`].
+    /// The key's values, encoded as in [`Row::key`].
     pub key: Vec<u8>,
-    /// How it is wrong.
+    /// Whether the target's row is missing, extra or different.
     pub fault: Fault,
-    /// The last row of the view, in the form of [`Row::rest`]; `None` if it has none.
+    /// The view's latest values, encoded as in [`Row::rest`]. `None` if the view lacks the key.
     pub view: Option<Vec<u8>>,
-    /// The row of the target; `None` if it has none.
+    /// The target's values, encoded as in [`Row::rest`]. `None` if the target lacks the key.
     pub target: Option<Vec<u8>>,
 }
 
-/// Compares some keys: all rows of both sides with these keys.
+/// Compares the view and the target for a subset of keys. The caller must supply every row with one
+/// of these keys, first from the view and then from the target.
 #[derive(Debug, Default)]
 pub struct Comparison {
-    keys: HashMap<Vec<u8>, Known>,
+    keys: HashMap<Vec<u8>, KeyComparison>,
 }
 
 impl Comparison {
-    /// Takes in a row of the view's stream. They have to come in their order.
+    /// Records a row of the view's stream. Rows must be passed in stream order.
     pub fn change(&mut self, row: Row, change: Change) {
-        let known = self.keys.entry(row.key).or_default();
+        let state = self.keys.entry(row.key).or_default();
         match change {
             Change::Before(count) => {
-                known.now += count;
-                (known.least, known.most) = (known.now, known.now);
+                state.count += count;
+                (state.min_count, state.max_count) = (state.count, state.count);
             }
-            Change::Put(count) => known.now += count,
-            Change::Replace => known.now = 1,
-            Change::Delete(count) => known.now = known.now.saturating_sub(count),
-            Change::Violation => known.is_unclear = true,
+            Change::Put(count) => state.count += count,
+            Change::Replace => state.count = 1,
+            Change::Delete(count) => state.count = state.count.saturating_sub(count),
+            Change::Violation => state.has_key_violation = true,
         }
         if let Change::Before(_) | Change::Put(_) | Change::Replace = change {
-            known.earlier.extend(known.latest.replace(row.rest.into()));
+            state.earlier.extend(state.latest.replace(row.rest.into()));
         }
-        known.least = known.least.min(known.now);
-        known.most = known.most.max(known.now);
+        state.min_count = state.min_count.min(state.count);
+        state.max_count = state.max_count.max(state.count);
     }
 
-    /// Takes in a row of the target, after all changes of the view.
+    /// Records a row of the target. Call this only after the view's last change.
     pub fn found(&mut self, row: Row) {
         self.found_ref(&row);
     }
 
-    /// The same without an allocation for a row that matches.
+    /// Like [`Self::found`], but borrows the row, and does not allocate if the row matches.
     #[doc(hidden)]
     pub fn found_ref(&mut self, row: &Row) {
-        let known = match self.keys.get_mut(&row.key) {
-            Some(known) => known,
+        let state = match self.keys.get_mut(&row.key) {
+            Some(state) => state,
             None => self.keys.entry(row.key.clone()).or_default(),
         };
-        known.found += 1;
-        if known.had(&row.rest) {
-            known.matching += 1;
+        state.found += 1;
+        if state.had(&row.rest) {
+            state.matching += 1;
         } else {
-            known.wrong = Some(row.rest.as_slice().into());
+            state.wrong = Some(row.rest.as_slice().into());
         }
     }
 
-    /// Expects any one of the rows of a key, instead of all. Call it after the last change.
+    /// Expects the target to have only one row for each key, which may be any of the view's rows
+    /// with that key. Call this after the view's last change.
     #[doc(hidden)]
     pub fn merge_duplicates(&mut self) {
-        for known in self.keys.values_mut() {
-            (known.least, known.most) = (known.least.min(1), known.most.min(1));
+        for state in self.keys.values_mut() {
+            (state.min_count, state.max_count) = (state.min_count.min(1), state.max_count.min(1));
         }
     }
 
-    /// Leaves out the rows of other writers, and returns their number. Call it after the last row.
+    /// Excludes the target rows that belong to other writers, and returns their number. Call this
+    /// after the target's last row.
     #[doc(hidden)]
     pub fn remove_other_rows(&mut self, rejections: &Rejections) -> u64 {
         let mut removed = 0;
-        for (key, known) in &mut self.keys {
-            // The sink's own row stays if the target has rejected its delete.
-            if known.most == 0 && rejections.explain(key, known) {
+        for (key, state) in &mut self.keys {
+            // A row whose delete the target rejected still belongs to this sink.
+            if state.max_count == 0 && rejections.explain(key, state) {
                 continue;
             }
-            // A target with ids of its own can have another writer's row with the same key.
-            let own = known.matching.max(known.least).min(known.found);
-            if own == known.matching {
-                known.wrong = None;
+            // A A target that assigns its own ids can hold another writer's row with the same key.
+            // can have another writer's row with the same key.
+            let own = state.matching.max(state.min_count).min(state.found);
+            if own == state.matching {
+                state.wrong = None;
             }
-            removed += std::mem::replace(&mut known.found, own) - own;
+            removed += std::mem::replace(&mut state.found, own) - own;
         }
         removed
     }
@@ -216,54 +228,56 @@ impl Comparison {
         self.keys.entry(key).or_default().is_expired = true;
     }
 
-    /// The number of rows that are missing and may have expired. They are in none of the [`Counts`].
+    /// Returns the number of missing rows that may have expired. [`Counts`] excludes these rows.
     #[doc(hidden)]
     pub fn expired(&self) -> u64 {
-        let expired = self.keys.values().filter(|known| known.is_expired);
+        let expired = self.keys.values().filter(|state| state.is_expired);
         expired
-            .map(|known| known.least.saturating_sub(known.found))
+            .map(|state| state.min_count.saturating_sub(state.found))
             .sum()
     }
 
-    /// The result, with the first `most` differences. No difference of a key in `rejected` counts.
+    /// Returns the counts and at most `most` differences. A differing key that is in `rejected`
+    /// counts as rejected instead of as a difference.
     pub fn finish(self, rejected: &HashSet<Vec<u8>>, most: usize) -> (Counts, Vec<Difference>) {
         self.tally(|key, _| rejected.contains(key), most)
     }
 
-    /// The same, except that a difference counts unless a dead letter explains it.
+    /// Like [`Self::finish`], but counts a key as rejected only if a dead letter explains its
+    /// difference.
     #[doc(hidden)]
     pub fn finish_with(self, rejections: &Rejections, most: usize) -> (Counts, Vec<Difference>) {
-        self.tally(|key, known| rejections.explain(key, known), most)
+        self.tally(|key, state| rejections.explain(key, state), most)
     }
 
     fn tally(
         self,
-        is_rejected: impl Fn(&[u8], &Known) -> bool,
+        is_rejected: impl Fn(&[u8], &KeyComparison) -> bool,
         most: usize,
     ) -> (Counts, Vec<Difference>) {
         let (mut counts, mut differences) = (Counts::default(), Vec::new());
-        for (key, known) in self.keys {
-            let least = if known.is_expired { 0 } else { known.least };
-            let missing = least.saturating_sub(known.found);
-            let extra = known.found.saturating_sub(known.most);
-            let is_different = known.wrong.is_some() && extra == 0;
+        for (key, state) in self.keys {
+            let least = if state.is_expired { 0 } else { state.min_count };
+            let missing = least.saturating_sub(state.found);
+            let extra = state.found.saturating_sub(state.max_count);
+            let is_different = state.wrong.is_some() && extra == 0;
             // A key that is duplicated in the snapshot has no row on either side.
-            let is_omitted = known.is_unclear && known.most == 0;
+            let is_omitted = state.has_key_violation && state.max_count == 0;
             if missing + extra == 0 && !is_different && !is_omitted {
-                counts.equal += known.found;
+                counts.equal += state.found;
                 continue;
             }
-            if known.is_unclear || is_rejected(&key, &known) {
+            if state.has_key_violation || is_rejected(&key, &state) {
                 counts.rejected += 1;
                 continue;
             }
-            counts.equal += known.found - extra - u64::from(is_different);
+            counts.equal += state.found - extra - u64::from(is_different);
             counts.missing += missing;
             counts.extra += extra;
             counts.different += u64::from(is_different);
             if differences.len() < most {
-                let last = known.latest.as_ref().filter(|_| known.now > 0);
-                let found = known.wrong.as_ref().or(last).or(known.latest.as_ref());
+                let last = state.latest.as_ref().filter(|_| state.count > 0);
+                let found = state.wrong.as_ref().or(last).or(state.latest.as_ref());
                 differences.push(Difference {
                     key,
                     fault: match (missing, extra) {
@@ -272,7 +286,7 @@ impl Comparison {
                         _ => Fault::Missing,
                     },
                     view: last.map(|rest| rest.to_vec()),
-                    target: found.filter(|_| known.found > 0).map(|rest| rest.to_vec()),
+                    target: found.filter(|_| state.found > 0).map(|rest| rest.to_vec()),
                 });
             }
         }

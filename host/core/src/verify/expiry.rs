@@ -5,7 +5,7 @@ use serde::Deserialize;
 use crate::chunk::{Chunk, Value};
 use crate::types::{ColumnType, View};
 
-/// The only member of an element of a page that is a declaration instead of a row.
+/// The member name that marks a page's first element as an expiry declaration rather than a row.
 pub(super) const EXPIRY: &str = "mz:expiry";
 
 const DAY_MS: i64 = 86_400_000;
@@ -38,7 +38,7 @@ impl Expiry {
         })
     }
 
-    /// The earliest time at which a row of the view may have expired; `None` if it never does.
+    /// Returns the earliest time at which a row of the view can expire, or `None` if it never does.
     pub fn of_row(&self, chunk: &Chunk, row: usize) -> Option<u64> {
         let Some((index, ty)) = &self.column else {
             return self.default_ms;

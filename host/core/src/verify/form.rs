@@ -1,4 +1,4 @@
-//! Rows in a form in which both sides write the same bytes for the same values.
+//! Encodes rows of the view and of the target so that equal values have equal bytes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,62 +16,66 @@ use crate::text;
 use crate::typed::{Type, ValueForm};
 use crate::types::{Column, ColumnType, Envelope, View};
 
-/// In place of the length of a value: there is none.
+/// The length prefix that marks a NULL value.
 const NULL: u32 = u32::MAX;
 
 /// The member of a page's first row in which a sink lists the normalizations of each column.
 const NORMALIZE: &str = "mz:normalize";
 
-/// The member of a page's first row in which a sink declares what a rejected row leaves behind.
+/// The member of a page's first row that is `"absent"` if the sink deletes a key's older row when
+/// it rejects the new row.
 const REJECTED: &str = "mz:rejected";
 
-/// The first member of a row that has fields which are no columns. It lists their names.
+/// The member that lists a target row's fields that are not columns of the view. It must be the
+/// row's first member.
 const EXTRA: &str = "mz:extra";
 
 /// The member of a page's first row that is `true` if other data depends on the target's rows.
 const REFERENCED: &str = "mz:referenced";
 
-/// The values of a row, as texts one after another, each with its length before it.
+/// A row encoded for comparison. Each value is in text form, after a 4-byte length prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Row {
-    /// Those of the key. Without a key, all of them.
+    /// The values of the key columns. Under the diff envelope, the values of all columns.
     pub key: Vec<u8>,
-    /// The others, followed by the names of any extra fields.
+    /// The values of the non-key columns, followed by the names of any extra fields in the target.
     pub rest: Vec<u8>,
 }
 
-/// The columns of a view that are compared.
+/// Selects the columns of a view that are compared, and encodes both sides' values as [`Row`]s.
 #[derive(Clone, Debug)]
 pub struct Form {
-    /// Those of the key come first.
+    /// The compared columns, each with its index in the view. Key columns come first.
     columns: Vec<(usize, Column)>,
-    /// How many are in the key.
+    /// The number of leading `columns` that are encoded in [`Row::key`].
     key: usize,
     has_key: bool,
     left_out: Vec<String>,
-    /// Set after a comparison. Internal.
+    /// Additional results, which the caller sets after a comparison. Internal.
     #[doc(hidden)]
     pub notes: Notes,
-    /// By the name of the column.
+    /// The normalizations that the sink declares, by column name.
     normalizations: BTreeMap<String, Vec<Normalization>>,
     expiry: Option<Expiry>,
     is_referenced: bool,
-    /// The type of each of `columns` that is read back as typed JSON.
+    /// The type of each entry of `columns` that is read back as typed JSON, or `None` for text
+    /// form.
     types: Vec<Option<Type>>,
     /// Whether the sink deletes the older row of a key when it rejects the new one.
     pub(super) deletes_rejected: bool,
 }
 
 impl Form {
-    /// For a view, and some rows of its target: columns that none of them has are not compared.
+    /// Creates the form for a view, given a page of its target's rows. A column that no row of the
+    /// page has is not compared, unless the page is empty.
     ///
     /// # Errors
-    /// [`PageError`] when these are no rows of the view.
+    /// Returns an error if `page` is not a JSON array of rows, or if the rows lack a key column.
     pub fn new(view: &View, envelope: Envelope, page: &str) -> Result<Self, PageError> {
         Self::with_values(view, envelope, ValueForm::Text, page)
     }
 
-    /// The same for a target that holds its values in this form. Internal.
+    /// Like [`Self::new`], for a target that stores its values in the form `values`. Internal.
     #[doc(hidden)]
     pub fn with_values(
         view: &View,
@@ -85,7 +89,8 @@ impl Form {
         Self::with_columns(view, envelope, values, page, is_there)
     }
 
-    /// The same with the columns that `is_there` selects. `page` only supplies the sink's declarations.
+    /// Like [`Self::with_values`], but compares the columns that `is_there` selects. `page` only
+    /// supplies the sink's declarations.
     #[doc(hidden)]
     pub fn with_columns(
         view: &View,
@@ -116,11 +121,12 @@ impl Form {
         let types = columns.iter().map(|(_, column)| {
             let declared = normalizations.get(&column.name);
             let is_text = column.ty == ColumnType::Text
-                || declared.is_some_and(|it| it.contains(&Normalization::Text));
+                || declared.is_some_and(|list| list.contains(&Normalization::Text));
             (values.is_typed() && !is_text).then(|| column.ty.value_type())
         });
         let types = types.collect();
-        // A repair looks rows up by their keys, so these stay exact.
+        // A Key columns are never normalized, because a repair looks rows up by their exact keys.
+        // by their keys, so these stay exact.
         for index in key {
             normalizations.remove(&view.columns[*index].name);
         }
@@ -147,42 +153,46 @@ impl Form {
         self
     }
 
-    /// Whether rows were not compared, because the target keeps them in place of rejected changes.
+    /// Returns whether some rows were not compared, because the target kept them when a change was
+    /// rejected.
     #[doc(hidden)]
     pub fn has_older_rows(&self) -> bool {
         self.notes.has_older_rows
     }
 
-    /// Columns that are not compared.
+    /// Returns the names of the columns that are not compared, because the target does not return
+    /// them.
     pub fn left_out(&self) -> &[String] {
         &self.left_out
     }
 
-    /// When the target's rows expire, if they do.
+    /// Returns the sink's expiry declaration, if rows expire in the target.
     #[doc(hidden)]
     pub fn expiry(&self) -> Option<&Expiry> {
         self.expiry.as_ref()
     }
 
-    /// Whether deleting a row could change data that the sink has not written.
+    /// Returns whether deleting a row could change data that the sink has not written, for example
+    /// through a foreign key.
     #[doc(hidden)]
     pub fn is_referenced(&self) -> bool {
         self.is_referenced
     }
 
-    /// Whether rows are told apart by a key.
+    /// Returns whether rows are identified by a key (upsert envelope) rather than by all their
+    /// values.
     pub fn has_key(&self) -> bool {
         self.has_key
     }
 
-    /// A row of the view.
+    /// A Encodes the view's row at index `row` of `chunk`.
     pub fn of_chunk(&self, chunk: &Chunk, row: usize) -> Row {
         let mut out = Row::default();
         self.write_chunk_row(chunk, row, &mut out);
         out
     }
 
-    /// The same, reusing the memory of `out`.
+    /// Like [`Self::of_chunk`], but reuses the buffers of `out`.
     pub fn write_chunk_row(&self, chunk: &Chunk, row: usize, out: &mut Row) {
         self.write(out, |_, index, column, out| {
             let value = chunk.columns[index].get(row);
@@ -191,26 +201,27 @@ impl Form {
         });
     }
 
-    /// The rows of a page of the target.
+    /// Encodes the rows in a page of the target.
     ///
     /// # Errors
-    /// [`PageError::NoRows`].
+    /// Returns [`PageError::NoRows`] if `page` is not a JSON array of rows.
     pub fn of_page(&self, page: &str) -> Result<Vec<Row>, PageError> {
         let mut rows = Vec::new();
         self.for_each_row(page, |row| rows.push(row.clone()))?;
         Ok(rows)
     }
 
-    /// The same without an allocation for each row.
+    /// Like [`Self::of_page`], but passes each row to `each`, which avoids an allocation per row.
     ///
     /// # Errors
-    /// [`PageError::NoRows`], possibly after some calls of `each`.
+    /// Returns [`PageError::NoRows`] if `page` is malformed, possibly after some calls of `each`.
     #[doc(hidden)]
     pub fn for_each_row(&self, page: &str, mut each: impl FnMut(&Row)) -> Result<(), PageError> {
         self.for_each_row_with_members(page, |row, _| each(row))
     }
 
-    /// The same with a function that says whether the row has a member, given its name and usual position.
+    /// Like [`Self::for_each_row`], but `each` also receives a function that tests whether the JSON
+    /// row has a member, given the member's name and likely position.
     #[doc(hidden)]
     pub fn for_each_row_with_members(
         &self,
@@ -224,15 +235,15 @@ impl Form {
             .collect();
         let mut scratch = Row::default();
         let of_json = |row: &PageRow<'_>| {
-            self.write(&mut scratch, |place, index, column, out| {
+            self.write(&mut scratch, |slot, index, column, out| {
                 match row.get(&column.name, index) {
                     None | Some("null") => false,
                     Some(json) => {
-                        let text = match &self.types[place] {
+                        let text = match &self.types[slot] {
                             Some(ty) => typed::page_text(ty, json).into(),
                             None => page_text(json, &column.ty),
                         };
-                        write_canonical(&text, &column.ty, &mut parsed[place], out);
+                        write_canonical(&text, &column.ty, &mut parsed[slot], out);
                         true
                     }
                 }
@@ -252,17 +263,19 @@ impl Form {
         page::for_each_row(page, of_json).map(drop)
     }
 
-    /// The key of a row of which the texts are known by column; `None` if some are not.
+    /// Encodes a key from text values by column name. Returns `None` if a key column is missing.
     pub fn key_of(&self, texts: &BTreeMap<String, Option<String>>) -> Option<Vec<u8>> {
         self.of_texts(texts, self.key).map(|row| row.key)
     }
 
-    /// The whole row of which the texts are known by column; `None` if some are not.
+    /// Encodes a row from text values by column name. Returns `None` if a compared column is
+    /// missing.
     pub(super) fn row_of(&self, texts: &BTreeMap<String, Option<String>>) -> Option<Row> {
         self.of_texts(texts, self.columns.len())
     }
 
-    /// `None` unless the first `required` columns have a text.
+    /// Encodes a row from `texts`. Returns `None` if one of the first `required` columns is
+    /// missing.
     fn of_texts(&self, texts: &BTreeMap<String, Option<String>>, required: usize) -> Option<Row> {
         let mut required = self.columns.iter().take(required);
         if !required.all(|(_, column)| texts.contains_key(&column.name)) {
@@ -281,17 +294,17 @@ impl Form {
         Some(row)
     }
 
-    /// The names and the texts of the values in a key.
+    /// Decodes a [`Row::key`] into column names and text values.
     pub fn key<'a>(&'a self, key: &'a [u8]) -> Vec<(&'a str, Option<&'a str>)> {
         self.values(&self.columns[..self.key], key)
     }
 
-    /// The same for the values beside the key.
+    /// Decodes a [`Row::rest`] into column names and text values.
     pub fn rest<'a>(&'a self, rest: &'a [u8]) -> Vec<(&'a str, Option<&'a str>)> {
         self.values(&self.columns[self.key..], rest)
     }
 
-    /// The names of the columns in which two rows differ, given their values beside the key.
+    /// Returns the names of the columns in which two rows differ, given the [`Row::rest`] of each.
     #[doc(hidden)]
     pub fn differing<'a>(&'a self, view: &'a [u8], target: &'a [u8]) -> Vec<&'a str> {
         let view = self.rest(view);
@@ -321,7 +334,7 @@ impl Form {
         values
     }
 
-    /// Normalizes the value at the end of `out`.
+    /// Normalizes the value in `out[from..]` in place.
     fn normalize(&self, column: &Column, out: &mut Vec<u8>, from: usize) {
         let value = out.get(from..).unwrap_or_default();
         if let Some(normal) = float_array(value, &column.ty) {
@@ -337,7 +350,8 @@ impl Form {
         }
     }
 
-    /// Replaces all values. `write` gets a column's index here and in the view, and returns false for
+    /// Overwrites `row` with the normalized values that the callback `write` appends. The callback
+    /// gets a column's index in `self.columns` and its index in the view, and returns `false` for
     /// NULL.
     fn write(
         &self,
@@ -346,17 +360,17 @@ impl Form {
     ) {
         row.key.clear();
         row.rest.clear();
-        for (place, (index, column)) in self.columns.iter().enumerate() {
-            let out = match place < self.key {
+        for (slot, (index, column)) in self.columns.iter().enumerate() {
+            let out = match slot < self.key {
                 true => &mut row.key,
                 false => &mut row.rest,
             };
             let at = out.len();
             out.extend_from_slice(&[0; 4]);
-            let nested = self.types[place]
+            let nested = self.types[slot]
                 .as_ref()
                 .filter(|ty| ty.is_container() || **ty == Type::Json);
-            let has_value = write(place, *index, column, out);
+            let has_value = write(slot, *index, column, out);
             if matches!(column.ty, ColumnType::Interval | ColumnType::Other(_))
                 && let Some(respelled) = Spelling::New.apply(&column.ty, &out[at + 4..])
             {
@@ -392,10 +406,10 @@ impl Form {
     }
 }
 
-/// The number of rows in a page.
+/// Returns the number of rows in a page. An expiry declaration does not count as a row.
 ///
 /// # Errors
-/// [`PageError::NoRows`].
+/// Returns [`PageError::NoRows`] if `page` is not a JSON array of rows.
 pub fn count(page: &str) -> Result<u64, PageError> {
     if page.contains(EXPIRY) {
         return Ok(elements(page)?.1.len() as u64);
@@ -404,14 +418,14 @@ pub fn count(page: &str) -> Result<u64, PageError> {
     Ok(rows.map_err(|_| PageError::NoRows)?.len() as u64)
 }
 
-/// The expiry declaration of a page, and its rows.
+/// Parses a page into its expiry declaration and its rows.
 fn elements(page: &str) -> Result<(Option<&str>, Vec<PageRow<'_>>), PageError> {
     let mut rows = Vec::new();
     let expiry = page::for_each_row(page, |row| rows.push(row.clone()))?;
     Ok((expiry, rows))
 }
 
-/// The text of a value in a page that is in text form.
+/// Converts a JSON value to text, for a column that the sink reads back in text form.
 #[inline]
 fn page_text<'a>(json: &'a str, ty: &ColumnType) -> Cow<'a, str> {
     match json.as_bytes() {
@@ -421,7 +435,7 @@ fn page_text<'a>(json: &'a str, ty: &ColumnType) -> Cow<'a, str> {
             json[1..json.len() - 1].into()
         }
         digits if digits.iter().all(u8::is_ascii_digit) => json.into(),
-        // Parsed once, at the width of the column.
+        // Keep the digits, so that the float is rounded only once, to the column's precision.
         [b'-' | b'0'..=b'9', ..] if matches!(ty, ColumnType::Float32 | ColumnType::Float64) => {
             json.into()
         }
@@ -433,7 +447,8 @@ fn page_text<'a>(json: &'a str, ty: &ColumnType) -> Cow<'a, str> {
     }
 }
 
-/// Writes a value as Materialize spells it. What is not of the type stays as it is, so that it is different.
+/// Appends a value as Materialize prints it. Text that is not a valid `ty` is appended unchanged,
+/// so that the comparison reports it as different.
 #[inline]
 fn write_canonical(text: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mut Vec<u8>) {
     let is_canonical = match ty {
@@ -455,7 +470,8 @@ fn write_canonical(text: &str, ty: &ColumnType, typed: &mut ColumnData, out: &mu
     }
 }
 
-/// Whether this is either Materialize's spelling of a timestamp, or none at all.
+/// Returns whether `text` can skip parsing, because it is either a timestamp exactly as Materialize
+/// prints it, or not a valid timestamp at all.
 fn is_plain_timestamp(text: &str) -> bool {
     text.as_bytes()
         .split_first_chunk::<19>()
@@ -469,7 +485,8 @@ fn is_plain_timestamp(text: &str) -> bool {
         })
 }
 
-/// Targets can keep another scale than the view: 1.50 is 1.5.
+/// Removes the trailing zeros of the fraction in `out[from..]`. A target may use a different scale
+/// than the view, and 1.50 must equal 1.5.
 fn drop_zeros(out: &mut Vec<u8>, from: usize) {
     if !out[from..].contains(&b'.') {
         return;

@@ -1,14 +1,23 @@
-//! One spelling for a geometry in WKT, EWKT, GeoJSON or hexadecimal WKB, which is itself WKT.
+//! Converts a geometry in WKT, EWKT, GeoJSON or hexadecimal WKB to a canonical WKT string.
 //!
-//! It leaves out what a column may add when it stores the value: the SRID, `MULTI` around a single
-//! geometry, and a Z of 0.
+//! The canonical form omits what a target's column may add when it stores the value: the SRID,
+//! `MULTI` around a single geometry, and a Z of 0.
+//!
+//! The parsers are written by hand because the input is untrusted and can have any PostGIS type.
+//! `wkt` 0.14 and `wkb` 0.9 read only the seven basic types, without curves, TINs or polyhedral
+//! surfaces, and `wkt` does not accept an `SRID=` prefix. `geozero` 0.15 reads the other types from
+//! WKB, but uses `wkt` for text. Neither `wkt` nor the WKB reader of `geozero` limits its
+//! recursion, so a deeply nested collection would overflow the host's stack. `geo-types` has no
+//! parser, and its coordinates lack Z and M.
 
 use serde_json::Value;
 
-/// Deeper collections are compared as they are written.
+/// The nesting limit, which protects the stack. More deeply nested collections are compared
+/// verbatim.
 const MAX_DEPTH: usize = 64;
 
-/// The types by their code in WKB, from 1, each with the code of the parts that WKT does not name.
+/// The geometry types in the order of their WKB codes, starting at 1. Each name is paired with the
+/// code of the type that its untagged parts have in WKT, or 0 if there is no such type.
 const TYPES: [(&str, u32); 17] = [
     ("point", 0),
     ("linestring", 0),
@@ -58,7 +67,7 @@ impl Geometry {
         })
     }
 
-    /// The type with which `word` begins.
+    /// Returns an empty geometry of the type with the longest name that is a prefix of `word`.
     fn named(word: &str) -> Option<Self> {
         let types = (1..)
             .zip(TYPES)
@@ -70,25 +79,27 @@ impl Geometry {
         matches!(self.code, POINT | LINE | ARC)
     }
 
-    /// Returns `None` if it is empty.
+    /// Formats the geometry as WKT, without the type name if the type's code is `implied`. Returns
+    /// `None` for an empty geometry.
     fn to_wkt(&self, implied: u32, on_sphere: bool) -> Option<String> {
-        // An empty point has NaN in WKB.
+        // WKB encodes an empty point as NaN coordinates.
         let positions = self
             .positions
             .iter()
-            .filter(|it| !it[0].is_nan() || !it[1].is_nan());
-        let positions = positions.map(|it| position_text(*it, on_sphere));
+            .filter(|position| !position[0].is_nan() || !position[1].is_nan());
+        let positions = positions.map(|position| position_text(*position, on_sphere));
         let parts = self
             .parts
             .iter()
-            .filter_map(|it| it.to_wkt(self.part_code, on_sphere));
+            .filter_map(|part| part.to_wkt(self.part_code, on_sphere));
         let items: Vec<_> = positions.chain(parts).collect();
         let name = if self.code == implied { "" } else { self.name };
         (!items.is_empty()).then(|| format!("{name}({})", items.join(",")))
     }
 }
 
-/// Returns `None` if the text is not a geometry. With `on_sphere`, longitudes and latitudes wrap around.
+/// Returns the canonical WKT of `text`, or `None` if `text` is not a geometry. With `on_sphere`,
+/// longitudes and latitudes are wrapped into their ranges.
 pub(super) fn normalize(text: &str, on_sphere: bool) -> Option<String> {
     let text = text.trim().to_ascii_lowercase();
     let mut text = match text.strip_prefix("srid") {
@@ -109,7 +120,7 @@ pub(super) fn normalize(text: &str, on_sphere: bool) -> Option<String> {
     Some(wkt.to_ascii_uppercase())
 }
 
-/// With `lacks_z`, a third ordinate is M.
+/// Builds a position from two to four ordinates. With `lacks_z`, the third of three is M, not Z.
 fn position(ordinates: &[f64], lacks_z: bool) -> Option<Position> {
     match *ordinates {
         [x, y] => Some([x, y, 0.0, 0.0]),
@@ -123,19 +134,21 @@ fn position(ordinates: &[f64], lacks_z: bool) -> Option<Position> {
 fn position_text(mut position: Position, on_sphere: bool) -> String {
     if on_sphere {
         let [longitude, latitude, ..] = &mut position;
-        // The server's arithmetic for this rounds differently.
+        // Round to nine decimals, because the target wraps with different floating-point errors.
         let round = |degrees: f64| (degrees * 1e9).round() / 1e9;
         let from_south_pole = (*latitude + 90.0).rem_euclid(360.0);
         *latitude = round(from_south_pole.min(360.0 - from_south_pole) - 90.0);
         *longitude = round((round(*longitude) + 180.0).rem_euclid(360.0) - 180.0);
     }
-    let last = position.iter().rposition(|it| *it != 0.0);
+    let last = position.iter().rposition(|ordinate| *ordinate != 0.0);
     let ordinates = position[..=last.unwrap_or(0).max(1)].iter();
-    let ordinates: Vec<_> = ordinates.map(|it| (it + 0.0).to_string()).collect();
+    let ordinates: Vec<_> = ordinates
+        .map(|ordinate| (ordinate + 0.0).to_string())
+        .collect();
     ordinates.join(" ")
 }
 
-/// Reads one geometry, which has the type `implied` unless it names one.
+/// Consumes one WKT geometry from `text`. Without a type name, it has the type code `implied`.
 fn wkt(text: &mut &str, implied: u32, mut lacks_z: bool, depth: usize) -> Option<Geometry> {
     let is_word = |c: char| c.is_ascii_alphabetic() || c.is_ascii_whitespace();
     let words;
@@ -152,7 +165,7 @@ fn wkt(text: &mut &str, implied: u32, mut lacks_z: bool, depth: usize) -> Option
         return Some(geometry);
     }
     let parse = |text: &str| {
-        let ordinates = text.split_whitespace().map(|it| it.parse().ok());
+        let ordinates = text.split_whitespace().map(|word| word.parse().ok());
         position(&ordinates.collect::<Option<Vec<_>>>()?, lacks_z)
     };
     let Some(rest) = text.strip_prefix('(') else {
@@ -180,7 +193,7 @@ fn wkt(text: &mut &str, implied: u32, mut lacks_z: bool, depth: usize) -> Option
     }
 }
 
-/// The JSON parser has limited the depth.
+/// Converts a GeoJSON geometry. The recursion is bounded by serde_json's nesting limit.
 fn geojson(object: &Value) -> Option<Geometry> {
     let mut geometry = Geometry::named(object["type"].as_str()?)?;
     let Some(parts) = object["geometries"].as_array() else {
@@ -192,7 +205,7 @@ fn geojson(object: &Value) -> Option<Geometry> {
 
 fn with_coordinates(mut geometry: Geometry, coordinates: &Value) -> Option<Geometry> {
     let parse = |array: &Value| {
-        let number = |it: &Value| it.as_f64().or_else(|| it.as_str()?.parse().ok());
+        let number = |value: &Value| value.as_f64().or_else(|| value.as_str()?.parse().ok());
         // GeoJSON gives a fourth number no meaning.
         let ordinates = array.as_array()?.iter().take(3).map(number);
         position(&ordinates.collect::<Option<Vec<_>>>()?, false)
@@ -211,7 +224,7 @@ fn with_coordinates(mut geometry: Geometry, coordinates: &Value) -> Option<Geome
     Some(geometry)
 }
 
-/// Reads one geometry in the ISO or the extended format.
+/// Consumes one geometry in ISO WKB or extended WKB (EWKB) from `bytes`.
 fn wkb(bytes: &mut &[u8], depth: usize) -> Option<Geometry> {
     const HAS_Z: u32 = 1 << 31;
     const HAS_M: u32 = 1 << 30;
@@ -250,7 +263,7 @@ fn wkb(bytes: &mut &[u8], depth: usize) -> Option<Geometry> {
     Some(geometry)
 }
 
-/// The next number's bytes, in little-endian order.
+/// Consumes an `N`-byte number, and returns its bytes in little-endian order.
 fn take<const N: usize>(bytes: &mut &[u8], is_little_endian: bool) -> Option<[u8; N]> {
     let mut number: [u8; N] = bytes.split_off(..N)?.try_into().ok()?;
     if !is_little_endian {

@@ -1,5 +1,7 @@
-//! Changes that a sink makes to values on purpose. It names them in the pages that it reads back,
-//! and they are applied to both sides before the comparison.
+//! Normalizes values that a sink changes on purpose, for example by rounding them.
+//!
+//! The sink declares its normalizations in the pages that it reads back. They are applied to both
+//! the view and the target before the comparison.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +13,10 @@ use crate::text::map_time;
 use crate::typed::map_elements;
 use crate::types::ColumnType;
 
-/// JSON that is nested deeper is compared as it is written.
+/// The nesting limit for normalizing JSON. More deeply nested values are compared verbatim.
 const MAX_DEPTH: usize = 128;
 
-/// One kind of change; see `wit/README.md`.
+/// A change to values that a sink can declare in `mz:normalize`. `wit/README.md` defines each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Normalization {
@@ -31,20 +33,22 @@ pub(super) enum Normalization {
     Uuid,
     Geometry,
     Geography,
-    /// One of a newer sink. The values are compared exactly.
+    /// A name that this host does not know, as from a newer sink. Values are left unchanged.
     #[serde(other)]
     Unknown,
 }
 
 impl Normalization {
-    /// Returns the normal form of a value of this type, or `None` if it stays as it is.
+    /// Returns the normal form of a value of type `ty`, or `None` if the value should stay
+    /// unchanged.
     pub(super) fn apply(self, text: &str, ty: &ColumnType) -> Option<String> {
         match self {
             Self::ReplaceNul if *ty == ColumnType::Json => {
                 let parts = text
                     .split(r"\\")
                     .map(|part| part.replace(r"\u0000", "\u{fffd}"));
-                // The replacement can change the order of keys.
+                // Normalize the JSON again, because replacing NUL can change the sort order of
+                // keys.
                 json(&parts.collect::<Vec<_>>().join(r"\\"), decimal, MAX_DEPTH)
             }
             Self::ReplaceNul => {
@@ -89,8 +93,8 @@ impl Normalization {
     }
 }
 
-/// Spells the elements of an array of floats as Materialize does, whatever library has printed them: `1e21`
-/// is `1e+21`. `None` for other types.
+/// Formats the elements of a float array as Materialize does, whichever library printed them:
+/// `1e21` becomes `1e+21`. Returns `None` for other types.
 pub(super) fn float_array(text: &[u8], ty: &ColumnType) -> Option<String> {
     let is_real = match ty {
         ColumnType::Other(name) if name == "real[]" => true,
@@ -102,7 +106,7 @@ pub(super) fn float_array(text: &[u8], ty: &ColumnType) -> Option<String> {
     }))
 }
 
-/// One such element.
+/// Formats a float as Materialize does inside an array. `is_real` selects 32-bit precision.
 pub(super) fn float(number: &str, is_real: bool) -> Option<String> {
     let mut out = Vec::new();
     if is_real {
@@ -118,7 +122,8 @@ pub(super) fn float(number: &str, is_real: bool) -> Option<String> {
     )
 }
 
-/// The nearest IEEE 754 binary16 value, with ties to even. Zero loses its sign, which a `numeric` lacks.
+/// Rounds to the nearest IEEE 754 binary16 value, with ties to even. Negative zero becomes zero,
+/// because `numeric` has no negative zero.
 fn round_to_f16(number: f32) -> f32 {
     const MIN_NORMAL: f32 = 1.0 / 16_384.0;
     const OVERFLOW: f32 = 65_520.0;
@@ -143,7 +148,7 @@ fn numbers(text: &str, normal: impl Fn(&str) -> Option<String>) -> String {
     out
 }
 
-/// One spelling for each decimal number, with all of its digits.
+/// Returns the canonical form of a decimal number without rounding it: `1.50` becomes `15e-1`.
 fn decimal(text: &str) -> Option<String> {
     let float: f64 = text.parse().ok()?;
     if !text.contains(|c: char| c.is_ascii_digit()) {
@@ -164,11 +169,12 @@ fn decimal(text: &str) -> Option<String> {
     })
 }
 
-/// [`decimal`] without an exponent, which is how Materialize writes it.
+/// Like [`decimal`], but without an exponent, which is how Materialize prints numbers.
 pub(super) fn plain_decimal(text: &str) -> Option<String> {
     let normal = decimal(text)?;
     let parts = normal.split_once('e');
-    let Some((mantissa, Ok(exponent))) = parts.map(|it| (it.0, it.1.parse::<i8>())) else {
+    let Some((mantissa, Ok(exponent))) = parts.map(|(digits, power)| (digits, power.parse::<i8>()))
+    else {
         return Some(normal);
     };
     let (sign, digits) = mantissa.split_at(usize::from(mantissa.starts_with('-')));
@@ -181,12 +187,13 @@ pub(super) fn plain_decimal(text: &str) -> Option<String> {
     })
 }
 
-/// JSON as Materialize writes it.
+/// Formats JSON as Materialize prints it.
 pub(super) fn plain_json(text: &str) -> Option<String> {
     json(text, plain_decimal, MAX_DEPTH)
 }
 
-/// JSON without whitespace, with sorted keys and one spelling for each string and number.
+/// Returns canonical JSON: no whitespace, sorted keys, uniform string escapes, and numbers
+/// formatted by `number`.
 fn json(text: &str, number: fn(&str) -> Option<String>, depth: usize) -> Option<String> {
     let Some(depth) = depth.checked_sub(1) else {
         return Some(text.into());
@@ -212,7 +219,8 @@ fn json(text: &str, number: fn(&str) -> Option<String>, depth: usize) -> Option<
 
 /// Sorts the entries of each map in Materialize's text of a map or list.
 fn sorted_maps(text: &str) -> Option<String> {
-    // For each open brace: the items so far, and whether they are entries of a map.
+    // A stack with one entry for each open brace: the items read so far, and whether they are
+    // entries of a map.
     let mut open = vec![(vec![String::new()], false)];
     let (mut is_quoted, mut is_escaped) = (false, false);
     for character in text.chars() {

@@ -1,7 +1,7 @@
 //! Parses a row of a target's page without copying its names and values.
 //!
-//! The punctuation and the simplest values are scanned here, because serde_json took a sixth of the time of
-//! `verify` for them. It parses all other values.
+//! This module scans punctuation and simple values itself, because parsing them with serde_json
+//! took a sixth of the run time of `verify`. All other values are left to serde_json.
 
 use std::borrow::Cow;
 
@@ -10,40 +10,42 @@ use serde_json::value::RawValue;
 
 use super::expiry::EXPIRY;
 
-/// serde_json is faster for longer strings.
+/// The maximum length in bytes of a string that `Scanner` reads itself. serde_json is faster for
+/// longer strings.
 const SHORT_STRING: usize = 64;
 
-/// Why a page of the target cannot be compared. Contains no values.
+/// Why a page of rows from the target cannot be compared. Never contains row values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PageError {
-    /// It is not a JSON array of objects.
+    /// The page is not a JSON array of objects.
     #[error("it is not a JSON array of rows")]
     NoRows,
-    /// Rows cannot be told apart.
+    /// The rows lack this key column, so they cannot be matched with the view's rows.
     #[error("its rows lack the key column {0:?}")]
     NoKey(String),
 }
 
-/// The members of a JSON object, in their order.
+/// One row of a page: the name and raw JSON value of each member, in document order.
 #[derive(Clone, Default)]
 pub(super) struct PageRow<'a>(Vec<(Cow<'a, str>, &'a str)>);
 
 impl<'a> PageRow<'a> {
-    /// The JSON of the declaration, if this is one instead of a row.
+    /// Returns the JSON of the `mz:expiry` declaration, if this object is that declaration rather
+    /// than a row.
     fn expiry(&self) -> Option<&'a str> {
         self.get(EXPIRY, 0)
             .filter(|json| self.0.len() == 1 && json.starts_with('{'))
     }
 
-    /// The JSON of the first member, if it has this name.
+    /// Returns the JSON value of the first member, if that member is called `name`.
     #[inline]
     pub(super) fn first(&self, name: &str) -> Option<&'a str> {
         let (found, value) = self.0.first()?;
         (found == name).then_some(*value)
     }
 
-    /// The JSON of a member. The search begins at the position where it usually is.
+    /// Returns the JSON value of the member `name`. Checks the position `hint` before searching.
     #[inline]
     pub(super) fn get(&self, name: &str, hint: usize) -> Option<&'a str> {
         let mut members = self.0.get(hint).into_iter().chain(&self.0);
@@ -79,11 +81,14 @@ pub(super) fn for_each_row<'a>(
     is_complete.then_some(expiry).ok_or(PageError::NoRows)
 }
 
-/// The position of the first quote, backslash or control character. Tests eight bytes at a time.
+/// Returns the position of the first quote, backslash or control character. Tests eight bytes at a
+/// time.
 #[inline]
 pub(super) fn first_special(bytes: &[u8]) -> Option<usize> {
     let each = |byte: u8| u64::from_le_bytes([byte; 8]);
-    // A borrow can also mark later bytes, but never an earlier one.
+    // A Sets the high bit of each byte that is less than `limit`. The subtraction's borrow can also
+    // mark later bytes, but the first marked byte is always a true match. later bytes, but never an
+    // earlier one.
     let below = |word: u64, limit| word.wrapping_sub(each(limit)) & !word & each(0x80);
     let (words, rest) = bytes.as_chunks();
     for (index, word) in words.iter().enumerate() {
@@ -99,7 +104,7 @@ pub(super) fn first_special(bytes: &[u8]) -> Option<usize> {
     Some(words.len() * 8 + at)
 }
 
-/// The unread part of a page. Its methods return `None` for invalid JSON.
+/// A JSON scanner that holds the unread part of a page. Methods return `None` for invalid JSON.
 struct Scanner<'a>(&'a str);
 
 impl<'a> Scanner<'a> {
@@ -150,7 +155,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The JSON of the next value.
+    /// Consumes the next value and returns its raw JSON.
     #[inline(always)]
     fn value(&mut self) -> Option<&'a str> {
         let len = match self.peek()? {
@@ -170,7 +175,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The length of the string that begins here, if it is short and has no escapes.
+    /// Returns the length of the next string, including its quotes, if it is short and has no
+    /// escapes.
     #[inline(always)]
     fn plain_string_len(&self) -> Option<usize> {
         let content = self.0.as_bytes().get(1..self.0.len().min(SHORT_STRING))?;

@@ -1,19 +1,21 @@
 //! Decides which differences the dead letters of a view explain.
 //!
-//! A dead letter stays after its key has been written again, so its key alone explains nothing.
+//! A A dead letter remains stored after its key has been written again, so a matching key alone
+//! does not explain a difference. its key has been written again, so its key alone explains
+//! nothing.
 //!
 //! | dead letter | explains |
 //! | --- | --- |
-//! | a put of a row that the view still has | that row is missing, or an older one is in its place unless the sink deletes that |
+//! | a put of a row that the view still has | the row is missing, or the target has an older row (unless the sink deletes older rows) |
 //! | a delete | an extra row, while the view has none for the key |
-//! | one of the category [`Rejections::AWAITS_REPLAY`] | a missing row, whatever its values |
+//! | any with the category [`Rejections::AWAITS_REPLAY`] | a missing row, whatever its values |
 //!
-//! Without a key, each explains as many copies of its row as it counts.
+//! Under the diff envelope, a dead letter explains as many copies of its row as its count says.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use super::{Form, Known};
+use super::{Form, KeyComparison};
 use crate::dead_letter::{Entry, KEY_VIOLATION};
 
 /// The rejected changes of one view.
@@ -26,7 +28,7 @@ pub struct Rejections {
 
 #[derive(Debug, Default)]
 struct Rejected {
-    /// The values beside the key, and how many copies were to be added.
+    /// The non-key values and the multiplicity of each rejected put.
     puts: Vec<(Vec<u8>, u64)>,
     deletes: u64,
     awaits_replay: bool,
@@ -35,7 +37,8 @@ struct Rejected {
 }
 
 impl Rejections {
-    /// For a caller that knows that a key has not been written since its key violation.
+    /// A category that explains a missing row, whatever its values. A caller assigns it to the dead
+    /// letter of a key violation if it knows that the key has not been written since.
     pub const AWAITS_REPLAY: &str = "mz:awaits-replay";
 
     /// Collects the dead letters of the view that `form` describes.
@@ -50,9 +53,10 @@ impl Rejections {
                     let rejected = keys.entry(row.key).or_default();
                     rejected.puts.push((row.rest, count));
                     rejected.keeps_older_row |=
-                        !form.deletes_rejected || is_of_host(&entry.category);
+                        !form.deletes_rejected || is_host_category(&entry.category);
                 }
-            // The host's letter for a duplicate key is a delete too, but that one is delivered.
+            // The dead letter of a key violation is also a delete, but the sink did receive that
+            // delete, so it explains no extra row.
             } else if entry.category != "key-violation"
                 && let Some(key) = form.key_of(texts)
             {
@@ -69,37 +73,39 @@ impl Rejections {
         }
     }
 
-    /// Whether a comparison has excused a row of the target whose values nothing records.
+    /// Returns whether a comparison accepted a target row without checking its values, because the
+    /// target kept that row when a change was rejected.
     pub fn has_older_rows(&self) -> bool {
         self.has_older_rows.load(Relaxed)
     }
 
-    /// Whether the target differs for this key only as its dead letters say.
-    pub(super) fn explain(&self, key: &[u8], known: &Known) -> bool {
+    /// Returns whether the dead letters of this key fully explain how the target differs.
+    pub(super) fn explain(&self, key: &[u8], state: &KeyComparison) -> bool {
         let Some(rejected) = self.keys.get(key) else {
             return false;
         };
-        let puts = rejected.puts.iter().filter(|(rest, _)| known.had(rest));
+        let puts = rejected.puts.iter().filter(|(rest, _)| state.had(rest));
         let puts = puts.fold(0, |sum: u64, (_, count)| sum.saturating_add(*count));
-        if self.has_key && rejected.awaits_replay && known.found == 0 {
+        if self.has_key && rejected.awaits_replay && state.found == 0 {
             return true;
         }
         if self.has_key {
-            let is_foreign = known.wrong.is_some() && !rejected.keeps_older_row;
-            let is_explained = known.found <= 1
-                && (puts > 0 && !is_foreign || rejected.deletes > 0 && known.least == 0);
-            if is_explained && known.wrong.is_some() {
+            let is_foreign = state.wrong.is_some() && !rejected.keeps_older_row;
+            let is_explained = state.found <= 1
+                && (puts > 0 && !is_foreign || rejected.deletes > 0 && state.min_count == 0);
+            if is_explained && state.wrong.is_some() {
                 self.has_older_rows.store(true, Relaxed);
             }
             return is_explained;
         }
-        known.least.saturating_sub(known.found) <= puts
-            && known.found.saturating_sub(known.most) <= rejected.deletes
+        state.min_count.saturating_sub(state.found) <= puts
+            && state.found.saturating_sub(state.max_count) <= rejected.deletes
     }
 }
 
-/// Whether the host wrote this dead letter, as for a skipped batch, so that the sink deleted nothing.
-fn is_of_host(category: &str) -> bool {
+/// Returns whether the host rejected the row, for example by skipping a batch. In that case the
+/// sink has not deleted the key's older row.
+fn is_host_category(category: &str) -> bool {
     let prefixes = ["sink-", "mz-", "mz:"];
-    category == KEY_VIOLATION || prefixes.iter().any(|it| category.starts_with(it))
+    category == KEY_VIOLATION || prefixes.iter().any(|prefix| category.starts_with(prefix))
 }

@@ -22,7 +22,7 @@ fn view(columns: &[(&str, ColumnType)]) -> View {
     }
 }
 
-/// A row as it comes from Materialize.
+/// A Decodes `values` as one upsert row of a SUBSCRIBE. from Materialize.
 fn streamed(view: &View, values: &[Option<&str>]) -> Chunk {
     let own = ["mz_timestamp", "mz_progressed", "mz_state"];
     let names = own
@@ -159,7 +159,7 @@ fn a_value_has_the_same_form_on_both_sides() {
 }
 
 #[test]
-fn an_expiry_declaration_is_no_row_and_gives_each_row_its_time() {
+fn an_expiry_declaration_is_not_a_row_and_sets_each_rows_expiry() {
     let page = r#"[{"mz:expiry":{"now_ms":5,"column":"t","default_ms":7}}]"#;
     assert_eq!(count(page), Ok(0));
     for (ty, text, expected) in [
@@ -182,7 +182,7 @@ fn an_expiry_declaration_is_no_row_and_gives_each_row_its_time() {
 }
 
 #[test]
-fn other_values_have_other_forms() {
+fn different_values_have_different_encodings() {
     let view = view(&[
         ("k", ColumnType::Int32),
         ("a", ColumnType::Text),
@@ -199,7 +199,7 @@ fn other_values_have_other_forms() {
 }
 
 #[test]
-fn columns_that_a_target_does_not_give_back_are_left_out_but_not_the_key() {
+fn columns_that_a_target_does_not_return_are_skipped_but_the_key_is_required() {
     let view = view(&[("k", ColumnType::Int32), ("v", ColumnType::Text)]);
     let form = Form::new(&view, Envelope::Upsert, "[{\"k\": 1}]").unwrap();
     assert_eq!(form.left_out(), ["v"]);
@@ -221,8 +221,9 @@ fn row(key: u8, value: u8) -> Row {
 
 const KEYS: u8 = 4;
 
-/// A view before the pass, its changes, and for each key how many of them the target had when it was
-/// read.
+/// A A test case: the view's rows before the pass, its changes during the pass, and for each key
+/// the number of changes that the target had applied when that key was read., its changes, and for
+/// each key how many of them the target had when it was read.
 type Pass = (
     BTreeMap<u8, u8>,
     Vec<(u8, Option<u8>)>,
@@ -237,7 +238,7 @@ fn any_pass() -> impl Strategy<Value = Pass> {
     )
 }
 
-/// What the target holds for each key when it is read.
+/// Returns the value that the target holds for each key at the moment when the key is read.
 fn target((before, changes, moments): &Pass) -> BTreeMap<u8, u8> {
     let at = |key: u8| {
         let seen = moments[usize::from(key)].index(changes.len() + 1);
@@ -326,7 +327,7 @@ fn without_a_key_rows_are_counted() {
 }
 
 #[test]
-fn what_has_a_dead_letter_is_no_difference() {
+fn a_key_with_a_dead_letter_counts_as_rejected() {
     let mut comparison = Comparison::default();
     for key in 0..3 {
         comparison.change(row(key, 1), Change::Before(1));
@@ -347,7 +348,8 @@ fn what_has_a_dead_letter_is_no_difference() {
 fn a_dead_letter_explains_only_the_change_that_it_holds() {
     use Envelope::{Diff, Upsert};
     let view = view(&[("k", ColumnType::Int32), ("v", ColumnType::Text)]);
-    // The envelope, the letter, the values in the view and in the target, and the verdict.
+    // Each case has the envelope, the dead letter, the rows in the view and in the target (one
+    // character per row), and whether the dead letter explains the difference.
     for (envelope, (category, op, value), in_view, in_target, is_explained) in [
         (Upsert, ("refused", "put", "a"), "a", "", true),
         (Upsert, ("refused", "put", "b"), "b", "a", true),
@@ -393,7 +395,7 @@ fn a_dead_letter_explains_only_the_change_that_it_holds() {
 }
 
 #[test]
-fn a_dead_letter_excuses_no_row_of_a_sink_that_deletes_what_it_rejects() {
+fn a_dead_letter_explains_no_older_row_if_the_sink_deletes_rejected_keys() {
     let view = view(&[("k", ColumnType::Int32), ("v", ColumnType::Text)]);
     let page = r#"[{"k":1,"v":"foreign","mz:rejected":"absent"}]"#;
     let form = Form::new(&view, Envelope::Upsert, page).unwrap();

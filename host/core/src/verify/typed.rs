@@ -1,5 +1,7 @@
-//! Compares typed values. Both sides are brought into Materialize's text form, which a repair needs for
-//! keys, without the distinctions that the typed form lacks.
+//! Normalizes typed values for comparison.
+//!
+//! Both sides are converted to Materialize's text form, because a repair needs keys in that form.
+//! Distinctions that typed JSON cannot express, such as array bounds, are removed.
 
 use mz_sink_text::{parse_base64, parse_iso_date, parse_iso_timestamp};
 
@@ -10,7 +12,8 @@ use crate::text;
 use crate::typed::{Type, map_elements, to_text, unquote};
 use crate::types::{ColumnType, View};
 
-/// The text form of a value in a page. What is not typed JSON stays as it is.
+/// Converts a typed JSON value from a page to its text form. JSON that does not have the shape of
+/// `ty` is only unquoted.
 pub(super) fn page_text(ty: &Type, json: &str) -> String {
     to_text(ty, json, scalar_text).unwrap_or_else(|| unquote(json).into())
 }
@@ -34,7 +37,8 @@ fn scalar_text(ty: &Type, json: &str) -> String {
         }
         Type::Boolean => text.parse().ok().map(Value::Boolean),
         Type::Date => {
-            // A target without a type for dates returns their midnight.
+            // A A target without a date type returns a date as a timestamp at midnight. returns
+            // their midnight.
             let (date, time) = text.split_once('T').unwrap_or((&text, ""));
             let is_midnight = time.chars().all(|c| "0:.+Z".contains(c));
             parse_iso_date(date.as_bytes())
@@ -54,7 +58,8 @@ fn scalar_text(ty: &Type, json: &str) -> String {
     )
 }
 
-/// The normal form of a container or of `jsonb`. `None` is NULL, which a JSON null equals.
+/// Returns the normal form of a container or `jsonb` value. Returns `None` for a JSON null, because
+/// typed JSON cannot distinguish it from SQL NULL.
 pub(super) fn normalize(ty: &Type, text: &str, declared: &[Normalization]) -> Option<String> {
     let element = |ty: &ColumnType, text: &str| {
         let normal = match ty {
@@ -64,7 +69,9 @@ pub(super) fn normalize(ty: &Type, text: &str, declared: &[Normalization]) -> Op
             ColumnType::Float32 | ColumnType::Float64 => float(text, *ty == ColumnType::Float32),
             _ => text::map_time(text, ty, |micros| micros),
         };
-        let apply = |text: String, it: &Normalization| it.apply(&text, ty).unwrap_or(text);
+        let apply = |text: String, normalization: &Normalization| {
+            normalization.apply(&text, ty).unwrap_or(text)
+        };
         Some(
             declared
                 .iter()
@@ -73,20 +80,23 @@ pub(super) fn normalize(ty: &Type, text: &str, declared: &[Normalization]) -> Op
     };
     let text = match ty {
         Type::Json => return element(&ColumnType::Json, text),
-        // In JSON, its dimensions cannot be told from elements that are arrays.
+        // In JSON, the dimensions of a `jsonb[]` look like elements that are arrays. A round trip
+        // through JSON makes both sides resolve that ambiguity in the same way.
         Type::Array(of) if **of == Type::Json => {
             let mut json = Vec::new();
             ty.write_json(text, &mut json);
             page_text(ty, &String::from_utf8_lossy(&json))
         }
-        // This also applies to the keys of maps.
+        // Replace NUL in the whole text, because `map_elements` does not visit the keys of maps.
         _ if declared.contains(&Normalization::ReplaceNul) => text.replace('\0', "\u{fffd}"),
         _ => text.into(),
     };
     Some(map_elements(ty, &text, element).unwrap_or(text))
 }
 
-/// A key as it is compared with typed values. `None` if the view's keys lose nothing in that form.
+/// A Returns the key in the normal form in which typed values are compared. Returns `None` if no
+/// key column is a container or `jsonb`, because the typed form then loses no information. with
+/// typed values. `None` if the view's keys lose nothing in that form.
 pub(crate) fn normal_key(view: &View, key: Vec<Option<String>>) -> Option<Vec<Option<String>>> {
     let (mut key, mut is_lossy) = (Spelling::New.of_key(view, key), false);
     for (column, value) in view.key.iter().zip(&mut key) {
