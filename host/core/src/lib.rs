@@ -3,16 +3,94 @@
 //! ```text
 //!   text rows ─> decode ─> release ─> [batch] ─> netting ─> a sink, through the driver
 //!                             ^          │
-//!   catalog, statements ─> session <─────┘ what came of the write: checkpoint, retry, classify
+//!   catalog, statements ─> session <─────┘ the write's outcome: checkpoint, retry, classify
 //! ```
-//!
-//! Modules build on each other in this order: types and identities, statements, the catalog, the
-//! checkpoint and decoding, the ledger, the session.
 //!
 //! Everything that decides what is released, committed, retried, resumed or refused lives
 //! here. This crate must not contain I/O, async, a clock, randomness or logging: time and
 //! entropy come in as arguments, decisions come out as commands, and a check builds it for
 //! `wasm32-unknown-unknown` and fails if the result imports anything.
+//!
+//! # Modules
+//!
+//! Modules build on each other in this order: types and identities, statements, the catalog, the
+//! checkpoint and decoding, the ledger, the session.
+//!
+//! A name without a link is private, or internal to the host and not a stable API.
+//!
+//! ## Data model
+//!
+//! - [`types`]: views, columns, envelopes, timestamps and frontiers
+//! - [`chunk`]: rows in columnar form
+//! - [`batch`]: the closed changes that a sink receives in one write
+//! - [`text`]: values in Materialize's text form
+//! - `typed`: values as nested JSON
+//! - `spelling`: values that Materialize versions print differently
+//! - [`json`]: the JSON form of rows for guests
+//! - [`keys`]: idempotency keys and correlation keys
+//!
+//! ## SQL and the catalog
+//!
+//! - [`statements`]: the SQL that is sent to Materialize
+//! - [`catalog`]: resolves objects, and compares them with the checkpoint
+//! - `view_identity`: identifies an object and its history
+//! - `declared`: the columns that a sink declares
+//! - [`check`]: evaluates the checks that precede a run
+//! - [`server_error`]: an unclassified error from the server or the connection
+//! - [`classify`]: classifies server errors
+//!
+//! ## The session
+//!
+//! - [`session`]: the main state machine, from events to commands
+//! - [`live`]: the state machine of a subscription without a checkpoint
+//! - [`retry`]: the backoff for all retries
+//! - [`hold`]: read transactions that keep history readable
+//!
+//! ## From rows to batches
+//!
+//! - [`decode`]: decodes the text rows of a SUBSCRIBE
+//! - `ordinals`: numbers the rows of a timestamp, independently of slicing
+//! - [`release`]: buffers a view's changes until their timestamp closes
+//! - [`cut`]: chooses a common frontier for several views
+//! - [`netting`]: reduces a batch to the last change per key
+//! - `pairing`: pairs a retraction and an addition into an update
+//! - `duplicates`: reports keys that several rows share
+//!
+//! ## Large views
+//!
+//! - [`scan`]: continues a subscription in pieces if a result is too large
+//! - [`mod@slice`]: divides the rows of one timestamp
+//! - `budget`: sizes reads to fit into the server's memory
+//!
+//! ## Checkpoints and recovery
+//!
+//! - [`checkpoint`]: the checkpoint's format
+//! - `owner`: the owner of a checkpoint and its state
+//! - `admission`: whether a writer may continue from a checkpoint
+//! - [`evolution`]: handles changed views, columns and settings
+//! - `recovery`: whether a view resumes, resyncs, takes a snapshot or stops
+//! - `ledger`: records delivered rows, for closing gaps in the history
+//! - [`steer`]: checkpoints for resnapshot, import and reset
+//!
+//! ## Dead letters and verification
+//!
+//! - [`dead_letter`]: the format and the selection of rejected rows
+//! - [`replay`]: decides what a replay of dead letters writes
+//! - [`verify`]: compares a target with its view
+//! - `verification`: schedules a worker's comparisons and repairs
+//! - `other_rows`: protects other writers' rows in a shared target
+//!
+//! ## Messages
+//!
+//! - `message`: an error's problem and remedy as data
+//! - `excerpt`: limits the length of untrusted text
+//! - `redact`: hides secrets in text
+//! - [`plural`]: formats counts
+//!
+//! ## Testing and compatibility
+//!
+//! - [`planted`]: deliberate bugs that the simulator must find
+//! - `compat`: released items that have moved or are unused, such as [`fair`] and [`health`]
 
 #[doc(hidden)]
 pub mod admission;

@@ -1,14 +1,14 @@
-//! Holds the changes of one view until a progress row closes their time.
+//! Buffers the changes of one view until a progress row closes their timestamp.
 //!
 //! ```text
 //!   row ──> open chunk ──seal──> segments (memory, then spilled) ──take──> batch
 //!                                   released below the frontier
 //! ```
 //!
-//! Rules (from recordings of a real server): the first progress row equals AS OF and proves
-//! nothing; a progress row `T` closes everything below `T`; a timestamp never straddles two
-//! of the server's batches. A plain view of constants ignores AS OF: its only progress row and its
-//! changes have the maximum timestamp.
+//! Recordings of a real server show these rules. The first progress row equals AS OF and closes
+//! nothing. A later progress row `T` closes every timestamp below `T`. A timestamp never spans two
+//! of the server's batches. A non-materialized view of constants ignores AS OF: its only progress
+//! row and its changes have the maximum timestamp.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -42,66 +42,72 @@ pub const STREAMED: SegmentId = SegmentId::MAX - 1;
 /// A segment id has a counter in this many low bits, and the index of the view in the bits above.
 const VIEW_BITS: u32 = 48;
 
-/// The changes of one view that are not yet in a batch.
+/// Buffers the changes of one view that are not yet in a batch.
 #[derive(Debug)]
 pub struct Held {
+    /// The chunk to which new rows are appended.
     open: Chunk,
+    /// Whether `open` continues a timestamp that began in an earlier segment.
     open_is_continuation: bool,
     segments: VecDeque<Segment>,
     next_id: SegmentId,
     start: Start,
-    /// A frontier at which a cut must be possible, see [`Self::set_boundary`].
+    /// A A frontier at which a batch must be able to end. See [`Self::set_boundary`]. must be
+    /// possible, see [`Self::set_boundary`].
     boundary: Option<Frontier>,
-    /// Where the stream ends, see [`Self::set_end`].
+    /// The exclusive end of the stream. See [`Self::set_end`].
     end: Frontier,
-    /// See [`Self::read_early`].
+    /// The time at which the snapshot is read, and the later time that it represents. See
+    /// [`Self::read_early`].
     read_early: Option<(Timestamp, Timestamp)>,
-    /// The first progress row.
+    /// The timestamp of the first progress row, once that row has arrived.
     as_of: Option<Timestamp>,
-    /// Whether the stream began at the maximum timestamp.
+    /// Whether the stream began at the maximum timestamp, as a view of constants does.
     is_constant: bool,
-    /// The latest progress row.
+    /// The timestamp of the latest progress row.
     announced: Timestamp,
-    /// No change below it may come any more.
+    /// Every timestamp below this frontier is closed, so a change below it is an error.
     frontier: Frontier,
     last: Timestamp,
     next_ordinal: u32,
-    /// That of the last [withheld](Role::Withheld) row.
+    /// The ordinal of the last [withheld](Role::Withheld) row.
     pub(crate) withheld_ordinal: u32,
     buckets: BucketOrdinals,
-    /// Bytes of values accepted since the open chunk was measured.
+    /// The bytes of values accepted since the size of the open chunk was last computed.
     unmeasured: usize,
 }
 
 /// The result of accepting a row.
 #[derive(Clone, Debug)]
 pub enum Accepted {
-    /// A change is held.
+    /// A The row was a change, and is buffered..
     Held,
-    /// A progress row said nothing new.
+    /// A The row was a progress row that did not advance the frontier. nothing new.
     Nothing,
-    /// Everything below this frontier is closed.
+    /// The row was a progress row that closed every timestamp below this frontier.
     Advanced(Frontier),
-    /// Several rows have the same key, which must be reported. A snapshot leaves the key out, and
-    /// later changes delete it. Carries one row with only the key.
+    /// Several rows have the same key, which the caller must report. In a snapshot the key is
+    /// omitted, and after the snapshot it is deleted. The chunk has one row with only the key.
     KeyViolation(Arc<Chunk>),
 }
 
-/// What a key watch has made of a row. The other rows keep their ordinals, and so their idempotency keys.
+/// How a row is treated by the key watch, which corrects a stream for duplicated keys. Withholding
+/// or substituting a row does not change the ordinals of other rows, so their idempotency keys stay
+/// stable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Change,
-    /// It takes an ordinal, but the sink does not get it.
+    /// The row consumes an ordinal, but is not sent to the sink.
     Withheld,
-    /// It comes from a lookup, and has this ordinal.
+    /// The row was looked up to replace withheld rows, and gets this ordinal.
     Substitute(u32),
 }
 
 impl Held {
-    /// Nothing yet. `empty` gives the shape of chunks.
+    /// Creates an empty buffer. `empty` is an empty chunk with the view's index and column types.
     pub fn new(empty: Chunk, start: Start) -> Self {
         Self {
-            // Segments of several views share one spill store.
+            // Ids must be unique across views, because all views share one spill store.
             next_id: u64::from(empty.view) << VIEW_BITS,
             open: empty,
             open_is_continuation: false,
@@ -125,7 +131,8 @@ impl Held {
         }
     }
 
-    /// Forgets what is held and expects a new stream. Gives the segments that were spilled.
+    /// Discards the buffered changes and prepares for a new stream. Returns the ids of the
+    /// discarded segments that had been spilled.
     pub fn restart(&mut self, start: Start) -> Vec<SegmentId> {
         let spilled = self
             .segments
@@ -145,30 +152,31 @@ impl Held {
         spilled
     }
 
-    /// Makes sure that [`Self::take_below`] can cut here, even if the rows around are spilled. This
-    /// is needed when another view has a snapshot just below `frontier`. To be called before any
-    /// row.
+    /// Ensures that [`Self::take_below`] can cut at `frontier`, even if the surrounding rows are
+    /// spilled. This is needed when another view has a snapshot just below `frontier`. Call this
+    /// before the first row.
     pub fn set_boundary(&mut self, frontier: Frontier) {
         self.boundary = Some(frontier);
     }
 
-    /// Sets the end of the stream, exclusive. The server leaves out later changes, but its progress
-    /// rows go beyond the end (a recorded fact), and would close times whose changes were never
-    /// sent. To be called before any row.
+    /// Sets the exclusive end of the stream, which caps the frontier. Recordings show that the
+    /// server omits later changes but still sends progress rows beyond the end, which would close
+    /// timestamps whose changes were never sent. Call this before the first row.
     pub fn set_end(&mut self, end: Frontier) {
         self.end = end;
     }
 
-    /// Accepts a snapshot that is read at `read_at` as the snapshot at the later time `as_of`. A
-    /// change in between is an error. To be called before any row.
+    /// Treats a snapshot that is read at `read_at` as the snapshot at the later time `as_of`. A
+    /// change between the two times is an error. Call this before the first row.
     pub(crate) fn read_early(&mut self, read_at: Timestamp, as_of: Timestamp) {
         self.read_early = Some((read_at, as_of));
     }
 
-    /// Takes in one row.
+    /// Decodes one row of the stream, and buffers the change or advances the frontier.
     ///
     /// # Errors
-    /// When the stream breaks a rule. What is held must then not be released any further.
+    /// Returns an error if the row cannot be decoded or violates the protocol. The caller must not
+    /// release any buffered changes after that.
     pub fn accept(
         &mut self,
         decoder: &Decoder,
@@ -188,9 +196,9 @@ impl Held {
                 return self.progress(self.read_early.map_or(time, |(_, as_of)| time.max(as_of)));
             }
             Decoded::Change(time) => (time, false),
-            // The target's row for the key is no longer right, so it is deleted. The server also
-            // reports a violation when all rows of the key are deleted at once. Without the delete,
-            // the target's row would then stay for ever.
+            // A key violation is buffered as a delete, because the target's row for the key is no
+            // longer correct. The server also reports a violation when all rows of a key are
+            // deleted at once, and without the delete the target would keep its row forever.
             Decoded::KeyViolation(time) => (time, true),
         };
         let at = self.open.rows() - 1;
@@ -245,8 +253,8 @@ impl Held {
             self.open.pop();
             return Ok(accepted);
         }
-        // Measuring goes through all columns, so it is not done for every row. But a few large rows
-        // must not make the chunk too large.
+        // Computing the chunk's size visits every column, so it is done only every 64 rows, or
+        // sooner if a few large rows could have filled the chunk.
         let size = |i| row.get(i).map_or(0, <[u8]>::len);
         self.unmeasured += (0..row.len()).map(size).sum::<usize>();
         if self.open.rows().is_multiple_of(64) || self.unmeasured >= CHUNK_BYTES {
@@ -259,7 +267,8 @@ impl Held {
         Ok(accepted)
     }
 
-    /// The time that replaces the maximum timestamp, which no frontier could close.
+    /// Returns the timestamp to use in place of the maximum timestamp, which no frontier could
+    /// close.
     fn instead_of_maximum(&self) -> Timestamp {
         match self.start {
             Start::SnapshotAt(as_of) if self.is_constant => as_of,
@@ -273,8 +282,9 @@ impl Held {
         self.start.is_snapshot() && self.as_of == Some(time)
     }
 
-    /// Whether the chunk must end between two timestamps. A commit never ends inside a timestamp,
-    /// so a timestamp that needs several segments does not share them with others.
+    /// Returns whether the open chunk must be sealed before row `at`, which starts the timestamp
+    /// `time`. A commit never ends inside a timestamp, so a timestamp that spans several segments
+    /// does not share its last segment with later timestamps.
     fn must_seal_between(&self, at: usize, time: Timestamp) -> bool {
         self.open_is_continuation
             || self.in_snapshot(self.last)
@@ -337,31 +347,32 @@ impl Held {
         Ok(Accepted::Advanced(time))
     }
 
-    /// The stream has ended cleanly, so everything up to its end is closed. A stream without a set
-    /// end will never have changes again.
+    /// Records that the stream ended cleanly, which closes every timestamp below its end. If no end
+    /// was set, the view will never change again.
     ///
     /// # Errors
-    /// [`StreamError::EndedBeforeStart`].
+    /// Returns [`StreamError::EndedBeforeStart`] if no timestamp was closed.
     pub fn finish(&mut self) -> Result<(), StreamError> {
         self.frontier = self.frontier.max(self.end);
-        // This also fails when the end is not after AS OF, because the server then leaves out the
-        // snapshot.
+        // A snapshot stream whose end is not after AS OF fails here too, because the server then
+        // omits the snapshot.
         self.closed()
             .map_or(Err(StreamError::EndedBeforeStart), |_| Ok(()))
     }
 
-    /// The frontier below which everything is closed; `None` until something is.
+    /// Returns the frontier below which every timestamp is closed. Returns `None` before the first
+    /// progress row, and while the snapshot is incomplete.
     pub fn closed(&self) -> Option<Frontier> {
         let as_of = self.as_of?;
         (!self.start.is_snapshot() || self.frontier > as_of).then_some(self.frontier)
     }
 
-    /// The snapshot's time, while the snapshot is expected or held.
+    /// Returns the snapshot's timestamp, from the first progress row until the snapshot is taken.
     pub fn snapshot_at(&self) -> Option<Timestamp> {
         self.start.is_snapshot().then_some(self.as_of)?
     }
 
-    /// Whether any change below `frontier` is held.
+    /// Returns whether any change below `frontier` is buffered.
     pub fn has_rows_below(&self, frontier: Frontier) -> bool {
         let first = match self.segments.front() {
             Some(segment) => Some(segment.min),
@@ -370,15 +381,16 @@ impl Held {
         first.is_some_and(|first| first < frontier)
     }
 
-    /// The greatest frontier, at most `below`, at which [`Self::take_below`] can cut. It takes
-    /// whole segments, and therefore whole timestamps. If there are more than `max_bytes` of
-    /// changes, the frontier is earlier, but there is always something to take.
+    /// Returns the greatest frontier, at most `below`, at which [`Self::take_below`] can cut
+    /// without splitting a segment or a timestamp. The frontier is lowered to keep the batch within
+    /// `max_bytes`, but that limit never excludes the first segment.
     pub fn cut_at(&self, below: Frontier, max_bytes: usize) -> Frontier {
         let mut bytes = 0;
         let mut last = None;
         for segment in &self.segments {
             if segment.max >= below {
-                // A segment across the frontier waits until all of it is closed.
+                // A A segment that spans the frontier must wait until all of its timestamps are
+                // closed. waits until all of it is closed.
                 return below.min(segment.min);
             }
             if last.is_some_and(|last| segment.min > last) && bytes + segment.bytes > max_bytes {
@@ -390,10 +402,10 @@ impl Held {
         below
     }
 
-    /// Takes what is held below `upper`, in time order. From here on this is an ordinary stream
-    /// that starts at `upper`.
+    /// Removes and returns the changes below `upper`, in timestamp order. Afterwards the buffer
+    /// behaves as if the stream had resumed at `upper`.
     ///
-    /// `upper` must be one that [`Self::cut_at`] gave, not above [`Self::closed`].
+    /// `upper` must be a result of [`Self::cut_at`], and must not exceed [`Self::closed`].
     pub fn take_below(&mut self, upper: Frontier) -> Vec<Segment> {
         let below = self.open.timestamps.partition_point(|t| *t < upper);
         if below > 0 {
@@ -449,7 +461,7 @@ impl Held {
         self.next_id += 1;
     }
 
-    /// Bytes held in memory.
+    /// Returns the size in bytes of the buffered changes that are in memory.
     pub fn memory_bytes(&self) -> usize {
         let in_memory = self.segments.iter().filter(|s| s.chunk.is_some());
         let sealed: usize = in_memory.map(|s| s.bytes).sum();
@@ -460,7 +472,9 @@ impl Held {
         sealed + self.open.byte_len()
     }
 
-    /// The newest sealed rows in memory, to be spilled: the oldest are wanted first.
+    /// Removes the rows of the newest in-memory segment, so that the caller can spill them. Older
+    /// segments stay in memory because they are written first. Returns the id, the rows and their
+    /// size in bytes.
     pub fn spill_newest(&mut self) -> Option<(SegmentId, Arc<Chunk>, usize)> {
         let segment = self.segments.iter_mut().rev().find(|s| s.chunk.is_some())?;
         let chunk = segment.chunk.take()?;

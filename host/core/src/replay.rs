@@ -1,14 +1,14 @@
 //! Replays dead letters: decides what is written after an operator has fixed their cause.
 //!
-//! With the upsert envelope, the key of a dead letter may have changed since. A replay therefore
-//! does not write the row that was kept. It writes the row that the object has for the key just
-//! below the committed frontier `F`, so that the target then equals `SELECT ... AS OF F - 1` for
-//! this key. A key that changed at `F - 1` itself has to wait, unless that change is the dead
-//! letter. With the diff envelope, [`CountedReplay`] corrects the row's count in the same way. An event
-//! sink gets the [events] themselves, with their own times, ordinals and ids.
+//! With the upsert envelope, a key's row may have changed since it was rejected. A replay therefore
+//! does not write the stored row. It writes the row that the view has for the key just below the
+//! committed frontier `F`, so that the target then equals `SELECT ... AS OF F - 1` for this key. A
+//! key that changed at `F - 1` itself has to wait, unless that change is the dead letter. With the
+//! diff envelope, [`CountedReplay`] corrects the row's count in the same way. An event sink gets
+//! the original [events], with their timestamps, ordinals and ids.
 //!
-//! In all cases the frontier does not move. The replay takes an epoch as a worker does, and gives the
-//! sink back with its last write, so that a running worker goes on.
+//! A replay never moves the frontier. It claims a new epoch as a worker does, and releases the sink
+//! with its last write, so that a running worker can continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,31 +51,31 @@ pub use writes::Writes;
 #[non_exhaustive]
 #[error("{}", self.message())]
 pub enum ReplayError {
-    /// The target has no checkpoint, or one without a commit.
+    /// The target has no checkpoint, or its checkpoint records no commit.
     NothingCommitted,
-    /// Its batch is not committed, so its row comes again.
+    /// A dead letter's batch is not committed yet, so the sink will receive the row again anyway.
     TooEarly {
-        /// Of the checkpoint.
+        /// The committed frontier.
         frontier: Frontier,
-        /// Of the dead letter.
+        /// The timestamp of the dead letter.
         time: Timestamp,
     },
-    /// The view is not one of this configuration.
+    /// A dead letter belongs to a view that is not in the configuration.
     OtherView {
-        /// Of the dead letter.
+        /// The view that the dead letter names.
         view: String,
     },
-    /// The deployment is not that of this configuration.
+    /// A dead letter belongs to a different sink id than the configuration has.
     OtherSink {
-        /// Of the dead letter.
+        /// The sink id of the dead letter.
         found: String,
-        /// Configured.
+        /// The sink id in the configuration.
         expected: String,
     },
-    /// The stream is not what was asked for.
+    /// The subscription that reads the view violated the protocol.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// The sink has read back something else than rows.
+    /// The sink's `read-back` returned an invalid page.
     #[doc(hidden)]
     Page(#[from] PageError),
     /// The checkpoint cannot be written.
@@ -84,7 +84,7 @@ pub enum ReplayError {
 }
 
 impl ReplayError {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the problem and its remedy. Internal.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
@@ -121,29 +121,31 @@ impl From<DecodeError> for ReplayError {
     }
 }
 
-/// Why a dead letter is kept although it was selected.
+/// Why a dead letter that was selected for replay remains in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Stays {
-    /// Several rows still have its key.
+    /// The view still has several rows with the dead letter's key.
     KeyViolation,
-    /// It was kept without the values that are needed now, by an older version.
+    /// An older version of the host stored the dead letter without the values that a replay needs.
     NoValues,
-    /// Its values are not of the columns that the view has now.
+    /// The dead letter's values do not match the view's current columns.
     OtherColumns,
-    /// The sink refused it again.
+    /// The sink rejected the row again.
     Refused,
-    /// The sink refused it again, and the object still holds a row without a whole key.
+    /// The sink rejected the row again, and the view still has a row with NULL in its key.
     NullKey,
-    /// Its key has a newer change at the same time that the replay gives to its rows.
+    /// The key changed at the last committed timestamp. Replayed rows carry that same timestamp, so
+    /// the target might ignore them.
     JustChanged,
-    /// The sink refused the same event again.
+    /// The sink rejected the same event again.
     #[doc(hidden)]
     EventRefused,
-    /// The target counts rows and cannot be read back, and its count of the row is unknown.
+    /// The target stores row counts but cannot be read back, and its count of this row is unknown.
     #[doc(hidden)]
     CountUnknown,
-    /// It is an update with its previous row, and the sink no longer asks for those.
+    /// The dead letter is an update with its previous row, but the sink no longer requests previous
+    /// rows.
     #[doc(hidden)]
     PairedUpdate,
 }
@@ -182,37 +184,40 @@ impl std::fmt::Display for Stays {
     }
 }
 
-/// What is to be written for the chosen dead letters of one view.
+/// Determines the rows to write for the selected dead letters of one view.
 #[derive(Debug)]
 pub struct ViewReplay {
     sink_id: String,
     index: u32,
     view: View,
     envelope: Envelope,
-    /// The last committed time. The rows are written with this time.
+    /// The last committed timestamp, which replayed rows carry under the upsert envelope.
     last: Timestamp,
     /// The time of the snapshot that is read.
     as_of: Timestamp,
     started: bool,
     entries: Vec<Entry>,
-    /// Keys whose row is not found yet.
+    /// The correlation keys for which no row of the view has been read yet.
     missing: BTreeSet<String>,
-    /// Keys, and whether one of their dead letters is of the last committed time.
-    wanted: BTreeMap<String, bool>,
-    /// Indexes into `entries` by normal key, for repairs whose key may lack array bounds or a JSON null.
+    /// The correlation keys to replay, each with whether it has a dead letter at the last committed
+    /// timestamp.
+    selected: BTreeMap<String, bool>,
+    /// Indexes into `entries` by normalized key. Only for repairs of typed values, whose keys may
+    /// have lost array bounds or a JSON null.
     inexact: BTreeMap<Vec<Option<String>>, usize>,
     aliases: Aliases,
-    /// Keys that a watch found duplicated at the last committed time. The stream shows that as an update.
+    /// The keys that the key watch found duplicated at the last committed timestamp. The upsert
+    /// stream shows such a duplicate as an ordinary update.
     just_duplicated: BTreeSet<String>,
     rows: Chunk,
     stays: BTreeMap<String, Stays>,
 }
 
 impl ViewReplay {
-    /// For the entries of view number `index`.
+    /// Prepares the replay of `entries`, which are dead letters of the view at `index`.
     ///
     /// # Errors
-    /// [`ReplayError::TooEarly`] when one of them is not below what is committed.
+    /// Returns [`ReplayError::TooEarly`] if a dead letter is not below the committed `frontier`.
     pub fn new(
         sink_id: &str,
         index: u32,
@@ -222,28 +227,28 @@ impl ViewReplay {
         entries: Vec<Entry>,
     ) -> Result<Self, ReplayError> {
         let last = resume_as_of(frontier);
-        let (mut wanted, mut inexact) = (BTreeMap::new(), BTreeMap::new());
+        let (mut selected, mut inexact) = (BTreeMap::new(), BTreeMap::new());
         for (at, entry) in entries.iter().enumerate() {
             inexact.extend(kept::inexact_key(view, entry).map(|key| (key, at)));
             let time = entry.change.time;
             if time >= frontier {
                 return Err(ReplayError::TooEarly { frontier, time });
             }
-            *wanted.entry(entry.key.clone()).or_default() |= time == last;
+            *selected.entry(entry.key.clone()).or_default() |= time == last;
         }
         let just_duplicated = entries
             .iter()
-            .filter(|it| it.category == KEY_VIOLATION && it.change.time == last);
+            .filter(|entry| entry.category == KEY_VIOLATION && entry.change.time == last);
         Ok(Self {
-            just_duplicated: just_duplicated.map(|it| it.key.clone()).collect(),
+            just_duplicated: just_duplicated.map(|entry| entry.key.clone()).collect(),
             sink_id: sink_id.into(),
             index,
             envelope,
             last,
             as_of: last.saturating_sub(1),
             started: false,
-            missing: wanted.keys().cloned().collect(),
-            wanted,
+            missing: selected.keys().cloned().collect(),
+            selected,
             inexact,
             aliases: Aliases::new(view, &entries),
             rows: Chunk::new(index, view.columns.iter().map(|c| &c.ty)),
@@ -253,26 +258,28 @@ impl ViewReplay {
         })
     }
 
-    /// The AS OF at which the object is read, with its changes up to the committed frontier. `None`
-    /// if the changes themselves are written.
+    /// Returns the AS OF at which to read the view, followed by its changes up to the committed
+    /// frontier. Returns `None` under the diff envelope, where the stored changes are written as
+    /// they are.
     ///
-    /// This is one millisecond before the last committed time. A convergent target may hold a row
-    /// with the last committed time, and would not replace it by a row with the same time. Such
-    /// keys are found because they appear as changes after the snapshot.
+    /// The AS OF is one millisecond before the last committed timestamp. A convergent target may
+    /// hold a row with the last committed timestamp, and would not replace it with a row that has
+    /// the same timestamp. Reading earlier reveals such keys, as changes after the snapshot.
     pub fn reads_at(&self) -> Option<Timestamp> {
         (self.envelope == Envelope::Upsert).then_some(self.as_of)
     }
 
-    /// Reads the snapshot no later than `time`. The committed frontier of a view with a refresh
-    /// schedule lies in the future.
+    /// Lowers the snapshot's AS OF to at most `time`. This is needed for a view with a refresh
+    /// schedule, whose committed frontier lies in the future.
     pub fn read_no_later_than(&mut self, time: Timestamp) {
         self.as_of = self.as_of.min(time);
     }
 
-    /// Takes in one row of the snapshot, or of the changes that follow.
+    /// Processes one row of the view's snapshot, or of the changes that follow it.
     ///
     /// # Errors
-    /// When it is not what was asked for.
+    /// Returns an error if the row cannot be decoded, or if the stream does not start at
+    /// [`Self::reads_at`].
     pub fn accept(
         &mut self,
         decoder: &Decoder,
@@ -299,7 +306,7 @@ impl ViewReplay {
         let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, at);
         self.resolve_aliases(&key, at);
         self.resolve_inexact(&key, at);
-        let Some(refused_last) = self.wanted.get(&key).filter(|_| time <= self.last) else {
+        let Some(refused_last) = self.selected.get(&key).filter(|_| time <= self.last) else {
             self.rows.pop();
             return Ok(());
         };
@@ -309,8 +316,9 @@ impl ViewReplay {
         let was_violation = self.stays.contains_key(&key);
         let stays = match time < self.last {
             true => None,
-            // The target may hold a row with that time. Or one of several rows with the key was
-            // deleted, and the stream does not show the row that remains.
+            // The key has to wait in two cases. The target may already hold a row with the last
+            // committed timestamp. Or one of several rows with the key was deleted, and the stream
+            // does not show the row that remains.
             false if !refused_last || was_violation => Some(Stays::JustChanged),
             false => None,
         };
@@ -324,10 +332,10 @@ impl ViewReplay {
         Ok(())
     }
 
-    /// Selects a row that a repair names only by the normal form of its key.
+    /// Adds the view's row to the replay if a repair identifies it only by its normalized key.
     fn resolve_inexact(&mut self, key: &str, row: usize) {
         if !self.inexact.is_empty()
-            && !self.wanted.contains_key(key)
+            && !self.selected.contains_key(key)
             && let Some(normal) = normal_key(&self.view, keys::key(&self.view, &self.rows, row))
             && let Some(&at) = self.inexact.get(&normal)
         {
@@ -335,14 +343,15 @@ impl ViewReplay {
             self.missing.remove(&entry.key);
             (entry.id, entry.key) = (key.into(), key.into());
             self.entries.push(entry);
-            self.wanted.insert(key.into(), false);
+            self.selected.insert(key.into(), false);
         }
     }
 
-    /// The rows to write, once the whole snapshot is read, and which dead letters have none.
+    /// Returns the rows to write and the dead letters that must remain. Call this after the whole
+    /// stream has been read.
     ///
     /// # Errors
-    /// When the stream had no beginning.
+    /// Returns an error if the view had to be read, but no progress row arrived.
     pub fn finish(mut self) -> Result<Replayed, ReplayError> {
         if self.reads_at().is_some() && !self.started {
             return Err(StreamError::EndedBeforeStart.into());
@@ -363,7 +372,7 @@ impl ViewReplay {
         Ok(replayed)
     }
 
-    /// The last row of each key that does not stay, at the last committed time.
+    /// Returns the latest row of each key that can be replayed, with the last committed timestamp.
     fn one_row_per_key(&mut self) -> Vec<Chunk> {
         let mut rows = self.rows.empty_like();
         for row in 0..self.rows.rows() {
@@ -373,15 +382,15 @@ impl ViewReplay {
             }
         }
         let mut chunks = netting::net(&[Arc::new(rows)], &self.view.key);
-        for (place, ordinal) in chunks.iter_mut().flat_map(|c| &mut c.ordinals).zip(0..) {
-            *place = ordinal;
+        for (slot, ordinal) in chunks.iter_mut().flat_map(|c| &mut c.ordinals).zip(0..) {
+            *slot = ordinal;
         }
         let times = chunks.iter_mut().flat_map(|c| &mut c.timestamps);
         times.for_each(|time| *time = self.last);
         chunks
     }
 
-    /// Adds a delete for each key that the object does not have any more.
+    /// Adds a delete for each key that the view no longer has.
     fn delete_missing(&mut self, entries: &[Entry]) {
         for key in std::mem::take(&mut self.missing) {
             let Some(entry) = entries.iter().find(|entry| entry.key == key) else {
@@ -391,7 +400,8 @@ impl ViewReplay {
             if let Err(stays) = self.push(entry, self.last, "delete") {
                 self.stays.insert(key, stays);
             } else if keys::correlation_key(&self.sink_id, &self.view, &self.rows, at) != key {
-                // The view has another key now, so the row that this would delete was never looked for.
+                // The view's key columns have changed, so the replay never searched for the row
+                // that this delete would remove.
                 self.rows.pop();
                 self.stays.insert(key, Stays::OtherColumns);
             } else {
@@ -400,7 +410,7 @@ impl ViewReplay {
         }
     }
 
-    /// Adds the changes as they were, in the order in which they happened.
+    /// Adds the stored changes unmodified, in their original order.
     fn repeat_changes(&mut self, entries: &[Entry]) {
         let mut entries: Vec<_> = entries.iter().collect();
         entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
@@ -412,9 +422,16 @@ impl ViewReplay {
         }
     }
 
-    /// Makes a row from the values that were kept.
-    fn push(&mut self, entry: &Entry, time: Timestamp, does: &str) -> Result<(), Stays> {
+    /// Appends a row that is built from a dead letter's stored values.
+    fn push(&mut self, entry: &Entry, time: Timestamp, state_or_diff: &str) -> Result<(), Stays> {
         let text = entry.text.as_ref().ok_or(Stays::NoValues)?;
-        kept::push(&mut self.rows, &self.view, self.envelope, text, time, does)
+        kept::push(
+            &mut self.rows,
+            &self.view,
+            self.envelope,
+            text,
+            time,
+            state_or_diff,
+        )
     }
 }

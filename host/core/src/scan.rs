@@ -6,7 +6,8 @@
 //!       └───caught up────── doubles when delivered <──────────────┘
 //! ```
 //!
-//! To the consumer, the pieces look like one stream.
+//! Each *piece* is a separate SUBSCRIBE, limited to a *window* of timestamps or to a *slice* of one
+//! timestamp's rows. To the consumer, the pieces look like one stream.
 
 mod pacing;
 
@@ -20,26 +21,30 @@ use crate::text::parse_unsigned;
 use crate::types::{CLOSED, Frontier, Timestamp};
 use pacing::Pacing;
 
-/// The first window, in milliseconds: about one tick of the server's clock.
+/// The width of the first window after a refusal, in milliseconds. This is about one tick of the
+/// server's clock.
 const FIRST_WIDTH: u64 = 1024;
 
 /// The unbounded subscription is tried again after the window has doubled this often.
 const DOUBLINGS: u32 = 4;
 
-/// One subscription. Run [`Self::statements`] and filter the rows with [`Self::accepts`]. Then call
-/// [`Self::advance`] at the end of the cursor, or [`Self::narrow`] if it is refused, and repeat.
+/// One logical subscription, which may be read in several pieces.
+///
+/// Run [`Self::statements`] and filter the rows with [`Self::accepts`]. Then call [`Self::advance`]
+/// at the end of the cursor, or [`Self::narrow`] if the server refuses the result, and repeat.
 #[derive(Debug)]
 pub struct Scan {
     relation: Relation,
-    /// The beginning of what is not closed yet.
+    /// Where the next piece starts. Everything before this point is closed.
     start: Start,
     end: Option<Frontier>,
-    /// The end of the current piece, unless it is the last.
+    /// The exclusive end of the current piece, or `None` if it runs to the end of the subscription.
     window: Option<Frontier>,
-    /// The remaining slices of a timestamp. The last is being read.
+    /// The slices of the current timestamp that remain to be read, as a stack with the current
+    /// slice on top.
     slices: Vec<Slice>,
     width: u64,
-    /// Windows do not grow until they have passed the last one that was refused.
+    /// The end of the last window that the server refused. Windows do not grow until they pass it.
     refused_below: Frontier,
     doublings: u32,
     has_started: bool,
@@ -51,13 +56,14 @@ pub struct Scan {
 /// Why a refused piece cannot be narrowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NarrowError {
-    /// One row, or the rows of one key, exceed the limit.
+    /// A single row, or the rows of a single key, exceed the server's result size limit.
     Indivisible,
-    /// The consumer must discard its unclosed rows and start over.
+    /// The piece has delivered rows whose timestamp is not closed, or its start is unknown. The
+    /// consumer must discard its unclosed rows and restart the subscription.
     Interrupted,
 }
 
-/// The progress row that the server omits at the end of a piece.
+/// A synthetic progress row that closes a piece, because the server sends none at the piece's end.
 #[derive(Debug)]
 pub struct ProgressRow {
     time: String,
@@ -75,7 +81,7 @@ impl Fields for ProgressRow {
 }
 
 impl Scan {
-    /// A subscription from `start` up to `end`, exclusive.
+    /// A Creates a subscription from `start` up to the exclusive `end`. up to `end`, exclusive.
     pub fn new(relation: Relation, start: Start, end: Option<Frontier>) -> Self {
         Self {
             relation,
@@ -93,7 +99,8 @@ impl Scan {
         }
     }
 
-    /// Slices a snapshot at a known time from the outset, which saves the refused attempts.
+    /// Divides the snapshot into about `slices` slices up front, which avoids attempts that the
+    /// server would refuse. Does nothing unless the snapshot's timestamp is known.
     pub fn slice_snapshot(&mut self, slices: u64) {
         if let (Start::SnapshotAt(as_of), 2..) = (self.start, slices) {
             self.window = Some(as_of.saturating_add(1));
@@ -104,7 +111,8 @@ impl Scan {
         }
     }
 
-    /// [`Self::slice_snapshot`] by ranges, each of which scans only a part of the object. Internal.
+    /// Like [`Self::slice_snapshot`], but slices by ranges, so that the server scans only part of
+    /// the object for each slice. Internal.
     #[doc(hidden)]
     pub fn slice_snapshot_by(&mut self, ranges: Ranges) {
         if let Start::SnapshotAt(as_of) = self.start {
@@ -114,22 +122,26 @@ impl Scan {
         }
     }
 
-    /// Whether the current piece has yet to deliver its part of the snapshot. Internal.
+    /// Returns whether the current piece has yet to deliver its part of the snapshot. Internal.
     #[doc(hidden)]
     pub fn is_at_snapshot(&self) -> bool {
         self.start.is_snapshot()
     }
 
-    /// Removes the text of a fatal error if the current piece has bounds, which it may quote. Internal.
+    /// Removes the text of a fatal error if the current piece has range bounds, because the text
+    /// may quote these row values. Internal.
     #[doc(hidden)]
     pub fn redact(&self, error: &mut ServerError) {
-        let has_bounds = self.slices.last().is_some_and(|it| it.range.is_some());
+        let has_bounds = self
+            .slices
+            .last()
+            .is_some_and(|slice| slice.range.is_some());
         if has_bounds && !is_dropped_id(error) && !is_bound_on_constant(error) {
             ranges::redact(error);
         }
     }
 
-    /// Opens the cursor of the current piece.
+    /// Returns the statements that open the cursor of the current piece.
     pub fn statements(&mut self) -> [String; 2] {
         self.has_piece_started = false;
         self.has_unclosed_rows = false;
@@ -138,12 +150,13 @@ impl Scan {
             .subscribe(slice, self.start, self.window.or(self.end))
     }
 
-    /// Whether the end of the current cursor is the end of the subscription.
+    /// Returns whether the end of the current cursor is the end of the subscription.
     pub fn is_last_piece(&self) -> bool {
         self.window.is_none() || (self.window == self.end && self.slices.len() <= 1)
     }
 
-    /// Whether the consumer gets this row. Malformed rows pass, for the decoder to report.
+    /// Tracks the stream's progress, and returns whether the consumer should get this row.
+    /// Malformed rows are passed on, so that the decoder reports them.
     pub fn accepts(&mut self, row: &(impl Fields + ?Sized)) -> bool {
         if row.len() < 2 || row.get(1) != Some(b"t") {
             self.has_unclosed_rows = true;
@@ -162,32 +175,36 @@ impl Scan {
             }
             return !std::mem::replace(&mut self.has_started, true);
         }
-        // Progress beyond the piece says nothing about the rows that the piece leaves out.
+        // Drop progress at or beyond the window's end, because it would close timestamps whose rows
+        // this piece does not include.
         if self.window.is_some_and(|window| time >= window) {
             return false;
         }
         if self.lower().is_some_and(|lower| time > lower) {
             self.start = Start::Resume(time);
             self.has_unclosed_rows = false;
-            // Progress within a window shows that it has reached the present.
+            // Progress inside a window shows that the stream has caught up, so the next piece can
+            // be unbounded.
             self.doublings = DOUBLINGS;
         }
         true
     }
 
-    /// Returns whether the piece that failed with `error` can be opened again. Internal.
+    /// Stops using `UP TO` if `error` shows that the server refuses it for a view of constants.
+    /// Returns whether the piece should be retried. Internal.
     #[doc(hidden)]
     pub fn drop_refused_bound(&mut self, error: &ServerError) -> bool {
         self.relation.drop_refused_bound(error)
     }
 
-    /// The time that the rows of a plain view of constants stand for. Internal.
+    /// Returns the timestamp to assign to the rows of a non-materialized view of constants, which
+    /// the server sends with the maximum timestamp. Internal.
     #[doc(hidden)]
     pub fn constant_time(&self) -> Timestamp {
         self.start.as_of().unwrap_or(CLOSED - 1)
     }
 
-    /// The name of the relation in SQL. Internal.
+    /// Returns the SQL name of the relation, for use in messages. Internal.
     #[doc(hidden)]
     pub fn relation_name(&self) -> &str {
         &self.relation.name
@@ -204,7 +221,8 @@ impl Scan {
         self.window = Some(lower.saturating_add(width).min(self.end.unwrap_or(CLOSED)));
     }
 
-    /// Moves to the next piece. Returns a row with so many columns if the last one closes a time.
+    /// Moves to the next piece. If the finished piece completes its window, returns a progress row
+    /// with `columns` columns, which the caller passes to the consumer.
     pub fn advance(&mut self, columns: usize) -> Option<ProgressRow> {
         self.slices.pop();
         let upper = self.window.take_if(|_| self.slices.is_empty())?;
@@ -225,10 +243,11 @@ impl Scan {
         })
     }
 
-    /// Replaces the current piece, which was refused, by a smaller one.
+    /// Replaces the current piece, which the server refused as too large, with a smaller piece.
     ///
     /// # Errors
-    /// [`NarrowError`].
+    /// Returns a [`NarrowError`] if the piece cannot be divided, or cannot be retried without a
+    /// restart.
     pub fn narrow(&mut self) -> Result<(), NarrowError> {
         let lower = self
             .lower()
@@ -253,7 +272,7 @@ impl Scan {
                         .split(slice, 2)
                         .ok_or(NarrowError::Indivisible)?,
                 );
-                // One large timestamp is no sign of a backlog behind it.
+                // One large timestamp does not imply a backlog, so try an unbounded piece after it.
                 (self.refused_below, self.doublings) = (0, DOUBLINGS);
             }
         }

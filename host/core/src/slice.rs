@@ -1,7 +1,7 @@
 //! Divides the rows of one timestamp, so that each part fits into `max_result_size`.
 //!
-//! A slice is a conjunction of up to three predicates: a hash, the buckets that a resync has to read,
-//! and a range of the first column.
+//! A slice is a conjunction of up to three predicates: a hash, the buckets that a resync has to
+//! read, and a range of the first column.
 
 #[doc(hidden)]
 pub mod ranges;
@@ -18,15 +18,17 @@ use crate::text::parse_unsigned;
 use crate::types::{Envelope, Frontier, Guarantee, View};
 use ranges::{RangeColumn, Ranges};
 
-/// A slice this narrow that is still too large consists of one row or key.
+/// A The maximum number of hash slices. A slice that is still too large at this limit is assumed to
+/// consist of a single row or key. that is still too large consists of one row or key.
 pub(crate) const MAX_SLICES: u32 = 1 << 20;
 
-/// The rows whose hash is `index` modulo `modulus`, a power of two.
+/// A subset of a relation: the rows whose hash is `index` modulo `modulus`, which is a power of
+/// two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slice {
     pub(crate) index: u32,
     pub(crate) modulus: u32,
-    /// Restricts it to this one of the relation's ranges.
+    /// If set, the slice is also restricted to the range with this index in `Relation::ranges`.
     pub(crate) range: Option<usize>,
 }
 
@@ -38,28 +40,31 @@ impl Slice {
     };
 }
 
-/// An object as it is subscribed to.
+/// An object to subscribe to, with the information that is needed to divide it into slices.
 #[derive(Clone, Debug)]
 pub struct Relation {
     pub(crate) sql: String,
-    /// In SQL, for messages.
+    /// The object's SQL name, for use in messages.
     pub(crate) name: String,
-    /// Whether it has turned out to be a plain view of constants, whose stream ends without `UP TO`.
+    /// Whether the object has turned out to be a non-materialized view of constants. Such a view is
+    /// read without `UP TO`, because its stream ends by itself.
     pub(crate) is_constant: bool,
-    /// Empty for the diff envelope.
+    /// The key columns of the upsert envelope. Empty for the diff envelope.
     key: Vec<String>,
-    /// The key if there is one, because the upsert envelope must see all of its rows together.
+    /// The columns whose hash assigns a row to a slice. The upsert envelope hashes only the key,
+    /// because it must see all rows of a key together. The diff envelope hashes all columns.
     hashed: Vec<String>,
+    /// Whether sliced rows carry their hash bucket, from which an event sink's ordinals derive.
     has_buckets: bool,
-    /// A predicate that all slices have.
+    /// A An SQL predicate that applies to every slice. slices have.
     pub(crate) filter: Option<String>,
-    /// The column by which it may be divided.
+    /// The column by which the object can be divided into ranges, if it has a suitable column.
     range_column: Option<RangeColumn>,
     pub(crate) ranges: Option<Ranges>,
 }
 
 impl Relation {
-    /// The relation behind one view of a sink.
+    /// Creates the relation for one view of a sink.
     pub fn new(object: &Object, view: &View, config: &SessionConfig) -> Self {
         let (key, hashed) = match config.envelope {
             Envelope::Upsert => (view.key_names(), view.key_names()),
@@ -100,19 +105,21 @@ impl Relation {
         })
     }
 
-    /// The expected bytes of a slice, if all slices together have this size.
+    /// Estimates the bytes in `slice`, given the total `size` of all slices.
     pub(crate) fn slice_bytes(&self, slice: Slice, size: Size) -> u64 {
         let range = self.ranges.as_ref().zip(slice.range);
         let bytes = range.map_or(size.bytes, |(ranges, at)| ranges.share(at, size.bytes));
         bytes / u64::from(slice.modulus).min(size.rows).max(1)
     }
 
-    /// Returns whether a subscription that failed with `error` can be repeated, now without `UP TO`.
+    /// Stops using `UP TO` if `error` shows that the server refuses it for a view of constants.
+    /// Returns whether the subscription should be retried, which is true at most once.
     pub(crate) fn drop_refused_bound(&mut self, error: &ServerError) -> bool {
         is_bound_on_constant(error) && !std::mem::replace(&mut self.is_constant, true)
     }
 
-    /// Divides a slice into about `parts`, at least two. Returns `None` if it is indivisible.
+    /// Divides a slice into about `parts` slices, and at least two. Returns `None` if the slice
+    /// cannot be divided further.
     pub(crate) fn split(&self, slice: Slice, parts: u64) -> Option<Vec<Slice>> {
         let max = if self.has_buckets {
             BUCKETS
@@ -135,9 +142,9 @@ impl Relation {
 /// The size of an object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
-    /// Rows, including duplicates.
+    /// The number of rows, including duplicates.
     pub rows: u64,
-    /// Bytes in the server's encoding.
+    /// The total size of the rows in bytes, in the server's encoding.
     pub bytes: u64,
 }
 
@@ -153,7 +160,8 @@ impl Size {
         })
     }
 
-    /// How many slices of at most `limit` bytes it needs, with a margin for skew.
+    /// Returns how many slices of at most `limit` bytes the object needs, with a 25% margin for
+    /// skew.
     pub fn slices(self, limit: u64) -> u64 {
         self.bytes
             .div_ceil((limit - limit / 4).max(1))
@@ -161,7 +169,7 @@ impl Size {
     }
 }
 
-/// `value * part / whole`, without overflow.
+/// Returns `value * part / whole`, saturating instead of overflowing.
 pub(crate) fn scale(value: u64, part: u64, whole: u64) -> u64 {
     let scaled = u128::from(value) * u128::from(part) / u128::from(whole.max(1));
     scaled.try_into().unwrap_or(u64::MAX)
@@ -170,7 +178,7 @@ pub(crate) fn scale(value: u64, part: u64, whole: u64) -> u64 {
 /// Parses the response to [`statements::RESULT_LIMIT`] into bytes.
 ///
 /// # Errors
-/// Returns an error if it is not a byte size.
+/// Returns an error if the response is not a byte size such as `1GB`.
 pub fn result_limit(table: &Table) -> Result<u64, CatalogError> {
     let parse = || {
         let value = table.rows.first()?.first()?.as_deref()?;

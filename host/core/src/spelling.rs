@@ -1,4 +1,5 @@
-//! Values that releases of Materialize print in different ways. Internal to the host; not a stable API.
+//! Values that releases of Materialize print in different ways. Internal to the host; not a stable
+//! API.
 //!
 //! | release | value | before | since |
 //! | --- | --- | --- | --- |
@@ -7,8 +8,9 @@
 //! | v26.38 | a BC date in a composite value | unquoted | quoted |
 //! | v26.38 | a fraction that rounds up to a whole second | wrong | corrected |
 //!
-//! Sinks get values as the server prints them, because ids derive from that text. Only comparisons respell,
-//! and only for the changes of v26.36.
+//! The old and the new text form of a value are its two *spellings*. Sinks get values as the server
+//! prints them, because ids derive from that text. Values are converted between spellings only for
+//! comparisons, and only for the changes of v26.36.
 
 use crate::catalog::column_type;
 use crate::chunk::{Chunk, Value};
@@ -16,14 +18,16 @@ use crate::duplicates::Key;
 use crate::typed::Type;
 use crate::types::{ColumnType, Envelope, View};
 
+/// The way in which Materialize prints intervals, and elements that spell the word "null".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spelling {
+    /// The spelling before v26.36.
     Old,
-    /// Also that of PostgreSQL.
+    /// The spelling since v26.36, which PostgreSQL uses too.
     New,
 }
 
-/// What both spellings of the unit begin with.
+/// The common prefix of the interval units ` month` and ` mon`.
 const MON: &str = " mon";
 
 /// The first words of the names of types that contain a date or a time.
@@ -43,33 +47,37 @@ const MONS_RELEASE: u32 = 26_036;
 /// The [`release`] that changed BC dates and fractions of seconds.
 const DATES_RELEASE: u32 = 26_038;
 
-/// Later releases count as this one, because older programs take a snapshot for any other number.
+/// The highest [`release`] number that is reported. Older versions of the host take a new snapshot
+/// if a checkpoint records any other number, so later releases are capped to this value.
 const MAX_RELEASE: u32 = 26_040;
 
-/// Numbers a version of Materialize, such as `v26.23.1 (abc)`.
+/// Converts a Materialize version such as `v26.23.1 (abc)` to a comparable number such as 26023.
 pub fn release(version: &str) -> Option<u32> {
     let mut numbers = version.strip_prefix('v')?.split('.').map(str::parse::<u16>);
     let (major, minor) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     Some((u32::from(major) * 1000 + u32::from(minor)).min(MAX_RELEASE))
 }
 
-/// Whether the keys of a view that were delivered under the `recorded` release may be spelled differently
-/// `now`. Older programs record no release, so their rows count as older than v26.36.
+/// Returns whether keys that were delivered under the `recorded` release may be spelled differently
+/// by the release `now`. Older versions of the host record no release, so their rows are assumed to
+/// predate v26.36.
 pub(crate) fn respells(view: &View, envelope: Envelope, recorded: Option<u32>, now: u32) -> bool {
     let crosses = |change: u32, then: u32| (then >= change) != (now >= change);
     identity_types(view, envelope).any(|ty| {
         (has_spellings(ty) && crosses(MONS_RELEASE, recorded.unwrap_or(0)))
-            // Otherwise, upgrading this program would reload every view with a timestamp in its key.
+            // Without a recorded release, assume that dates are unchanged. Otherwise, upgrading the
+            // host would reload every view with a timestamp in its key.
             || (has_date_spellings(ty) && crosses(DATES_RELEASE, recorded.unwrap_or(now)))
     })
 }
 
-/// Whether any known change affects the columns that identify the rows of a view.
+/// Returns whether any known change of spelling affects the columns that identify a view's rows.
 pub fn is_in_identity(view: &View, envelope: Envelope) -> bool {
     identity_types(view, envelope).any(|ty| has_spellings(ty) || has_date_spellings(ty))
 }
 
-/// Under the diff envelope, all columns identify a row.
+/// Returns the types of the columns that identify a row: the key, or all columns under the diff
+/// envelope.
 fn identity_types(view: &View, envelope: Envelope) -> impl Iterator<Item = &ColumnType> {
     let columns = view.columns.iter().enumerate();
     columns
@@ -77,7 +85,7 @@ fn identity_types(view: &View, envelope: Envelope) -> impl Iterator<Item = &Colu
         .map(|(_, column)| &column.ty)
 }
 
-/// Whether v26.38 may have changed a value of this type.
+/// Returns whether v26.38 may have changed how a value of this type is printed.
 fn has_date_spellings(ty: &ColumnType) -> bool {
     match ty {
         ColumnType::Time | ColumnType::Timestamp | ColumnType::TimestampTz => true,
@@ -91,7 +99,8 @@ fn has_date_spellings(ty: &ColumnType) -> bool {
 }
 
 impl Spelling {
-    /// That of the first value in a chunk of `view` that has two.
+    /// Detects the spelling from the first value in `chunk` whose two spellings differ. Returns
+    /// `None` if there is no such value.
     pub fn of_chunk(view: &View, chunk: &Chunk) -> Option<Self> {
         let columns = view.columns.iter().zip(&chunk.columns);
         let mut columns = columns.filter(|(column, _)| has_spellings(&column.ty));
@@ -103,14 +112,16 @@ impl Spelling {
         })
     }
 
-    /// `None` if the value has only one.
+    /// Returns the spelling that `text` uses, or `None` if both spellings of the value are the
+    /// same.
     pub(crate) fn of(ty: &ColumnType, text: &[u8]) -> Option<Self> {
         let differs = |to: Self| to.apply(ty, text).is_some();
         let old = differs(Self::New).then_some(Self::Old);
         old.or_else(|| differs(Self::Old).then_some(Self::New))
     }
 
-    /// A value in this spelling; `None` if it has that already.
+    /// A Converts a value to this spelling. Returns `None` if the text would not change.; `None` if
+    /// it has that already.
     pub(crate) fn apply(self, ty: &ColumnType, text: &[u8]) -> Option<String> {
         if !has_spellings(ty) {
             return None;
@@ -118,17 +129,18 @@ impl Spelling {
         let text = str::from_utf8(text).ok()?;
         let mut respelled = self.spell_months(ty, text);
         let mut words = text.as_bytes().windows(4);
-        if may_quote_nulls(ty) && words.any(|it| it.eq_ignore_ascii_case(b"null")) {
+        if may_quote_nulls(ty) && words.any(|word| word.eq_ignore_ascii_case(b"null")) {
             let is_map = ty.sql_name().contains("map");
             respelled = Some(self.quote_nulls(respelled.as_deref().unwrap_or(text), is_map));
         }
-        respelled.filter(|it| it != text)
+        respelled.filter(|converted| converted != text)
     }
 
-    /// `None` if the value has no months, or if they cannot be told from strings.
+    /// Converts the month units of intervals to this spelling. Returns `None` if the value has no
+    /// months, or if its intervals cannot be distinguished from strings.
     fn spell_months(self, ty: &ColumnType, text: &str) -> Option<String> {
         let (first, rest) = text.split_once(MON)?;
-        // For each occurrence, whether it is in an interval.
+        // For each occurrence of `MON`, whether it is in an interval rather than in a string.
         let mut is_interval = Vec::new();
         if has_only_intervals(ty) {
             is_interval.extend(text.matches(MON).map(|_| true));
@@ -139,7 +151,8 @@ impl Spelling {
                     Some(())
                 })?;
         }
-        // The keys of a map are not visited, nor are elements of an unknown type.
+        // Give up if an occurrence was not classified, as in a map key or an element of unknown
+        // type.
         if is_interval.len() != text.matches(MON).count() {
             return None;
         }
@@ -155,11 +168,14 @@ impl Spelling {
         Some(out)
     }
 
-    /// A key of `view` in this spelling.
+    /// A Converts a key of `view` to this spelling. in this spelling.
     pub(crate) fn of_key(self, view: &View, mut key: Key) -> Key {
         for (at, value) in view.key.iter().zip(&mut key) {
             let ty = &view.columns[*at].ty;
-            if let Some(respelled) = value.as_ref().and_then(|it| self.apply(ty, it.as_bytes())) {
+            if let Some(respelled) = value
+                .as_ref()
+                .and_then(|text| self.apply(ty, text.as_bytes()))
+            {
                 *value = Some(respelled);
             }
         }
@@ -182,7 +198,7 @@ impl Spelling {
     }
 }
 
-/// The length of the element or the delimiter at the start of `text`.
+/// Returns the length of the element or delimiter at the start of `text`.
 fn token_len(text: &[u8], is_map: bool) -> usize {
     let delimiter = |at: usize| match text[at..] {
         [b'{' | b'}' | b',', ..] => Some(1),
@@ -202,7 +218,8 @@ fn token_len(text: &[u8], is_map: bool) -> usize {
     delimiter(0).or_else(next).unwrap_or(text.len())
 }
 
-/// Whether some values of this type may have two spellings. A record can contain any type.
+/// Returns whether values of this type may have two spellings. Every record type may, because a
+/// record can contain any type.
 pub(crate) fn has_spellings(ty: &ColumnType) -> bool {
     has_only_intervals(ty)
         || may_quote_nulls(ty)
@@ -227,7 +244,7 @@ fn may_quote_nulls(ty: &ColumnType) -> bool {
     matches!(ty, ColumnType::Other(name) if is_collection(name) && may_spell_null(name))
 }
 
-/// The type of the elements of an array or a list, or else the type itself.
+/// Returns the name of the element type of an array or list, or `name` itself for any other type.
 fn element_name(name: &str) -> &str {
     name.trim_end_matches("[]").trim_end_matches(" list")
 }

@@ -1,4 +1,7 @@
-//! Every SQL text that is sent to Materialize.
+//! Builds the SQL statements that the host sends to Materialize.
+//!
+//! A "recording" is a session captured from a real server, which shows that a statement behaves as
+//! described. The recordings are in `conformance/fixtures/recordings`.
 
 mod duplicates;
 
@@ -14,7 +17,7 @@ use crate::server_error::ServerError;
 use crate::types::{Envelope, Frontier, Timestamp, View};
 use crate::view_identity::is_computed;
 
-/// The name of the one cursor of a session.
+/// The cursor's name. A session has at most one cursor.
 const CURSOR: &str = "mz_wasm_sink";
 
 /// Selects the id of the environment.
@@ -25,7 +28,7 @@ pub fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// Quotes a string.
+/// Quotes a string as an SQL literal.
 pub fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
@@ -41,10 +44,11 @@ fn identifiers(names: &[String], separator: &str) -> String {
     quoted.join(separator)
 }
 
-/// What a session needs before anything else: values in the text form that the decoder knows,
-/// a current catalog, and no limit on how long a cursor may be open. A role, the server or the URL
-/// can have other defaults. `DateStyle`, `IntervalStyle`, `client_encoding` and
-/// `standard_conforming_strings` have only one value in Materialize.
+/// Returns the `SET` statements that every session runs first. They select the text format that the
+/// decoder expects, an up-to-date catalog, and no limit on how long a cursor stays open, whatever
+/// the defaults of the role, the server or the URL. `DateStyle`, `IntervalStyle`, `client_encoding`
+/// and `standard_conforming_strings` are not set, because Materialize supports only one value for
+/// each.
 pub fn session_settings(cluster: Option<&str>) -> Vec<String> {
     let mut statements = vec![
         "SET timezone = 'UTC'".to_string(),
@@ -61,7 +65,8 @@ pub fn session_settings(cluster: Option<&str>) -> Vec<String> {
     statements
 }
 
-/// Opens the cursor, in a transaction, by catalog id: what was checked is what is read.
+/// Returns the statements that open a SUBSCRIBE cursor in a transaction. They refer to the object
+/// by catalog id, so that a concurrent rename cannot substitute an object that was not checked.
 pub fn subscribe(
     id: &str,
     full_name: &[String; 3],
@@ -83,16 +88,18 @@ pub fn subscribe(
     })
 }
 
-/// Asks for the size of the largest result that the server delivers.
+/// Queries the size of the largest result that the server delivers.
 pub const RESULT_LIMIT: &str = "SHOW max_result_size";
 
-/// How long the server may take for [`size`], which scans the object.
+/// The timeout for the [`size`] query, which scans the whole object.
 pub const SIZE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Asks for the rows and bytes of `relation`, by default at the present.
+/// Returns a query for the row count and total bytes of `relation`, at `as_of` or else at the
+/// present.
 pub fn size(relation: &str, as_of: Option<Timestamp>) -> String {
     let as_of = as_of_clause(as_of);
-    // A column with the name of the alias would hide it.
+    // A The alias has an unusual name, because a column with the same name would shadow it. would
+    // hide it.
     format!(
         "SELECT count(*), sum(mz_row_size(mz_wasm_sink_row.*)) FROM {relation} mz_wasm_sink_row{as_of}"
     )
@@ -108,7 +115,8 @@ fn record(columns: &[String]) -> String {
     format!("ROW({})::text", identifiers(columns, ", "))
 }
 
-/// One slice of the rows of `relation` that satisfy `predicates`, as SUBSCRIBE takes it.
+/// Returns the SUBSCRIBE target for one hash slice of the rows of `relation` that satisfy
+/// `predicates`.
 pub(crate) fn slice(
     relation: &str,
     hashed: &[String],
@@ -142,7 +150,8 @@ fn bucket(view: &View, buckets: usize) -> String {
     format!("(seahash({}) % {buckets})::int", record(&key))
 }
 
-/// Asks for the count and the sum of digests of each bucket (recording `bucket_digests`).
+/// Returns a query for the row count and the sum of row digests in each of the ledger's buckets
+/// (see the recording `bucket_digests`).
 pub(crate) fn bucket_sums(
     relation: &str,
     view: &View,
@@ -160,15 +169,16 @@ pub(crate) fn bucket_sums(
     )
 }
 
-/// The predicate for the buckets in `bitmap`. `IN` with a subquery would be a join, which holds the
-/// whole view in the cluster's memory.
+/// Returns a predicate that selects the rows whose bucket is set in `bitmap`. It avoids `IN` with a
+/// subquery, because that would be a join, which holds the whole view in the cluster's memory.
 pub(crate) fn in_buckets(view: &View, bitmap: &[u8]) -> String {
     let (bitmap, bucket) = (hex::encode(bitmap), bucket(view, bitmap.len() * 8));
     format!("get_bit('\\x{bitmap}'::bytea, {bucket}) = 1")
 }
 
-/// Asks for `column` and the size of about one row in every `step` bytes, in order. A sample that
-/// ignored sizes could miss a cluster of large rows.
+/// Returns a query that samples about one row per `step` bytes, and yields `column` and the row's
+/// size, sorted by `column`. The sample is weighted by size, because it could otherwise miss a
+/// cluster of large rows.
 pub(crate) fn sample(
     relation: &str,
     column: &str,
@@ -185,7 +195,8 @@ pub(crate) fn sample(
     )
 }
 
-/// The predicate for `[lower, upper)`, given as SQL literals. NULL belongs to the first range.
+/// Returns a predicate for `column` in `[lower, upper)`, where the bounds are SQL literals. NULL
+/// belongs to the range without a lower bound.
 pub(crate) fn in_range(column: &str, lower: Option<String>, upper: Option<String>) -> String {
     let column = identifier(column);
     match (lower, upper) {
@@ -196,27 +207,29 @@ pub(crate) fn in_range(column: &str, lower: Option<String>, upper: Option<String
     }
 }
 
-/// Asks how many stored bytes a filter reads, without reading them (recording `key_ranges`).
+/// Returns a statement that reports how many stored bytes `predicate` would read, without reading
+/// them (see the recording `key_ranges`).
 pub(crate) fn explain_pushdown(relation: &str, predicate: &str) -> String {
     format!("EXPLAIN FILTER PUSHDOWN FOR SELECT * FROM {relation} WHERE {predicate}")
 }
 
-/// What a subscription that is never resumed reads, and from when on.
+/// The parameters of a single SUBSCRIBE statement.
 #[derive(Clone, Debug)]
 pub struct LiveSubscribe<'a> {
-    /// In SQL: `[u1 AS "db"."schema"."name"]`, or a query in parentheses.
+    /// The relation to read, as SQL: `[u1 AS "db"."schema"."name"]`, or a query in parentheses.
     pub of: String,
     /// The key columns of the upsert envelope; empty for the diff envelope.
     pub key: &'a [String],
-    /// Whether it begins with what is there already.
+    /// Whether the subscription begins with a snapshot of the existing rows.
     pub with_snapshot: bool,
-    /// When it begins; now, unless given.
+    /// The AS OF timestamp. With `None`, the subscription begins at the present.
     pub as_of: Option<Timestamp>,
-    /// Where it ends, exclusive.
+    /// The exclusive end of the subscription (`UP TO`), if any.
     pub up_to: Option<Frontier>,
 }
 
-/// An object by its id and full name, as SUBSCRIBE takes it. The id of a query is its definition.
+/// Returns a SUBSCRIBE target that refers to an object by catalog id. For a query, `id` is the
+/// parenthesized query itself, and is returned unchanged.
 pub fn by_id(id: &str, full_name: &[String; 3]) -> String {
     if id.starts_with('(') {
         return id.into();
@@ -225,12 +238,14 @@ pub fn by_id(id: &str, full_name: &[String; 3]) -> String {
     format!("[{id} AS {name}]")
 }
 
-/// A query as SUBSCRIBE takes it. A comment at its end must not hide what follows.
+/// A Returns `query` as a SUBSCRIBE target. A newline precedes the closing parenthesis, so that a
+/// trailing `--` comment cannot hide the rest of the statement. takes it. A comment at its end must
+/// not hide what follows.
 pub fn by_query(query: &str) -> String {
     format!("({}\n)", query.trim().trim_end_matches(';'))
 }
 
-/// Opens the cursor of a subscription that is never resumed, in a transaction.
+/// Returns the statements that begin a transaction and declare the cursor for `live`.
 pub fn subscribe_live(live: &LiveSubscribe<'_>) -> [String; 2] {
     let mut sql = format!("DECLARE {CURSOR} CURSOR FOR SUBSCRIBE {}", live.of);
     if !live.key.is_empty() {
@@ -250,7 +265,8 @@ pub fn subscribe_live(live: &LiveSubscribe<'_>) -> [String; 2] {
     ["BEGIN".to_string(), sql]
 }
 
-/// Fetches what comes within `timeout`; rows are sent as they come.
+/// Returns a FETCH for all rows that arrive within `timeout`. The server streams them as they
+/// arrive.
 pub fn fetch(timeout: Duration) -> String {
     format!(
         "FETCH ALL {CURSOR} WITH (timeout = '{}ms')",
@@ -258,7 +274,7 @@ pub fn fetch(timeout: Duration) -> String {
     )
 }
 
-/// Fetches one row, or none when there is none within `timeout`.
+/// Returns a FETCH for one row, which yields no row if none arrives within `timeout`.
 pub fn fetch_one(timeout: Duration) -> String {
     format!(
         "FETCH 1 {CURSOR} WITH (timeout = '{}ms')",
@@ -266,25 +282,25 @@ pub fn fetch_one(timeout: Duration) -> String {
     )
 }
 
-/// Waits for the next rows however long it takes: an empty answer proves that the stream ended,
-/// which a FETCH with a timeout cannot.
+/// Returns a FETCH that waits indefinitely for the next rows. An empty response proves that the
+/// stream has ended, which a FETCH with a timeout cannot prove.
 pub fn fetch_or_end() -> String {
     format!("FETCH ALL {CURSOR}")
 }
 
-/// The isolation level of a hold.
+/// The isolation level of a hold, which is an open read transaction that keeps history readable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// Holds the present, and waits until the objects have reached it.
+    /// Holds the current time, and waits until the objects have reached it.
     #[default]
     StrictSerializable,
-    /// Holds the time of the slowest object in their schemas, without waiting.
+    /// Holds the time of the most lagging object in the schemas that are read, without waiting.
     Serializable,
 }
 
 impl Isolation {
-    /// The level for the attempt after this error. An object that lags far behind the present makes
-    /// a strict hold time out.
+    /// Returns the isolation level for a retry after `error`. A strict hold times out if an object
+    /// lags far behind the present, so an error without an SQLSTATE falls back to `Serializable`.
     #[must_use]
     pub fn after(self, error: &ServerError) -> Self {
         if self == Self::StrictSerializable && error.code.is_none() {
@@ -295,9 +311,10 @@ impl Isolation {
     }
 }
 
-/// Opens a transaction that keeps the objects readable from its timestamp on, whatever their
-/// retention. [`held_timestamp`] then returns the timestamp. One statement names them all, because
-/// the first one fixes the schemas that the transaction may read (recording `timedomain`).
+/// Returns the statements that open a transaction which keeps the objects readable from its
+/// timestamp on, whatever their retention. [`held_timestamp`] then queries that timestamp. A single
+/// SELECT names all objects, because a transaction's first query fixes the schemas that it may read
+/// (see the recording `timedomain`).
 pub fn hold<'a>(
     names: impl IntoIterator<Item = &'a [String; 3]>,
     isolation: Isolation,
@@ -315,16 +332,18 @@ pub fn hold<'a>(
     ]
 }
 
-/// [`hold`] without a dataflow, for holds that are renewed. It reads one row of one stored object. The
-/// optimizer removes the others, but their schemas are still held (recording `cheap_hold`). Internal.
+/// Like [`hold`], but needs no dataflow, which suits holds that are renewed often. The query reads
+/// one row of one stored object. The optimizer removes the other objects, but their schemas are
+/// still held (see the recording `cheap_hold`). Internal.
 #[doc(hidden)]
 pub fn cheap_hold(targets: &[&HoldTarget], isolation: Isolation) -> [String; 2] {
     let name = |target: &HoldTarget| identifiers(&target.full_name, ".");
     let mut others = targets.to_vec();
-    // Even one row of a view without an index would take computing all of it.
-    let stored = others.iter().position(|it| !is_computed(&it.shard));
+    // Read a stored object, because even one row of an unindexed view requires computing the whole
+    // view.
+    let stored = others.iter().position(|target| !is_computed(&target.shard));
     let read = stored.map(|at| others.remove(at));
-    let [begin, single] = hold(read.map(|it| &it.full_name), isolation);
+    let [begin, single] = hold(read.map(|target| &target.full_name), isolation);
     if others.is_empty() {
         return [begin, single];
     }
@@ -339,8 +358,8 @@ pub fn cheap_hold(targets: &[&HoldTarget], isolation: Isolation) -> [String; 2] 
     [begin, sql + " LIMIT 1"]
 }
 
-/// The hold for a snapshot: [`hold`], which waits for every object, unless it would compute a plain
-/// view. Internal.
+/// Returns the hold for a snapshot. This is [`hold`], which waits for every object, unless that
+/// would compute a non-materialized view or a query; then it is [`cheap_hold`]. Internal.
 #[doc(hidden)]
 pub fn snapshot_hold(targets: &[HoldTarget], isolation: Isolation) -> [String; 2] {
     if targets.iter().any(|target| is_computed(&target.shard)) {
@@ -350,13 +369,13 @@ pub fn snapshot_hold(targets: &[HoldTarget], isolation: Isolation) -> [String; 2
     }
 }
 
-/// [`hold`] at the default isolation level.
+/// Like [`hold`], at the default isolation level.
 pub fn hold_readable<'a>(names: impl IntoIterator<Item = &'a [String; 3]>) -> Vec<String> {
     hold(names, Isolation::default()).into()
 }
 
-/// Succeeds if the server offers `RETAIN HISTORY`. It creates nothing, and needs only USAGE on the
-/// object's schema.
+/// Returns a statement that succeeds if the server offers `RETAIN HISTORY`. The statement creates
+/// nothing, and needs only USAGE on the object's schema.
 pub fn probe_retention(full_name: &[String; 3]) -> String {
     format!(
         "EXPLAIN CREATE MATERIALIZED VIEW {}.mz_wasm_sink_probe WITH (RETAIN HISTORY FOR '1h') AS SELECT 1",
@@ -364,13 +383,13 @@ pub fn probe_retention(full_name: &[String; 3]) -> String {
     )
 }
 
-/// Asks for the time of the transaction that [`hold_readable`] opened.
+/// Returns a query for the timestamp of the transaction that [`hold_readable`] opened.
 pub fn held_timestamp() -> String {
     "SELECT mz_now()".to_string()
 }
 
-/// Asks for the times at which objects can be read. An object has one global id for each
-/// replacement that was applied to it, of which the newest counts.
+/// Returns a query for the read and write frontiers of objects. An object gains a global id for
+/// each replacement that is applied to it, and only the row of the newest global id is relevant.
 pub fn frontiers<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
     let ids: Vec<_> = ids.into_iter().map(literal).collect();
     format!(
@@ -381,7 +400,8 @@ pub fn frontiers<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
     )
 }
 
-/// Asks what the objects with these catalog ids are called; [`crate::catalog::names`] reads it.
+/// Returns a query for the full names of the objects with these catalog ids.
+/// [`crate::catalog::names`] parses the response.
 pub fn names<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
     let ids: Vec<_> = ids.into_iter().map(literal).collect();
     format!(
@@ -391,8 +411,9 @@ pub fn names<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
     )
 }
 
-/// Opens a cursor over the catalog ids of the objects that have these names (recording `watch_names`).
-/// It also has a row without a database and a schema for each column of `tables`, which are ids.
+/// Returns the statements that subscribe to the catalog ids of the objects with these names (see
+/// the recording `watch_names`). `tables` are catalog ids. Each of their columns adds a row with an
+/// empty database and schema.
 #[doc(hidden)]
 pub fn subscribe_names<'a>(
     names: impl IntoIterator<Item = &'a [String; 3]>,
@@ -400,7 +421,7 @@ pub fn subscribe_names<'a>(
 ) -> [String; 2] {
     let tuple = |name: &[String; 3]| format!("({})", literals(name.iter().map(String::as_str)));
     let tuples: Vec<_> = names.into_iter().map(tuple).collect();
-    // Unlike a join, this keeps no copy of the catalog in the server's memory.
+    // Use a union, because a join would keep a copy of the catalog in the server's memory.
     let columns = match literals(tables).as_str() {
         "" => String::new(),
         ids => format!(
@@ -421,13 +442,13 @@ pub fn subscribe_names<'a>(
     })
 }
 
-/// Asks whether the times of an object come from a source with `ENVELOPE MATERIALIZE`: a row
-/// when they do.
+/// Returns a query that yields a row if the object gets its timestamps from a source with
+/// `ENVELOPE MATERIALIZE`.
 pub fn own_timeline(id: &str) -> String {
     own_timelines([id])
 }
 
-/// The same for several objects. Each one for which it is true appears in some row.
+/// Like [`own_timeline`], for several objects. The id of each such object appears in some row.
 pub fn own_timelines<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
     let ids = literals(ids);
     format!(

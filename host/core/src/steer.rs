@@ -1,48 +1,49 @@
-//! Checkpoints that an operator writes: to ask for a new snapshot, to go on from an earlier place, or
-//! to begin again. Each is written with the next epoch, and a running worker goes on from it.
+//! Builds the checkpoints for operator commands: requesting a new snapshot, importing an exported
+//! checkpoint, and resetting a sink. Each has the next epoch, and a running worker continues from
+//! it.
 
 use crate::catalog::{CatalogError, check_identity};
 use crate::checkpoint::{Annotations, Checkpoint, CheckpointError, ViewIdentity};
 use crate::message::{Message, command};
 use crate::types::{Envelope, Frontier};
 
-/// Why a checkpoint cannot be written. Contains no values.
+/// Why an operator's command cannot produce a checkpoint. Never contains row values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SteerError {
-    /// The next start takes a snapshot in any case.
+    /// Nothing is committed yet, so the next start takes a snapshot anyway.
     #[error("nothing is committed in the target yet, so the sink takes a snapshot anyway")]
     NothingCommitted,
-    /// Not one of the checkpoint.
+    /// The requested view is not in the checkpoint.
     #[error("there is no view {name:?}; the views are: {views}")]
     NoView {
-        /// The name.
+        /// The name of the requested view.
         name: String,
-        /// Those that there are.
+        /// The names of the checkpoint's views, separated by commas.
         views: String,
     },
-    /// It was written for something else.
+    /// The imported checkpoint has different views than the configuration.
     #[error(
         "the given checkpoint is for the views {given}, but the configuration has {configured}"
     )]
     OtherViews {
-        /// Of the checkpoint.
+        /// The names of the views in the imported checkpoint.
         given: String,
-        /// Of the configuration.
+        /// The names of the views in the configuration.
         configured: String,
     },
-    /// Changes would be lost.
+    /// The imported checkpoint is ahead of the target, so the changes in between would be lost.
     #[error(
         "the given checkpoint has the frontier {given}, but the target is only committed up to \
          {committed}, so the changes in between would never be written"
     )]
     Ahead {
-        /// Of the checkpoint.
+        /// The frontier of the imported checkpoint.
         given: String,
-        /// In the target.
+        /// The frontier that is committed in the target.
         committed: String,
     },
-    /// A text cannot be used.
+    /// A A checkpoint is invalid, or belongs to a different sink..
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The change cannot be accepted without a snapshot.
@@ -59,7 +60,7 @@ pub enum SteerError {
 }
 
 impl SteerError {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the problem and its remedy. Internal.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
@@ -77,13 +78,14 @@ impl SteerError {
     }
 }
 
-/// Who writes, and what is higher than everything that was counted so far.
+/// The random and clock-derived values that an operator's command needs to write a checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub struct Operator {
-    /// Must differ between any two commands.
+    /// An id for the checkpoint's nonce. It must be unique to this command.
     pub command: u64,
-    /// For an epoch and a generation after a text that cannot be read: seconds since 1970 are more
-    /// than any worker has counted.
+    /// The epoch and generation to assume if the stored checkpoint is missing or unreadable.
+    /// Callers pass the Unix time in seconds, which exceeds any value that a worker has counted up
+    /// to.
     pub beyond: u64,
 }
 
@@ -98,10 +100,12 @@ impl Operator {
     }
 }
 
-/// Asks for a new snapshot of these views; of all if there are none.
+/// Returns a checkpoint that requests a new snapshot of `views`, or of all views if `views` is
+/// empty.
 ///
 /// # Errors
-/// [`SteerError::NothingCommitted`], [`SteerError::NoView`].
+/// Returns [`SteerError::NothingCommitted`] if `found` has no frontier, and [`SteerError::NoView`]
+/// if one of `views` is unknown.
 pub fn ask_for_snapshot(
     found: &Checkpoint,
     views: &[String],
@@ -125,11 +129,13 @@ pub fn ask_for_snapshot(
     Ok(operator.sign(next))
 }
 
-/// [`ask_for_snapshot`] that also accepts how the `configured` views differ from the checkpoint. It
-/// covers these objects only, and not one that is swapped in later.
+/// Like [`ask_for_snapshot`], but also accepts the differences between the `configured` views and
+/// the checkpoint. The acceptance covers only these objects, not an object that is swapped in
+/// later.
 ///
 /// # Errors
-/// [`SteerError::NothingCommitted`] if there is nothing to accept either; [`SteerError::NoView`].
+/// Returns [`SteerError::NothingCommitted`] if nothing is committed and nothing differs, and
+/// [`SteerError::NoView`] if one of `views` is unknown.
 pub fn accept_changes(
     found: &Checkpoint,
     configured: &[ViewIdentity],
@@ -161,10 +167,11 @@ pub fn accept_changes(
     ask_for_snapshot(&next, views, operator)
 }
 
-/// [`accept_changes`] of all views, for objects in another environment. Internal.
+/// Like [`accept_changes`] for all views, when the objects are in a different Materialize
+/// environment. Internal.
 ///
 /// # Errors
-/// As [`accept_changes`], but nothing need be committed.
+/// Fails like [`accept_changes`], except that it succeeds if nothing is committed.
 #[doc(hidden)]
 pub fn accept_environment(
     found: &Checkpoint,
@@ -180,24 +187,27 @@ pub fn accept_environment(
     }
 }
 
-/// What the target of an import holds. Internal.
+/// The contents of the target into which a checkpoint is imported. Internal.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetContents {
-    /// Nothing that the sink could rewrite.
+    /// The target receives events, so it has no rows that a snapshot could rewrite.
     Events,
-    /// The rows that its own checkpoint describes.
+    /// The target has the rows that its stored checkpoint describes.
     Rows,
-    /// The rows of the imported checkpoint, according to the operator.
+    /// The operator asserts that the target has the rows that the imported checkpoint describes.
     CopiedRows,
 }
 
-/// Continues from a checkpoint that was exported. `stored` is the text in the target, which may be
-/// damaged; `views` are those of the configuration. With `counts_rows`, which says that the target
-/// stores rows, a snapshot follows if it may lack some or would count changes twice.
+/// Returns a checkpoint that continues from the exported checkpoint `given`.
+///
+/// `stored` is the target's checkpoint, which may be damaged, and `views` are the configured views.
+/// `counts_rows` says that the target stores rows rather than events. A view then gets a new
+/// snapshot if the target may lack some of its rows, or would count changes twice.
 ///
 /// # Errors
-/// When it was written for another sink or other views, or is ahead of the target.
+/// Returns an error if `given` is not a checkpoint, belongs to a different sink or different views,
+/// or is ahead of the target.
 pub fn import(
     stored: Option<&str>,
     given: &str,
@@ -214,10 +224,11 @@ pub fn import(
     import_into(stored, given, sink_id, views, contents, operator)
 }
 
-/// [`import`] that can trust the rows of a target without a checkpoint. Internal.
+/// Like [`import`], but `contents` can also declare that the rows were copied into a target that
+/// has no checkpoint. Internal.
 ///
 /// # Errors
-/// As [`import`].
+/// Fails in the same cases as [`import`].
 #[doc(hidden)]
 pub fn import_into(
     stored: Option<&str>,
@@ -236,7 +247,7 @@ pub fn import_into(
         let (given, configured) = (std::mem::take(&mut has.0), has.1);
         return Err(SteerError::OtherViews { given, configured });
     }
-    let (epoch, generation, committed) = counted(stored, sink_id, operator);
+    let (epoch, generation, committed) = stored_counters(stored, sink_id, operator);
     if let Some(committed) = committed
         && given.frontier > committed
     {
@@ -248,7 +259,8 @@ pub fn import_into(
     }
     let repeats = committed != Some(given.frontier);
     let found = stored.and_then(|text| Checkpoint::parse(text, sink_id).ok());
-    // A damaged checkpoint still shows that the sink has written here.
+    // A A damaged checkpoint still shows that the sink has written to this target, so only a
+    // missing checkpoint implies missing rows. shows that the sink has written here.
     let lacks_rows = |name: &str| match &found {
         Some(found) => {
             let mut complete = found.views.iter().filter(|view| !view.needs_snapshot);
@@ -264,12 +276,14 @@ pub fn import_into(
             TargetContents::CopiedRows => counts_twice,
         };
     }
-    // The ledger describes the target as the stored checkpoint left it, and a resync that has begun
-    // there must still be completed.
+    // The ledger matches the target's stored checkpoint, so drop the imported checkpoint's ledger
+    // annotation. A resync that has begun in the target must still be completed.
     let mut annotations = given.annotations();
     annotations.ledger = None;
     let of_target = stored.map(Checkpoint::annotations_in).unwrap_or_default();
-    // The target's rows keep their form, unless a snapshot has yet to give them the recorded one.
+    // The existing rows were written with the component and settings that the stored checkpoint
+    // records, so keep that record. With a snapshot pending, the record does not describe the rows
+    // yet.
     if found.is_some_and(|found| found.views.iter().all(|view| !view.needs_snapshot)) {
         annotations.inherit_writer(&of_target);
         annotations.templates = of_target.templates;
@@ -286,12 +300,12 @@ pub fn import_into(
     }))
 }
 
-/// In place of a frontier that cannot be read. Nothing is read from there, because every view gets a new
-/// snapshot.
+/// A placeholder for the frontier of a missing or unreadable checkpoint. No subscription resumes
+/// from it, because every view gets a new snapshot.
 const UNKNOWN: Frontier = 1;
 
-/// Begins again with a snapshot of every view, which replaces what is in the target. `stored` is the
-/// text there, which may be damaged.
+/// Returns a checkpoint that restarts every view with a snapshot, which replaces the target's rows.
+/// `stored` is the target's checkpoint, which may be damaged.
 pub fn reset(
     stored: Option<&str>,
     sink_id: &str,
@@ -299,12 +313,13 @@ pub fn reset(
     mut views: Vec<ViewIdentity>,
     operator: Operator,
 ) -> Checkpoint {
-    let (epoch, generation, committed) = counted(stored, sink_id, operator);
+    let (epoch, generation, committed) = stored_counters(stored, sink_id, operator);
     let frontier = committed.unwrap_or(Some(UNKNOWN));
     for view in &mut views {
         view.needs_snapshot = frontier.is_some();
     }
-    // A reset must not make a shared target the sink's own.
+    // A Keep the record of whether the target is shared, so that a reset does not let the sink
+    // delete other writers' rows. a shared target the sink's own.
     let mut annotations = Annotations::default();
     let earlier = stored.map(Checkpoint::annotations_in).unwrap_or_default();
     (annotations.target, annotations.endpoints) = (earlier.target, earlier.endpoints);
@@ -320,15 +335,17 @@ pub fn reset(
     })
 }
 
-/// The highest epoch and generation so far, and the frontier if it is known.
-fn counted(
+/// Returns the epoch, generation and frontier of the stored checkpoint. If the checkpoint is
+/// missing or unreadable, returns upper bounds for the first two, and `None` for the frontier.
+fn stored_counters(
     stored: Option<&str>,
     sink_id: &str,
     operator: Operator,
 ) -> (u64, u64, Option<Option<Frontier>>) {
     match stored.map(|text| Checkpoint::parse(text, sink_id)) {
         Some(Ok(found)) => (found.epoch, found.generation, Some(found.frontier)),
-        // Somebody may have deleted the text while rows with these counts are in the target.
+        // The checkpoint may have been deleted while the target still has rows with its epoch and
+        // generation, so counting must not restart at zero.
         None | Some(Err(_)) => (operator.beyond, operator.beyond, None),
     }
 }
@@ -376,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_asked_for_some_views_or_all() {
+    fn a_snapshot_can_be_requested_for_some_views_or_all() {
         let found = checkpoint(3, Some(100));
         let marked = |views: &[&str]| {
             let views: Vec<_> = views.iter().map(|name| (*name).to_owned()).collect();
@@ -433,7 +450,8 @@ mod tests {
         let (mut pending, mut without) = (whole.clone(), whole.clone());
         pending.views[1].needs_snapshot = true;
         without.views.pop();
-        let [whole, pending, without] = [whole, pending, without].map(|it| it.encode().unwrap());
+        let [whole, pending, without] =
+            [whole, pending, without].map(|stored| stored.encode().unwrap());
         for (stored, contents, expected) in [
             (None, Rows, [true, true]),
             (None, CopiedRows, [false, false]),
@@ -452,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_counts_on_from_what_was_there() {
+    fn a_reset_continues_from_the_stored_epoch_and_generation() {
         let stored = checkpoint(9, Some(100)).encode().unwrap();
         let reset = |stored| reset(stored, "s", "sha256:1", vec![view("a")], OPERATOR);
         let next = reset(Some(&stored));

@@ -1,15 +1,17 @@
-//! One value between Materialize's text form and its place in a column.
+//! Converts single values between Materialize's text form and their in-memory form in a column.
 
 use crate::chunk::{Value, Values};
 use crate::types::ColumnType;
 
+/// `0x0101…01`. Multiplying a byte by this repeats it in all eight bytes of a word.
 const EACH_BYTE: u64 = u64::MAX / 0xff;
 
-/// Appends the value that `text` stands for; `None` when it is not of type `ty`.
-/// Nothing is appended then.
+/// Parses `text` and appends the value to `values`. Returns `None`, and appends nothing, if `text`
+/// is not a valid `ty`.
 #[inline(always)]
 pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
-    // For the most common types, a call would cost as much as the work.
+    // Handle the most common types inline, because a function call would cost as much as the
+    // parsing.
     match (values, ty) {
         (Values::Ints(v), ColumnType::Int32 | ColumnType::Int64) => v.push(parse_signed(text)?),
         (Values::Texts(p), ColumnType::Text | ColumnType::Numeric(_)) if is_ascii(text) => {
@@ -20,7 +22,8 @@ pub fn push(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Reads overlapping words. The standard library checks a short value byte by byte.
+/// Returns whether `text` is ASCII. Checks a short value as overlapping 8-byte words, because the
+/// standard library would check it byte by byte.
 #[inline(always)]
 fn is_ascii(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk().filter(|_| text.len() < 64) else {
@@ -45,13 +48,13 @@ fn push_any(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
         Values::Floats(v) => {
             let text = std::str::from_utf8(text).ok()?;
             v.push(match ty {
-                // Parsed at its own width: the double nearest to a short decimal is not the
-                // real that the server holds.
+                // Parse as `f32`, because the `f64` nearest to a short decimal differs from the
+                // `real` that the server holds.
                 ColumnType::Float32 => f64::from(text.parse::<f32>().ok()?),
                 _ => text.parse().ok()?,
             });
         }
-        // For short values, this is several times faster than UTF-8 validation.
+        // For short values, the ASCII check is several times faster than UTF-8 validation.
         Values::Texts(p) if !matches!(ty, ColumnType::Other(_)) && is_ascii(text) => p.push(text),
         Values::Texts(p) => {
             let string = std::str::from_utf8(text).ok()?;
@@ -70,7 +73,8 @@ fn push_any(values: &mut Values, ty: &ColumnType, text: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Does not branch on the value, which is unpredictable.
+/// Parses `t` or `f` without branching on the value, because that branch would often be
+/// mispredicted.
 fn parse_boolean(text: &[u8]) -> Option<bool> {
     let &[byte] = text else { return None };
     let value = byte == b't';
@@ -83,7 +87,7 @@ pub(crate) fn parse_unsigned(text: &[u8]) -> Option<u64> {
     parse_digits(text).or_else(|| parse_checked(text))
 }
 
-/// See [`parse_unsigned`].
+/// Like [`parse_unsigned`], for signed integers.
 #[inline(always)]
 pub(crate) fn parse_signed(text: &[u8]) -> Option<i64> {
     parse_digits(text).map_or_else(|| parse_checked(text), |number| number.try_into().ok())
@@ -94,7 +98,8 @@ fn parse_checked<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Reads overlapping words, because a loop over a varying number of digits is mispredicted.
+/// Parses 1 to 19 decimal digits. Reads overlapping words instead of looping, because a loop over a
+/// varying number of digits causes branch mispredictions.
 #[inline(always)]
 fn parse_digits(text: &[u8]) -> Option<u64> {
     const E8: u64 = 100_000_000;
@@ -118,7 +123,8 @@ fn parse_digits(text: &[u8]) -> Option<u64> {
     }
 }
 
-/// Converts the first 1 to 8 bytes of a little-endian word in one register.
+/// Parses the first `len` (1 to 8) bytes of a little-endian word as decimal digits, all at once
+/// (SWAR). Returns `None` if one of them is not a digit.
 #[inline(always)]
 fn parse_word(word: u64, len: usize) -> Option<u64> {
     let digits = (word ^ (EACH_BYTE * u64::from(b'0'))) << (8 * (8 - len));
@@ -130,8 +136,8 @@ fn parse_word(word: u64, len: usize) -> Option<u64> {
     Some((fours.wrapping_mul(10_000) + (fours >> 32)) & 0xffff_ffff)
 }
 
-/// The element type of an array or range that can contain a leap second. The catalog does not name
-/// the element types of lists, maps and records, so these stay as they are: they may hold strings.
+/// Returns the element type of an array or range that can contain a leap second. Lists, maps and
+/// records return `None`: the catalog does not name their element types, so they may hold strings.
 fn temporal_element(ty: &ColumnType) -> Option<ColumnType> {
     let ColumnType::Other(name) = ty else {
         return None;
@@ -144,7 +150,8 @@ fn temporal_element(ty: &ColumnType) -> Option<ColumnType> {
     }
 }
 
-/// Rewrites each element of an array or range as a column of type `element` would have it.
+/// Rolls over the leap seconds (`:60`) in an array or range, as parsing does for a scalar column of
+/// type `element`.
 fn roll_over_leap_seconds(text: &str, element: &ColumnType) -> Vec<u8> {
     const DELIMITERS: [char; 9] = ['{', '}', '[', ']', '(', ')', ',', '"', '\\'];
     let mut out = Vec::with_capacity(text.len());
@@ -177,14 +184,15 @@ pub fn write(value: Value<'_>, ty: &ColumnType, out: &mut Vec<u8>) {
     }
 }
 
-/// [`write`] into a new string.
+/// Returns a value in Materialize's text form, as a new string.
 pub(crate) fn to_string(value: Value<'_>, ty: &ColumnType) -> String {
     let mut text = Vec::new();
     write(value, ty, &mut text);
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Changes the microseconds of a time or a timestamp. `None` for anything else.
+/// Parses a time or timestamp, applies `map` to its microseconds, and formats the result. Returns
+/// `None` for other types and for invalid text.
 pub(crate) fn map_time(text: &str, ty: &ColumnType, map: fn(i64) -> i64) -> Option<String> {
     let micros = match ty {
         ColumnType::Time => mz_sink_text::parse_time(text.as_bytes()),

@@ -1,8 +1,10 @@
-//! Typed values. Internal to the host; not a stable API.
+//! Typed values: nested JSON that a sink can receive instead of Materialize's text form. Internal
+//! to the host; not a stable API.
 //!
-//! Rows stay in text form throughout the host, so keys, ledgers, spill files and dead letters do not depend
-//! on the form. Only [`RowWriter`](crate::json::RowWriter) converts them, when a component pulls JSON.
-//! For a typed sink, [`ColumnType::Other`] has a full name such as `integer list` instead of `list`.
+//! Rows stay in text form throughout the host, so keys, ledgers, spill files and dead letters do
+//! not depend on the [`ValueForm`]. Only [`RowWriter`](crate::json::RowWriter) converts them, when
+//! a component pulls JSON. For a typed sink, [`ColumnType::Other`] has a full name such as
+//! `integer list` instead of `list`.
 
 mod encode;
 #[cfg(test)]
@@ -19,7 +21,7 @@ use crate::types::{Column, ColumnType};
 /// The setting that turns typed values on. Checkpoints record the form under this name.
 pub const SETTING: &str = "source.typed_values";
 
-/// The schema keyword with which a component declares support.
+/// The schema keyword with which a component declares that it supports typed values.
 pub const KEYWORD: &str = "mz:typed-values";
 
 /// The form in which a sink gets its values.
@@ -29,16 +31,18 @@ pub enum ValueForm {
     /// Materialize's text form.
     #[default]
     Text,
-    /// Text, only because the setting is omitted.
+    /// Text form, because the setting is omitted, although the component supports typed values.
     TextByDefault,
-    /// Text, only because the component does not declare support.
+    /// Text form, because the component does not support the typed values that the setting
+    /// requests.
     Unsupported,
-    /// Nested JSON, RFC 3339 and base64.
+    /// Typed values: containers as nested JSON, timestamps in RFC 3339, and bytes in base64.
     Typed,
 }
 
 impl ValueForm {
-    /// Combines the setting with the component's declaration.
+    /// Chooses the form from the value of [`SETTING`] and whether the component declares
+    /// [`KEYWORD`].
     pub fn resolve(setting: Option<bool>, is_declared: bool) -> Self {
         match (setting, is_declared) {
             (Some(true), true) => Self::Typed,
@@ -48,7 +52,7 @@ impl ValueForm {
         }
     }
 
-    /// Whether values are converted.
+    /// Returns whether values are converted from text form to typed JSON.
     pub fn is_typed(self) -> bool {
         self == Self::Typed
     }
@@ -86,7 +90,7 @@ static SCALARS: [(ColumnType, Type, &str); 20] = [
 ];
 
 impl ColumnType {
-    /// Its name in SQL, without a modifier. Internal.
+    /// Returns the type's SQL name, without a modifier such as a scale. Internal.
     #[doc(hidden)]
     pub fn sql_name(&self) -> &str {
         if let Self::Other(name) = self {
@@ -94,29 +98,31 @@ impl ColumnType {
         }
         let found = SCALARS
             .iter()
-            .find(|it| discriminant(&it.0) == discriminant(self));
-        found.map_or("text", |it| it.2)
+            .find(|(column_type, _, _)| discriminant(column_type) == discriminant(self));
+        found.map_or("text", |(_, _, name)| *name)
     }
 
-    /// The type with its element types, as far as they are known. Internal.
+    /// Returns the parsed type, including its element types as far as they are known. Internal.
     #[doc(hidden)]
     pub fn value_type(&self) -> Type {
         Type::parse(self.sql_name())
     }
 
-    /// The type of a column that holds one such element.
+    /// Returns the column type that corresponds to a scalar element type, or `Text` for any other
+    /// type.
     pub(crate) fn of_element(ty: &Type) -> Self {
-        let found = SCALARS.iter().find(|it| it.1 == *ty);
-        found.map_or(Self::Text, |it| it.0.clone())
+        let found = SCALARS.iter().find(|(_, scalar, _)| scalar == ty);
+        found.map_or(Self::Text, |(column_type, _, _)| column_type.clone())
     }
 }
 
-/// Whether only `pg_typeof` knows the elements of this type.
+/// Returns whether this catalog type name omits its element types, which only `pg_typeof` reports.
 pub(crate) fn lacks_element_types(sql: &str) -> bool {
     matches!(sql.trim_end_matches("[]"), "list" | "map" | "record")
 }
 
-/// Compares SQL types, and their element types if both have them.
+/// Returns whether two SQL types are equal. Element types are compared only if both names have
+/// them.
 pub(crate) fn is_same_type(a: &str, b: &str) -> bool {
     a == b
         || (catalog_name(a) == catalog_name(b)
@@ -125,7 +131,7 @@ pub(crate) fn is_same_type(a: &str, b: &str) -> bool {
                 || Type::parse(a) == Type::parse(b)))
 }
 
-/// Compares the names and SQL types of columns.
+/// Returns whether two lists of columns have the same names and SQL types, in the same order.
 pub(crate) fn are_same_columns(a: &[(String, String)], b: &[(String, String)]) -> bool {
     a.len() == b.len()
         && a.iter()
@@ -133,7 +139,8 @@ pub(crate) fn are_same_columns(a: &[(String, String)], b: &[(String, String)]) -
             .all(|(a, b)| a.0 == b.0 && is_same_type(&a.1, &b.1))
 }
 
-/// Gives the column `name` the full type `sql`, if it has that type without its elements.
+/// Replaces the type of the column `name` with the full type `sql`, such as `integer list`, if the
+/// column has the matching catalog type, such as `list`.
 pub(crate) fn add_element_types(columns: &mut [Column], name: &str, sql: &str) {
     for column in columns {
         if let ColumnType::Other(known) = &mut column.ty

@@ -7,13 +7,15 @@ use serde::{Deserialize, Serialize};
 /// Materialize logical time: milliseconds since the Unix epoch.
 pub type Timestamp = u64;
 
-/// An exclusive upper bound: every change below it is covered, none at or above.
+/// An exclusive upper bound on timestamps: it covers every change below it, and none at or above
+/// it.
 pub type Frontier = Timestamp;
 
 /// The frontier of a collection that can never change again.
 pub const CLOSED: Frontier = u64::MAX;
 
-/// The type of a column, which decides how its values travel. Dead letters store its serialized form.
+/// The type of a column, which determines how its values are encoded. Dead letters store its
+/// serialized form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -58,26 +60,26 @@ pub enum ColumnType {
     Interval,
     /// `mz_timestamp`
     MzTimestamp,
-    /// Anything else (arrays, lists, maps, ranges, ...) by its SQL name. Values travel as text.
+    /// Any other type (array, list, map, range, ...), by its SQL name. Values are passed as text.
     Other(String),
 }
 
 /// A column of a view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Column {
-    /// Its name, unique within the view.
+    /// The column's name, which is unique within the view.
     pub name: String,
-    /// Its type.
+    /// The column's type.
     #[serde(rename = "type")]
     pub ty: ColumnType,
-    /// Whether a put row may hold NULL in it.
+    /// Whether the column can be NULL in a put.
     pub nullable: bool,
 }
 
 /// One subscribed object as a sink sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// The name that the configuration gives it.
+    /// The view's name in the configuration.
     pub name: String,
     /// The data columns, in the order of the object.
     pub columns: Vec<Column>,
@@ -86,7 +88,8 @@ pub struct View {
 }
 
 impl View {
-    /// A view with the named key columns; `None` if one of them is not among `columns`.
+    /// A Creates a view with the named key columns. Returns `None` if one is not in `columns`. key
+    /// columns; `None` if one of them is not among `columns`.
     pub fn with_key(name: &str, columns: Vec<Column>, key: &[String]) -> Option<Self> {
         let position = |name: &String| columns.iter().position(|column| column.name == *name);
         Some(Self {
@@ -96,7 +99,7 @@ impl View {
         })
     }
 
-    /// The names of the key columns, in key order.
+    /// Returns the names of the key columns, in key order.
     pub fn key_names(&self) -> Vec<String> {
         self.key
             .iter()
@@ -104,7 +107,9 @@ impl View {
             .collect()
     }
 
-    /// The columns in the order of a ledger's layout, each with whether it decides the bucket.
+    /// Returns the columns sorted by name, which is the order in which the ledger hashes them. Each
+    /// is paired with whether it determines a row's bucket: key columns do, or all columns without
+    /// a key.
     pub(crate) fn hashed_columns(&self) -> Vec<(&Column, bool)> {
         let is_key = |at| self.key.is_empty() || self.key.contains(&at);
         let mut columns: Vec<_> = self.columns.iter().zip((0..).map(is_key)).collect();
@@ -117,7 +122,7 @@ impl View {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Envelope {
-    /// Per key and time: the new row, or a delete.
+    /// Each change is the new row for a key, or a delete of that key.
     Upsert,
     /// Rows with positive or negative multiplicity.
     Diff,
@@ -129,9 +134,10 @@ pub enum Envelope {
 pub enum Guarantee {
     /// Data and checkpoint commit in one transaction: exactly-once state.
     Transactional,
-    /// Idempotent by key and timestamp: equals the cut after every completed batch.
+    /// Writes are idempotent by key and timestamp, so the target equals the view at the committed
+    /// frontier after every completed batch.
     Convergent,
-    /// Events: effects first, checkpoint after.
+    /// Changes are sent as events before the checkpoint is stored, so a restart can repeat them.
     AtLeastOnce,
 }
 

@@ -1,8 +1,8 @@
-//! The result of a worker's own comparisons, and the rules for when it compares and repairs. Internal to
-//! the host; not a stable API.
+//! Decides when a worker compares its target with its views and whether it repairs differences, and
+//! records the result. Internal to the host; not a stable API.
 //!
 //! ```text
-//!   due ─> compare ─differs─> compare again ─confirmed─> withheld? ─no─> repair ─> compare again
+//!   due ─> compare ─differs─> compare again ─confirmed─> refused? ─no─> repair ─> compare again
 //! ```
 
 use std::collections::BTreeSet;
@@ -15,16 +15,18 @@ use crate::message::{Message, assign, command, command_with, setting};
 use crate::other_rows;
 use crate::plural::counted;
 
-/// The most differences of one view that a worker repairs.
+/// The maximum number of differences per view that a worker repairs.
 pub const MAX_REPAIRS: usize = 100_000;
 
-/// The largest total size of the views that is compared at startup.
+/// The check at startup is skipped if the views' total size exceeds this many bytes.
 pub const MAX_STARTUP_BYTES: u64 = 32 << 20;
 
-/// How many repaired keys are remembered. If others differ again, the next repair remembers those.
+/// The maximum number of repaired keys that are stored to detect recurring differences. If a key
+/// beyond this limit differs again, the next repair stores it.
 const REMEMBERED_KEYS: usize = 1000;
 
-/// The wait after a first failure, and before differences that a command may have fixed are checked.
+/// The initial backoff after a failed comparison. It is also the delay before differences are
+/// checked again after an operator's command that may have fixed them.
 const RETRY: Duration = Duration::from_secs(60);
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -34,7 +36,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub enum Verdict {
     #[default]
     Matches,
-    /// The target differed, and matches now.
+    /// The target differed, and matched after a repair.
     Repaired,
     Differs,
     /// The comparison or the repair could not run.
@@ -55,7 +57,7 @@ impl Verdict {
     }
 }
 
-/// Why differences remain.
+/// The reason why a worker has left differences in the target unrepaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Unrepaired {
@@ -79,12 +81,13 @@ pub enum Unrepaired {
     /// The repaired rows are correct, but others differ since the repair.
     NewDifferences,
     AwaitsRefresh,
-    /// The keys changed at the last committed time, which a repair cannot overwrite.
+    /// The keys changed at the last committed timestamp, and a repair cannot overwrite rows with
+    /// that timestamp.
     AwaitsCommit,
 }
 
 impl Unrepaired {
-    /// Adds the cause, and the command that helps.
+    /// Appends this reason and its remedy to `message`.
     pub fn advise(self, message: Message) -> Message {
         let (repair, resnapshot) = (command_with("verify", ["--repair"]), command("resnapshot"));
         let because = |cause: &str| message.clone().append(format!(", and {cause}"));
@@ -140,29 +143,32 @@ impl Unrepaired {
     }
 }
 
-/// The latest result. It is stored as JSON, and contains no keys or values.
+/// The result of a worker's latest comparison. It is stored as JSON, and contains no row data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Verification {
-    /// When it ended, in milliseconds since the Unix epoch.
+    /// When the comparison ended, in milliseconds since the Unix epoch.
     pub time: u64,
     pub verdict: Verdict,
-    /// The keys that are known to differ. A failure keeps the earlier numbers.
+    /// The numbers of missing, extra and different rows. A failed comparison keeps the previous
+    /// numbers.
     pub missing: u64,
     pub extra: u64,
     pub different: u64,
-    /// The rows that the repair wrote.
+    /// The number of rows that the repair wrote.
     pub repaired: u64,
     pub unrepaired: Option<Unrepaired>,
-    /// The rows that other writers have in a shared target.
+    /// The number of rows in a shared target that belong to other writers.
     pub other_rows: u64,
     /// The columns that the target does not return.
     pub not_compared: BTreeSet<String>,
-    /// The code of the failure. Its message may quote the target, so it is only logged.
+    /// The error code of a failed comparison. The error message is only logged, because it may
+    /// quote data from the target.
     pub error: Option<String>,
-    /// Consecutive failures.
+    /// The number of consecutive failed comparisons, which determines the backoff.
     pub failures: u32,
-    /// The worker's epoch. Every command that writes leads to another one.
+    /// The worker's epoch at the time of the comparison. Every operator command that writes
+    /// increments the epoch, so a different epoch means that the result may be stale.
     pub epoch: u64,
     /// When the views were last found too large for the check at startup.
     pub large_at: Option<u64>,
@@ -175,7 +181,7 @@ impl Verification {
         (self.missing.saturating_add(self.extra)).saturating_add(self.different)
     }
 
-    /// Whether the next comparison is due at `now`, for a worker with this epoch.
+    /// Returns whether the next comparison is due at `now`, for a worker with this epoch.
     pub fn is_due(&self, interval: Option<Duration>, epoch: u64, now: u64) -> bool {
         let longest = interval.unwrap_or(DAY);
         let wait = match (self.verdict, interval) {
@@ -186,20 +192,22 @@ impl Verification {
             (Verdict::Differs, _) if epoch != self.epoch => RETRY.min(longest),
             (_, None) => return false,
             (Verdict::Skipped, Some(_)) => return true,
-            // Up to a tenth early, so that sinks that start together drift apart.
+            // Jitter of up to 10%, so that sinks that start together drift apart.
             (_, Some(interval)) => interval - interval / 10_000 * (self.time % 1000) as u32,
         };
-        // A clock that was set back must not postpone it.
+        // A Use the absolute difference, so that setting the clock back cannot postpone the
+        // comparison indefinitely. must not postpone it.
         Duration::from_millis(now.abs_diff(self.time)) >= wait
     }
 
-    /// Whether the views were too large recently. Measuring them again would scan them at every start.
+    /// Returns whether the views were found too large for the startup check within the last day.
+    /// This avoids scanning the views for their size at every start.
     pub fn is_known_large(&self, now: u64) -> bool {
         self.large_at
             .is_some_and(|then| Duration::from_millis(now.abs_diff(then)) < DAY)
     }
 
-    /// This result after an attempt that failed with `code`.
+    /// Returns this result updated for a comparison that failed with the error `code`.
     pub fn failed(self, code: &str) -> Self {
         Self {
             verdict: Verdict::Failed,
@@ -209,12 +217,12 @@ impl Verification {
         }
     }
 
-    /// Records the digests of repaired keys, in place of earlier ones.
+    /// Replaces the stored digests of repaired keys.
     pub fn remember(&mut self, keys: impl IntoIterator<Item = u64>) {
         self.repaired_keys = keys.into_iter().take(REMEMBERED_KEYS).collect();
     }
 
-    /// The result, with what an operator should do about it.
+    /// Returns the result as a message, with a remedy if the operator needs to act.
     pub fn message(&self) -> Message {
         let (message, verify) = (Message::new(self), command("verify"));
         match (self.verdict, self.unrepaired) {
@@ -235,7 +243,7 @@ impl Verification {
     }
 }
 
-/// The result without its time and its advice.
+/// Describes the result, without its time or a remedy.
 impl fmt::Display for Verification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rows = |count: u64| counted(count, "row", "rows");
@@ -282,7 +290,7 @@ impl fmt::Display for Verification {
     }
 }
 
-/// What is known about confirmed differences before a repair.
+/// The facts from which a worker decides whether it may repair confirmed differences.
 #[derive(Clone, Debug, Default)]
 pub struct RepairPlan {
     pub is_enabled: bool,
@@ -294,24 +302,28 @@ pub struct RepairPlan {
     /// Whether the sink says that other data depends on a table with rows to delete.
     pub deletes_referenced: bool,
     pub has_other_sink: bool,
-    /// Why extra rows must stay. They count neither in `deletes` nor in `keys`.
+    /// The reason why extra rows must not be deleted, if any. Such rows are excluded from `deletes`
+    /// and `keys`.
     pub withheld_deletes: Option<Unrepaired>,
-    /// Whether the worker could lose its history while it waits for the repair.
+    /// Whether the view's history could expire while the worker is paused for the repair.
     pub has_short_history: bool,
-    /// Digests of the keys that can be written.
+    /// Digests of the keys that the repair would write.
     pub keys: BTreeSet<u64>,
 }
 
 impl RepairPlan {
-    /// Why the worker must leave the differences to an operator, given the previous result.
+    /// Returns why the worker must leave the differences to an operator, or `None` if it may repair
+    /// them. `last` is the result of the previous comparison.
     pub fn refusal(&self, last: &Verification) -> Option<Unrepaired> {
         use Unrepaired::*;
         let recurs = !self.keys.is_disjoint(&last.repaired_keys);
         let was_ineffective = last.unrepaired == Some(Ineffective);
-        // A key that the target never lists must not block the repair of other rows for good.
+        // A A key that the target never lists must not permanently block the repair of other rows.
+        // lists must not block the repair of other rows for good.
         let was_unlisted = last.unrepaired == Some(NotListed);
         let has_new_keys = self.keys.len() as u64 > last.missing.saturating_add(self.deletes);
-        // The usual advice in these cases is a command that would delete the extra rows.
+        // The usual remedy for these three cases is a command that would delete the extra rows, so
+        // `withheld_deletes` takes precedence over them.
         let writes_nothing = self.is_truncated || !self.is_enabled || self.keys.is_empty();
         let reasons = [
             (self.lacks_key, NoKey),
@@ -370,7 +382,8 @@ mod tests {
                 epoch: 1,
                 ..Verification::default()
             };
-            let due = (0..2000_u64).find(|it| last.is_due(interval, epoch, start + it * MINUTE));
+            let due = (0..2000_u64)
+                .find(|minutes| last.is_due(interval, epoch, start + minutes * MINUTE));
             assert_eq!(due, expected, "{verdict:?} {failures} {interval:?} {epoch}");
         }
     }
@@ -408,17 +421,20 @@ mod tests {
             let advice = reason.advise(Message::new("it differs")).to_string();
             assert!(advice.contains("run `mz-wasm-sink "), "{advice}");
         };
-        check(Disabled, |it| it.is_enabled = false);
-        check(NoKey, |it| it.lacks_key = true);
-        check(TooManyRows, |it| it.is_truncated = true);
-        check(TooManyDeletes, |it| it.deletes = 4);
-        check(Referenced, |it| it.deletes_referenced = true);
-        check(OtherSink, |it| it.has_other_sink = true);
-        check(Recurring, |it| it.keys.extend([7]));
-        check(ShortHistory, |it| it.has_short_history = true);
-        check(Ineffective, |it| it.keys.clear());
+        check(Disabled, |plan| plan.is_enabled = false);
+        check(NoKey, |plan| plan.lacks_key = true);
+        check(TooManyRows, |plan| plan.is_truncated = true);
+        check(TooManyDeletes, |plan| plan.deletes = 4);
+        check(Referenced, |plan| plan.deletes_referenced = true);
+        check(OtherSink, |plan| plan.has_other_sink = true);
+        check(Recurring, |plan| plan.keys.extend([7]));
+        check(ShortHistory, |plan| plan.has_short_history = true);
+        check(Ineffective, |plan| plan.keys.clear());
         last.unrepaired = Some(Ineffective);
-        assert_eq!(refusal(&last, |it| it.keys.extend([7])), Some(Ineffective));
+        assert_eq!(
+            refusal(&last, |plan| plan.keys.extend([7])),
+            Some(Ineffective)
+        );
     }
 
     #[test]

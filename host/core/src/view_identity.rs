@@ -1,10 +1,11 @@
-//! What identifies a subscribed view and its history. The catalog derives it, and checkpoints store it.
+//! The identity of a subscribed view and its history, as derived from the catalog and stored in
+//! checkpoints.
 
 use serde::{Deserialize, Serialize};
 
 use crate::types::Envelope;
 
-/// What was subscribed, precisely enough to notice that it is no longer the same.
+/// Describes a subscribed object precisely enough to detect that it was replaced or changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ViewIdentity {
@@ -12,29 +13,31 @@ pub struct ViewIdentity {
     pub name: String,
     /// The object's full name.
     pub object: String,
-    /// Its catalog id, such as `u7`. A replacement changes it.
+    /// The object's catalog id, such as `u7`. A replacement changes the id.
     pub id: String,
-    /// Its storage shard; the same shard means the same history.
+    /// The object's storage shard. Objects with the same shard have the same history.
     pub shard: Option<String>,
-    /// How changes are asked for.
+    /// The envelope of the subscription.
     pub envelope: Envelope,
     /// Key columns, in order.
     pub key: Vec<String>,
     /// Column names and SQL types, in order.
     pub columns: Vec<(String, String)>,
-    /// Somebody has asked to replace the rows in the target by those of a new snapshot.
+    /// Whether a new snapshot was requested to replace the view's rows in the target.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_snapshot: bool,
 }
 
-/// In the place of a shard, a view has its catalog id: it cannot be altered, and refers to its inputs
-/// by id, so no swap changes it.
+/// The prefix of the pseudo-shard of a non-materialized view, which is followed by the catalog id.
+/// The id is enough, because such a view cannot be altered and refers to its inputs by id, so a
+/// swap cannot change what it reads.
 const VIEW: &str = "view:";
 
-/// A query has a digest of its text and of the name and history of each input.
+/// A The prefix of the pseudo-shard of a query, which is followed by a digest of the query's text
+/// and of each input's name and history. of its text and of the name and history of each input.
 const QUERY: &str = "query:";
 
-/// Whether `shard` stands for a plain view or a query.
+/// Returns whether `shard` is the pseudo-shard of a non-materialized view or a query.
 pub(crate) fn is_computed(shard: &str) -> bool {
     shard.starts_with(VIEW) || is_query(shard)
 }

@@ -16,7 +16,7 @@ fn resnapshot() -> Part {
 fn resnapshot_of(views: &[String]) -> Part {
     command_with(
         "resnapshot",
-        views.iter().flat_map(|it| ["--view", it.as_str()]),
+        views.iter().flat_map(|view| ["--view", view.as_str()]),
     )
 }
 
@@ -56,10 +56,11 @@ fn replacement(object: &str, from: &str, to: &str) -> Message {
 }
 
 impl CatalogError {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the problem and its remedy. Internal.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
-        // Whoever can create an object in Materialize chooses its names.
+        // The text contains names chosen by anyone who can create objects in Materialize, so no
+        // part of it may be treated as a suggested command.
         self.unchecked_message().without_commands_in_text()
     }
 
@@ -328,7 +329,8 @@ impl CatalogError {
         }
     }
 
-    /// The problem of [`Self::Unknown`], for a caller that has better advice. Internal.
+    /// Returns the message of [`Self::Unknown`] without its remedy, for a caller that has a more
+    /// specific remedy. Internal.
     #[doc(hidden)]
     pub fn unknown(name: &str) -> Message {
         Message::new(format!(

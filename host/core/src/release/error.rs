@@ -1,70 +1,71 @@
-//! The ways in which a stream can break its rules.
+//! Protocol violations in a SUBSCRIBE stream.
 
 use crate::decode::{DecodeError, Decoder, Fields};
 use crate::types::{Frontier, Timestamp};
 
-/// The stream broke a rule that everything else rests on. No values inside.
+/// A SUBSCRIBE stream violated a rule on which correct delivery depends. Never contains row values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
-    /// A row that cannot be decoded.
+    /// A row cannot be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// A change at a time that had been closed.
+    /// A A change arrived for a timestamp that was already closed. been closed.
     #[error("a change at {time} arrived after the frontier had reached {frontier}")]
     BelowFrontier {
-        /// Of the change.
+        /// The timestamp of the change.
         time: Timestamp,
-        /// Already announced.
+        /// The frontier that the server had already announced.
         frontier: Frontier,
     },
-    /// A progress row below an earlier one.
+    /// A A progress row had a lower timestamp than an earlier progress row. an earlier one.
     #[error("the frontier regressed from {from} to {to}")]
     FrontierWentBack {
         /// The earlier frontier.
         from: Frontier,
-        /// The later, lower one.
+        /// The lower frontier that followed.
         to: Frontier,
     },
-    /// Changes come in time order between two progress rows.
+    /// A change had a lower timestamp than the preceding change.
     #[error("a change at {time} arrived after one at {after}")]
     OutOfOrder {
-        /// Of the change.
+        /// The timestamp of the change.
         time: Timestamp,
-        /// Of the change before it.
+        /// The timestamp of the preceding change.
         after: Timestamp,
     },
-    /// The stream does not start at the AS OF that was asked for.
+    /// The stream did not start at the requested AS OF.
     #[error("the stream starts at {found}, but AS OF {expected} was requested")]
     WrongStart {
-        /// Asked for.
+        /// The requested AS OF.
         expected: Timestamp,
-        /// The first progress row.
+        /// The timestamp of the first progress row.
         found: Timestamp,
     },
-    /// A change before the first progress row.
+    /// A A change arrived before the first progress row. progress row.
     #[error("a change arrived before the first progress row")]
     NoStart,
-    /// The end before anything was closed.
+    /// The stream ended before any timestamp was closed.
     #[error("the stream ended before any timestamp was complete")]
     EndedBeforeStart,
-    /// A row at a known time that cannot be decoded.
+    /// A A row cannot be decoded, but its timestamp is known. that cannot be decoded.
     #[error("at timestamp {time}, {error}")]
     Undecodable {
-        /// Of the row.
+        /// The timestamp of the row.
         time: Timestamp,
-        /// What is wrong with it.
+        /// Why the row cannot be decoded.
         error: DecodeError,
     },
-    /// A change between the time at which a snapshot was read and the time that it stands for.
+    /// A The view changed between the time at which its snapshot was read and the later time that
+    /// the snapshot represents. at which a snapshot was read and the time that it stands for.
     #[error("the view was refreshed while its snapshot started")]
     Refreshed,
     /// The slices of a snapshot do not add up to the server's own count.
     #[error("its snapshot has {found} rows, but {expected} were counted")]
     WrongCount {
-        /// Counted.
+        /// The number of rows that the server counted.
         expected: u64,
-        /// Received.
+        /// The number of rows that arrived in all slices.
         found: u64,
     },
 }

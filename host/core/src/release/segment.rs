@@ -1,4 +1,4 @@
-//! The unit in which rows are held, spilled and written.
+//! Segments, the unit in which rows are buffered, spilled and written.
 
 use std::sync::Arc;
 
@@ -6,27 +6,27 @@ use super::SegmentId;
 use crate::chunk::Chunk;
 use crate::types::Timestamp;
 
-/// A sealed run of rows.
+/// A An immutable sequence of rows of one view, in timestamp order. of rows.
 #[derive(Clone, Debug)]
 pub struct Segment {
-    /// Its name.
+    /// Identifies the segment in the spill store.
     pub id: SegmentId,
-    /// Index of the view.
+    /// The index of the view among the sink's views.
     pub view: u32,
     /// Number of rows.
     pub rows: usize,
     /// Size in memory, in bytes.
     pub bytes: usize,
-    /// Time of the first row.
+    /// The timestamp of the first row.
     pub min: Timestamp,
-    /// Time of the last row.
+    /// The timestamp of the last row.
     pub max: Timestamp,
     /// The rows; `None` once they are in the spill file.
     pub chunk: Option<Arc<Chunk>>,
 }
 
 impl Segment {
-    /// Rows that were never held.
+    /// Wraps a chunk that did not pass through the buffer, and therefore has no id of its own.
     pub(crate) fn alone(chunk: Arc<Chunk>) -> Self {
         Self {
             id: SegmentId::MAX,

@@ -3,24 +3,24 @@
 use crate::planted::{self, Planted};
 use crate::types::{Frontier, Timestamp};
 
-/// Where a stream starts.
+/// The starting point of a subscription: a snapshot, or a frontier to resume from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// With the snapshot, at an AS OF that the server chooses.
+    /// Start with a snapshot, at an AS OF that the server chooses.
     Snapshot,
-    /// With the snapshot at this AS OF.
+    /// Start with a snapshot at this AS OF.
     SnapshotAt(Timestamp),
-    /// After everything below this frontier.
+    /// Resume without a snapshot. The consumer already has every change below this frontier.
     Resume(Frontier),
 }
 
 impl Start {
-    /// Whether the stream begins with the snapshot.
+    /// Returns whether the stream begins with a snapshot.
     pub fn is_snapshot(self) -> bool {
         !matches!(self, Self::Resume(_))
     }
 
-    /// The stream's AS OF; `None` if the server chooses it.
+    /// Returns the stream's AS OF, or `None` if the server chooses it.
     pub fn as_of(self) -> Option<Timestamp> {
         match self {
             Self::Snapshot => None,
@@ -30,9 +30,10 @@ impl Start {
     }
 }
 
-/// The AS OF with which a consumer resumes without a snapshot if it holds everything below
-/// `frontier`. It is one less, because without a snapshot the server sends changes strictly after
-/// AS OF. Only this function may subtract this 1.
+/// Returns the AS OF for resuming a consumer that has every change below `frontier`.
+///
+/// The result is `frontier - 1`, because without a snapshot the server sends only the changes
+/// strictly after AS OF. No other function may do this subtraction.
 pub fn resume_as_of(frontier: Frontier) -> Timestamp {
     if planted::is(Planted::ResumeAtFrontier) {
         return frontier;

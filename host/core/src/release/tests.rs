@@ -1,4 +1,5 @@
-//! Whatever the stream and whenever it is taken from: every change once, in order, whole.
+//! Tests that every change is released exactly once, in order and in whole timestamps, for any
+//! stream and any timing of batches.
 
 use proptest::prelude::*;
 
@@ -10,15 +11,15 @@ use crate::types::CLOSED;
 /// A step of a random stream.
 #[derive(Clone, Debug)]
 enum Step {
-    /// The clock of the changes goes on.
+    /// Advances the timestamp of the following changes by this much.
     Tick(u64),
-    /// Changes at the current time, each with a name of this many bytes.
+    /// Sends this many changes at the current timestamp, each with a value of this many bytes.
     Changes(usize, usize),
-    /// Everything so far is closed; this much later may also be.
+    /// Sends a progress row that closes the current timestamp and this many later ones.
     Progress(u64),
-    /// A batch is asked for.
+    /// A Takes a batch with this size limit in bytes..
     Take(usize),
-    /// What is over this many bytes is spilled.
+    /// Spills segments until at most this many bytes remain in memory.
     Spill(usize),
 }
 
@@ -34,7 +35,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..60)
 }
 
-/// Takes a cut of this one view.
+/// Takes the next batch, as if `held` were the sink's only view.
 fn take(held: &mut Held, max_bytes: usize) -> Option<Taken> {
     let lower = match held.start {
         Start::Resume(lower) => Some(lower),
@@ -43,12 +44,12 @@ fn take(held: &mut Held, max_bytes: usize) -> Option<Taken> {
     cut::take(std::slice::from_mut(held), lower, max_bytes)
 }
 
-/// What was taken, with spilled rows put back.
+/// Collects the released rows, and acts as the spill store.
 #[derive(Default)]
 struct Consumer {
     spilled: std::collections::BTreeMap<SegmentId, Arc<Chunk>>,
     lower: Option<Frontier>,
-    /// Time, ordinal and key.
+    /// The timestamp, ordinal and key of each released row.
     rows: Vec<(Timestamp, u32, i64)>,
 }
 
@@ -154,7 +155,7 @@ proptest! {
     }
 }
 
-/// Held rows of which a chunk was sealed while only its first part was closed.
+/// The large row seals a chunk in which only the first row is closed.
 #[test]
 fn a_chunk_sealed_across_the_frontier_loses_nothing() {
     let decoder = decoder();
@@ -172,7 +173,8 @@ fn a_chunk_sealed_across_the_frontier_loses_nothing() {
     assert_eq!(taken.segments.iter().map(|s| s.rows).sum::<usize>(), 1);
 }
 
-/// A server that sends changes ahead of their progress row breaks no rule.
+/// A The protocol allows a server to send changes far ahead of its latest progress row. ahead of
+/// their progress row breaks no rule.
 #[test]
 fn changes_ahead_of_the_frontier_wait_in_one_piece() {
     let decoder = decoder();
@@ -196,7 +198,7 @@ fn changes_ahead_of_the_frontier_wait_in_one_piece() {
 }
 
 #[test]
-fn memory_is_that_of_what_is_held() {
+fn memory_bytes_counts_only_buffered_rows() {
     let decoder = decoder();
     let mut held = Held::new(empty(), Start::Resume(10));
     let nothing = held.memory_bytes();
@@ -210,7 +212,7 @@ fn memory_is_that_of_what_is_held() {
 }
 
 #[test]
-fn a_restart_forgets_all_and_names_what_was_spilled() {
+fn a_restart_discards_all_rows_and_returns_the_spilled_ids() {
     let decoder = decoder();
     let mut held = Held::new(empty(), Start::Resume(10));
     held.accept(&decoder, &progress(9)).unwrap();

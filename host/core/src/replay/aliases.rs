@@ -1,4 +1,5 @@
-//! Finds the row of a dead letter whose key the server now [spells](crate::spelling) in another way.
+//! Finds the row of a dead letter whose key is [printed differently](crate::spelling) by the
+//! current version of Materialize.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +14,10 @@ use crate::types::{Envelope, View};
 /// The correlation keys of the dead letters whose keys have two spellings.
 #[derive(Debug, Default)]
 pub(super) struct Aliases {
+    /// The dead letters' correlation keys, indexed by their key values in the new spelling.
     by_new_spelling: BTreeMap<Key, BTreeSet<String>>,
-    /// By the correlation key of the view's row.
+    /// The matched dead letters' correlation keys, indexed by the correlation key of the view's
+    /// row.
     pub(super) found: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -31,15 +34,17 @@ impl Aliases {
     }
 }
 
-/// The old and the new spelling of a dead letter's key, if they differ.
+/// Returns the old and the new spelling of a dead letter's key, if they differ.
 fn spellings(view: &View, entry: &Entry) -> Option<[Key; 2]> {
     let key = kept::key(view, entry)?;
-    let [old, new] = [Spelling::Old, Spelling::New].map(|it| it.of_key(view, key.clone()));
+    let [old, new] =
+        [Spelling::Old, Spelling::New].map(|spelling| spelling.of_key(view, key.clone()));
     (old != new).then_some([old, new])
 }
 
 impl ViewReplay {
-    /// Selects the row with the correlation key `key` if a dead letter names it in either spelling.
+    /// Adds the row with the correlation key `key` to the replay, if a dead letter has its key in
+    /// either spelling.
     pub(super) fn resolve_aliases(&mut self, key: &str, row: usize) {
         if self.aliases.by_new_spelling.is_empty() {
             return;
@@ -50,8 +55,8 @@ impl ViewReplay {
         };
         let is_last = names
             .iter()
-            .any(|name| self.wanted.get(name) == Some(&true));
-        self.wanted.insert(key.into(), is_last);
+            .any(|name| self.selected.get(name) == Some(&true));
+        self.selected.insert(key.into(), is_last);
         if names.iter().any(|name| self.just_duplicated.contains(name)) {
             self.just_duplicated.insert(key.into());
         }
@@ -61,13 +66,13 @@ impl ViewReplay {
         self.aliases.found.insert(key.into(), names.clone());
     }
 
-    /// Also deletes an extra row under the old spelling of its key. A repair knows only the new one, and a
-    /// target may derive its ids from either.
+    /// Adds a second delete for an extra row, under the old spelling of its key. A repair knows
+    /// only the new spelling, but the target may have derived the row's id from either.
     pub(super) fn delete_old_spelling(&mut self, entry: &Entry) {
         if let Some([old, _]) = spellings(&self.view, entry).filter(|_| entry.category == WRONG) {
             let texts = self.view.key_names().into_iter().zip(old).collect();
             let (rows, envelope) = (&mut self.rows, Envelope::Upsert);
-            // It has the columns of the delete before it.
+            // This cannot fail, because the preceding delete had the same columns.
             let _ = kept::push(rows, &self.view, envelope, &texts, self.last, "delete");
         }
     }

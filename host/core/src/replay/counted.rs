@@ -1,12 +1,13 @@
 //! Replays dead letters into a target that counts rows (the diff envelope).
 //!
-//! Adding a dead letter's change would be wrong if a snapshot has brought the row since, or if the row
-//! was deleted from a target that did not have it. So a replay writes the difference between the view's
-//! count and the target's.
+//! Applying a dead letter's change would be wrong if a later snapshot has delivered the row, or if
+//! the row was later deleted from a target that did not have it. A replay therefore writes the
+//! difference between the row's count in the view and its count in the target.
 //!
-//! If the target cannot be read back, that difference is the sum of the dead letters, unless the target
-//! got a delete for a row that it had rejected: it may have ignored that delete, or counted it. Only the
-//! view's history can rule this out. Without it, the dead letter stays.
+//! If the target cannot be read back, that difference is the sum of the dead letters, unless the
+//! target received a delete for a row that it had rejected: it may have ignored that delete, or
+//! counted it. Only the view's history can rule this out. Without the history, the dead letter is
+//! kept.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -21,25 +22,27 @@ use crate::typed::ValueForm;
 use crate::types::{Envelope, Op, Timestamp, View};
 use crate::verify::{Form, PageError, Row};
 
+/// The dead letters and the counts of one distinct row.
 #[derive(Debug, Default)]
 struct Counts {
-    /// The positions of its dead letters.
+    /// The indexes of the row's dead letters in `CountedReplay::entries`.
     entries: Vec<usize>,
-    /// The sum of those that the last snapshot has not superseded.
+    /// The net multiplicity of the row's dead letters, except those that the last snapshot
+    /// superseded.
     rejected: i64,
-    /// The time of the first put among those.
+    /// The timestamp of the earliest rejected put that is counted in `rejected`.
     first_put: Option<Timestamp>,
-    /// The times of the deletes among those.
+    /// The timestamps of the rejected deletes that are counted in `rejected`.
     rejected_deletes: BTreeSet<Timestamp>,
-    /// Whether the target got a delete after `first_put`.
+    /// Whether the target accepted a delete of the row after `first_put`.
     was_deleted: bool,
-    /// Whether an earlier replay may have written one of them.
+    /// Whether an earlier replay may already have written one of the row's dead letters.
     was_replayed: bool,
     in_view: i64,
     in_target: i64,
 }
 
-/// The replay of one view's dead letters. Internal.
+/// Replays one view's dead letters into a target that stores row counts. Internal.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct CountedReplay {
@@ -47,17 +50,19 @@ pub struct CountedReplay {
     view: View,
     form: Form,
     reads_target: bool,
-    /// The last committed time.
+    /// The last committed timestamp.
     last: Timestamp,
     /// The time of the snapshot that is read, once the stream has begun.
     as_of: Option<Timestamp>,
-    /// Whether a release that did not record snapshots may have taken one since a dead letter.
+    /// Whether a snapshot may have superseded a dead letter without a record in the checkpoint,
+    /// because older versions of the host did not record snapshots.
     may_be_superseded: bool,
-    /// After a resync to another object, its history is not what the target was sent.
+    /// Whether the sink may have resynced to a different object. That object's history would not
+    /// show what the target was sent.
     may_have_resynced: bool,
     entries: Vec<Entry>,
     counts: HashMap<Row, Counts>,
-    /// Empty between calls.
+    /// A buffer for decoding one row. Empty between calls.
     scratch: Chunk,
     stays: BTreeMap<String, Stays>,
 }
@@ -72,7 +77,8 @@ fn signed_count(chunk: &Chunk, row: usize) -> i64 {
 }
 
 impl CountedReplay {
-    /// `first_page` is the first page of the target's rows, if the sink can read them back.
+    /// Prepares the replay of `entries`. `first_page` is the first page of the target's rows, if
+    /// the sink can read them back.
     ///
     /// # Errors
     /// Returns an error if a dead letter is not below the committed frontier.
@@ -84,7 +90,8 @@ impl CountedReplay {
         entries: Vec<Entry>,
     ) -> Result<Self, ReplayError> {
         let frontier = found.frontier.ok_or(ReplayError::NothingCommitted)?;
-        // Without all columns, different rows of the view would look alike.
+        // Use the target's rows only if they have every column. Otherwise, distinct rows of the
+        // view would be indistinguishable.
         let of_target = first_page
             .and_then(|page| {
                 Form::with_values(view, Envelope::Diff, ValueForm::of(found), page).ok()
@@ -101,7 +108,8 @@ impl CountedReplay {
             if time >= frontier {
                 return Err(ReplayError::TooEarly { frontier, time });
             }
-            // The snapshot has written the row, or has rejected it in a dead letter of its own.
+            // A later snapshot has either written the row, or rejected it again with a new dead
+            // letter.
             let is_superseded = snapshot_at.is_some_and(|at| (time, entry.snapshot) < (at, true));
             match kept::push_change(&mut scratch, view, Envelope::Diff, entry) {
                 Ok(()) => {
@@ -140,12 +148,14 @@ impl CountedReplay {
         })
     }
 
-    /// Whether every page of the target must be passed to [`Self::accept_page`].
+    /// Returns whether every page of the target must be passed to [`Self::accept_page`].
     pub fn reads_target(&self) -> bool {
         self.reads_target
     }
 
-    /// The time from which the view's changes are needed, if it is before the last committed one.
+    /// Returns the timestamp from which the view's history is needed to infer the target's counts.
+    /// Returns `None` if a snapshot at the last committed timestamp is enough, or history cannot
+    /// help.
     pub fn history_from(&self) -> Option<Timestamp> {
         let first_puts = self.counts.values().filter_map(|counts| counts.first_put);
         first_puts
@@ -153,7 +163,8 @@ impl CountedReplay {
             .filter(|time| !self.reads_target && !self.may_have_resynced && *time < self.last)
     }
 
-    /// Forgets a stream that has failed, so that another one can be passed to [`Self::accept`].
+    /// Discards the counts from a failed stream, so that the caller can retry with
+    /// [`Self::accept`].
     pub fn rewind(&mut self) {
         self.as_of = None;
         for counts in self.counts.values_mut() {
@@ -164,7 +175,7 @@ impl CountedReplay {
     /// Counts the rows in a page of the target.
     ///
     /// # Errors
-    /// Returns an error if it is not a page of rows.
+    /// Returns an error if `page` is not a JSON array of rows.
     pub fn accept_page(&mut self, page: &str) -> Result<(), PageError> {
         for row in self.form.of_page(page)? {
             if let Some(counts) = self.counts.get_mut(&row) {
@@ -204,10 +215,10 @@ impl CountedReplay {
         Ok(())
     }
 
-    /// The changes that give the target the view's counts.
+    /// Returns the changes that make the target's row counts equal the view's.
     ///
     /// # Errors
-    /// Returns an error if the stream had no beginning.
+    /// Returns an error if no progress row arrived.
     pub fn finish(mut self) -> Result<Replayed, ReplayError> {
         let as_of = self.as_of.ok_or(StreamError::EndedBeforeStart)?;
         let mut all: Vec<_> = self.counts.into_values().collect();
@@ -235,7 +246,8 @@ impl CountedReplay {
             if diff == 0 {
                 continue;
             }
-            // With a dead letter's time and ordinal, the change has an id that was never applied.
+            // Reuse a dead letter's timestamp and ordinal, so that the change gets an idempotency
+            // key that the target has never applied.
             let mut change = self.entries[counts.entries[0]].clone();
             let at = rows.rows();
             change.change.op = if diff > 0 { "put" } else { "delete" }.into();

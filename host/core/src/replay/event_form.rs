@@ -1,4 +1,4 @@
-//! The kind of batch and the columns that the event of a dead letter had.
+//! Reconstructs the kind of batch and the columns that a dead letter's event originally had.
 
 use super::Stays;
 use crate::dead_letter::{Entry, IN_RESYNC};
@@ -6,16 +6,17 @@ use crate::pairing::columns::{extended, reserved_column, strip};
 use crate::typed::add_element_types;
 use crate::types::View;
 
-/// The kind of batch that an event was in. Its key and its payload depend on that.
+/// The kind of batch that an event was in, which affects its idempotency key and its payload.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// Ordinary changes.
+    /// The event was an ordinary change.
     Change,
-    /// A snapshot.
+    /// A The event was a row of a snapshot.
     Snapshot,
-    /// A resync.
+    /// A The event was part of a resync, which sends the difference between the view and the
+    /// ledger.
     Resync,
 }
 
@@ -29,13 +30,13 @@ impl EventKind {
     }
 }
 
-/// What consecutive events must share to be sent in one batch.
+/// The properties that consecutive events must share to be sent in one batch.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventForm {
-    /// The kind of their batch.
+    /// The kind of batch that the events were originally in.
     pub kind: EventKind,
-    /// Their view as it was then.
+    /// The view's columns and key at the time when the events were rejected.
     pub view: View,
     pub(super) is_paired: bool,
 }
@@ -43,7 +44,8 @@ pub struct EventForm {
 impl EventForm {
     pub(super) fn of(entry: &Entry, now: &View) -> Result<Self, Stays> {
         let (shape, values) = (entry.shape(), entry.text.as_ref().ok_or(Stays::NoValues)?);
-        // An older dead letter has only names. Their types are known while the view has them all.
+        // Older dead letters store column names without types. Take the types from the current
+        // view, which works as long as it still has all of those columns.
         let mut columns = shape.columns.unwrap_or_else(|| {
             let mut columns = match reserved_column(now) {
                 None => extended(now).columns,

@@ -1,5 +1,5 @@
-//! Repeats the events of dead letters, with their payloads and idempotency keys. Internal
-//! to the host; not a stable API.
+//! Replays dead letters as their original events, with the same payloads and idempotency keys.
+//! Internal to the host; not a stable API.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ fn event(
 ) -> Result<(EventForm, Chunk), Stays> {
     let form = EventForm::of(entry, now)?;
     let is_update = form.is_paired && entry.text.as_ref().is_some_and(pairing::is_update);
-    // As a plain event, an update would be its addition without its retraction.
+    // Without pairing, an update would be sent as only its addition, and the retraction would be
+    // lost.
     if is_update && !pairs_rows && envelope == Envelope::Diff {
         return Err(Stays::PairedUpdate);
     }
@@ -36,8 +37,9 @@ fn event(
     Ok((form, row))
 }
 
-/// Takes the dead letters that are events out of `entries`, and returns them in their original order, as
-/// runs of one form. One that cannot be rebuilt stays, because it is the only copy of its event.
+/// Removes the dead letters that are events from `entries`, and returns them in their original
+/// order, grouped into runs with the same [`EventForm`]. A dead letter whose event cannot be
+/// rebuilt is kept, because it is the only copy of that event.
 pub fn take(
     entries: &mut Vec<Entry>,
     view @ (index, _): (u32, &View),
@@ -45,7 +47,8 @@ pub fn take(
     pairs_rows: bool,
 ) -> Vec<Replayed> {
     entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
-    let is_event = |it: &mut Entry| !matches!(it.category.as_str(), KEY_VIOLATION | kept::WRONG);
+    let is_event =
+        |entry: &mut Entry| !matches!(entry.category.as_str(), KEY_VIOLATION | kept::WRONG);
     let mut runs: Vec<(EventForm, Chunk, Vec<Entry>)> = Vec::new();
     let (mut left, mut stays) = (Vec::new(), BTreeMap::new());
     for entry in entries.extract_if(.., is_event) {

@@ -1,4 +1,5 @@
-//! Finds the row that a repair writes for a duplicated key: the first by text, as the key watch does.
+//! Finds the row that a repair writes for a duplicated key. Like the key watch, it picks the row
+//! whose text form sorts first.
 
 use std::collections::BTreeMap;
 
@@ -9,23 +10,23 @@ use crate::release::StreamError;
 use crate::types::{Envelope, Timestamp, View};
 use crate::{keys, text};
 
-/// The first row of each duplicated key of a [`ViewReplay`]. It reads the same times again, with the
-/// diff envelope.
+/// Collects the first row of each duplicated key of a [`ViewReplay`]. The caller reads the same
+/// timestamps again with the diff envelope, which shows every row of a key.
 #[derive(Debug)]
 pub struct FirstRows {
     sink_id: String,
     view: View,
     as_of: Timestamp,
     scratch: Chunk,
-    /// The texts of each key's first row so far.
+    /// By correlation key, the text values of the row that sorts first so far.
     rows: BTreeMap<String, Option<Vec<Option<String>>>>,
 }
 
 impl FirstRows {
-    /// Takes one row of the snapshot, or of the changes that follow.
+    /// Processes one row of the view's snapshot, or of the changes that follow it.
     ///
     /// # Errors
-    /// Returns an error if it is not a row of the view.
+    /// Returns an error if the row cannot be decoded.
     pub fn accept(
         &mut self,
         decoder: &Decoder,
@@ -39,7 +40,7 @@ impl FirstRows {
         };
         let key = keys::correlation_key(&self.sink_id, &self.view, &self.scratch, 0);
         if time > self.as_of {
-            // Its row in the snapshot may be gone.
+            // The key changed after the snapshot, so the row chosen from the snapshot may be gone.
             self.rows.remove(&key);
         } else if let Some(first) = self.rows.get_mut(&key) {
             let columns = self.view.columns.iter().zip(&self.scratch.columns);
@@ -56,12 +57,16 @@ impl FirstRows {
     }
 }
 
-/// Internal.
+/// Methods for repairing duplicated keys. Internal to the host.
 #[doc(hidden)]
 impl ViewReplay {
-    /// `None` if no key was found duplicated.
+    /// Returns a collector for the duplicated keys that the replay found, or `None` if there are
+    /// none.
     pub fn duplicates(&self) -> Option<FirstRows> {
-        let duplicated = self.stays.iter().filter(|it| *it.1 == Stays::KeyViolation);
+        let duplicated = self
+            .stays
+            .iter()
+            .filter(|(_, reason)| **reason == Stays::KeyViolation);
         let rows = BTreeMap::from_iter(duplicated.map(|(key, _)| (key.clone(), None)));
         (!rows.is_empty()).then(|| FirstRows {
             sink_id: self.sink_id.clone(),
@@ -72,11 +77,12 @@ impl ViewReplay {
         })
     }
 
-    /// Writes these rows for their keys. A key without one stays, and is not deleted.
+    /// Adds the collected rows to the replay. A key for which no row was collected keeps its dead
+    /// letter, and is not deleted from the target.
     pub fn add_first_rows(&mut self, first: FirstRows) {
         for (key, texts) in first.rows {
             let Some(texts) = texts else { continue };
-            let names = self.view.columns.iter().map(|it| it.name.clone());
+            let names = self.view.columns.iter().map(|column| column.name.clone());
             let texts = BTreeMap::from_iter(names.zip(texts));
             let (rows, view) = (&mut self.rows, &self.view);
             if kept::push(rows, view, Envelope::Upsert, &texts, self.last, "upsert").is_ok() {

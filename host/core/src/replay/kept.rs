@@ -1,4 +1,4 @@
-//! Makes rows from texts that were kept.
+//! Rebuilds rows from the text values that dead letters store.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,12 @@ use crate::keys;
 use crate::types::{Envelope, Timestamp, View};
 use crate::verify::typed::normal_key;
 
-/// The category of [`wrong_row`].
+/// The category of the synthetic dead letters that [`wrong_row`] creates.
 pub(super) const WRONG: &str = "wrong";
 
-/// Stands for a row of the target that is not right, so that a replay writes its key again. `key` has
-/// the texts of the key columns. `None` if they are not those of the view.
+/// Creates a synthetic dead letter for a target row that differs from the view, so that a replay
+/// rewrites its key. `key` has the text values by column name. Returns `None` if they do not match
+/// the view's key columns.
 pub fn wrong_row(
     sink_id: &str,
     view: &View,
@@ -43,20 +44,22 @@ pub fn wrong_row(
     })
 }
 
-/// The normal form of the key of a [`wrong_row`] that is marked as a put, because the view has it.
+/// Returns the normalized key of a [`wrong_row`] that the caller marked as a put because the view
+/// has the row. Returns `None` for other dead letters, and for keys that normalization cannot
+/// change.
 pub(super) fn inexact_key(view: &View, entry: &Entry) -> Option<Vec<Option<String>>> {
     let is_put = entry.category == WRONG && entry.change.op == "put";
     normal_key(view, key(view, entry).filter(|_| is_put)?)
 }
 
-/// The values of a dead letter's key; `None` if it lacks some.
+/// Returns the values of a dead letter's key, or `None` if a key column is missing.
 pub(super) fn key(view: &View, entry: &Entry) -> Option<Vec<Option<String>>> {
     let text = entry.text.as_ref()?;
     let value = |at: &usize| text.get(&view.columns[*at].name).cloned();
     view.key.iter().map(value).collect()
 }
 
-/// Adds the change of a dead letter as it was.
+/// Appends a dead letter's change to `rows`, with its original timestamp and ordinal.
 pub(super) fn push_change(
     rows: &mut Chunk,
     view: &View,
@@ -70,38 +73,47 @@ pub(super) fn push_change(
         count,
         ..
     } = &entry.change;
-    let does = match (envelope, op.as_str()) {
+    let state_or_diff = match (envelope, op.as_str()) {
         (Envelope::Upsert, "put") => "upsert".into(),
         (Envelope::Upsert, _) => "delete".into(),
         (Envelope::Diff, "put") => count.to_string(),
         (Envelope::Diff, _) => format!("-{count}"),
     };
     let text = entry.text.as_ref().ok_or(Stays::NoValues)?;
-    push(rows, view, envelope, text, *time, &does)?;
+    push(rows, view, envelope, text, *time, &state_or_diff)?;
     if let Some(last) = rows.ordinals.last_mut() {
         *last = u32::try_from(*ordinal).unwrap_or(u32::MAX);
     }
     Ok(())
 }
 
-/// Adds a row from texts, with the same decoder that reads the stream.
+/// Appends a row that is built from text values, using the same decoder as a subscription.
+/// `state_or_diff` is the value of the `mz_state` (upsert) or `mz_diff` (diff) column.
 pub(super) fn push(
     rows: &mut Chunk,
     view: &View,
     envelope: Envelope,
     text: &BTreeMap<String, Option<String>>,
     time: Timestamp,
-    does: &str,
+    state_or_diff: &str,
 ) -> Result<(), Stays> {
-    let what = match envelope {
+    let change_column = match envelope {
         Envelope::Upsert => "mz_state",
         Envelope::Diff => "mz_diff",
     };
-    let mut names = vec!["mz_timestamp".into(), "mz_progressed".into(), what.into()];
-    let mut values = vec![Some(time.to_string()), Some("f".into()), Some(does.into())];
+    let mut names = vec![
+        "mz_timestamp".into(),
+        "mz_progressed".into(),
+        change_column.into(),
+    ];
+    let mut values = vec![
+        Some(time.to_string()),
+        Some("f".into()),
+        Some(state_or_diff.into()),
+    ];
     for (column, index) in view.columns.iter().zip(0..) {
-        // A delete has the key alone.
-        let has_value = does != "delete" || view.key.contains(&index);
+        // A An upsert delete has values only for the key columns..
+        let has_value = state_or_diff != "delete" || view.key.contains(&index);
         let value = match has_value {
             true => text.get(&column.name).ok_or(Stays::OtherColumns)?.clone(),
             false => None,
@@ -117,7 +129,7 @@ pub(super) fn push(
     let before = rows.rows();
     let decoded = decoder.and_then(|d| d.decode(&values[..], rows));
     if decoded.is_err() {
-        // Removes what was decoded of the row.
+        // Remove the partially decoded row.
         while rows.rows() > before {
             rows.pop();
         }

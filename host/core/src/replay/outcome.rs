@@ -1,4 +1,4 @@
-//! Which dead letters a replay has settled.
+//! Tracks which dead letters a replay has resolved, and which must remain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,35 +13,37 @@ use crate::types::{Envelope, Op, Timestamp, View};
 /// The result of a replay for the dead letters of one view.
 #[derive(Clone, Debug)]
 pub struct Replayed {
-    /// Those that were chosen.
+    /// The dead letters that were selected for the replay.
     pub entries: Vec<Entry>,
-    /// What is to be written.
+    /// The rows to write to the sink.
     pub rows: Vec<Arc<Chunk>>,
-    /// By key (upsert) or id (diff).
+    /// Why dead letters must remain, by correlation key (upsert) or by id (diff).
     stays: BTreeMap<String, Stays>,
     /// Set if the rows are the original events, which need a write of their own. Internal.
     #[doc(hidden)]
     pub events: Option<EventForm>,
-    /// By the id of a written row, the ids of the dead letters that it stands for.
+    /// Maps the id or correlation key of a written row to those of the dead letters that it
+    /// resolves.
     pub(super) stands_for: BTreeMap<String, Vec<String>>,
-    /// The view and the range of dead letters whose rows would be doubled by a second write.
+    /// The view's name and the timestamp range of the dead letters whose rows a second replay would
+    /// count twice.
     pub(super) unrepeatable: Option<(String, (Timestamp, Timestamp))>,
     view: u32,
     refused: usize,
 }
 
-/// A row that the sink refused again.
+/// A A replayed row that the sink rejected again. again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub(super) view: u32,
-    /// Its key (upsert), or its possible ids (diff).
+    /// The row's correlation key (upsert), or the idempotency keys that it may have (diff).
     pub(super) names: Vec<String>,
     pub(super) has_null_key: bool,
     pub(super) is_delete: bool,
 }
 
 impl Refusal {
-    /// Of row `row` in `chunk`.
+    /// Describes the rejection of the row at index `row` of `chunk`.
     pub fn new(sink_id: &str, view: &View, envelope: Envelope, chunk: &Chunk, row: usize) -> Self {
         let id = |is_snapshot| keys::idempotency_key(sink_id, view, chunk, row, is_snapshot);
         let is_null = |column: &usize| matches!(chunk.columns[*column].get(row), Value::Null);
@@ -50,7 +52,7 @@ impl Refusal {
             view: chunk.view,
             names: match envelope {
                 Envelope::Upsert => vec![keys::correlation_key(sink_id, view, chunk, row)],
-                // It is no longer known whether the row was part of a snapshot.
+                // The id depends on whether the row was part of a snapshot, which is unknown here.
                 Envelope::Diff => [false, true].map(id).to_vec(),
             },
             has_null_key: is_upsert && view.key.iter().any(is_null),
@@ -79,7 +81,8 @@ impl Replayed {
         }
     }
 
-    /// Gives the dead letters with these other keys the outcome of each key's row.
+    /// Links dead letters whose key has a different spelling to the view's row, so that they share
+    /// that row's outcome.
     pub(super) fn add_aliases(&mut self, aliases: BTreeMap<String, BTreeSet<String>>) {
         for (key, names) in aliases {
             if let Some(stays) = self.stays.get(&key).copied() {
@@ -90,7 +93,7 @@ impl Replayed {
         }
     }
 
-    /// The sink refused a row of this key, or with this id.
+    /// Records that the sink rejected a replayed row, so that the matching dead letters remain.
     pub fn refuse(&mut self, refused: &Refusal) {
         if refused.view != self.view {
             return;
@@ -100,8 +103,8 @@ impl Replayed {
             _ if self.events.is_some() => Stays::EventRefused,
             (false, _) => Stays::Refused,
             (true, false) => Stays::NullKey,
-            // The object has no row for the key. If the sink refuses even the delete, the target
-            // has none either, so the dead letter is done.
+            // The view has no row for this NULL key. A sink that rejects even the delete cannot
+            // have stored such a row, so the dead letter is resolved.
             (true, true) => return,
         };
         for name in &refused.names {
@@ -111,13 +114,13 @@ impl Replayed {
         }
     }
 
-    /// How many rows were written, once they are.
+    /// Returns the number of rows that the sink accepted. Only meaningful after the write.
     pub fn rows_written(&self) -> usize {
         let rows: usize = self.rows.iter().map(|chunk| chunk.rows()).sum();
         rows.saturating_sub(self.refused)
     }
 
-    /// Why a dead letter is kept; `None` if it is done.
+    /// Returns why a dead letter must remain, or `None` if the replay has resolved it.
     pub fn stays(&self, entry: &Entry) -> Option<Stays> {
         let of = |name| self.stays.get(name).copied();
         of(&entry.key).or_else(|| of(&entry.id))

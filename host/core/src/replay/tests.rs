@@ -7,8 +7,8 @@ use crate::types::{ColumnType, Op};
 
 const TYPES: [ColumnType; 2] = [ColumnType::Int64, ColumnType::Text];
 
-/// Dead letters of these rows, each at its time.
-fn letters(envelope: Envelope, rows: &[crate::decode::tests::Row]) -> Vec<Entry> {
+/// Returns a dead letter for each of `rows`, with the row's timestamp.
+fn dead_letters(envelope: Envelope, rows: &[crate::decode::tests::Row]) -> Vec<Entry> {
     let view = view(TYPES);
     let decoder = decoder_for(TYPES, envelope);
     let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
@@ -36,7 +36,7 @@ fn replay(envelope: Envelope, frontier: Frontier, entries: Vec<Entry>) -> ViewRe
     ViewReplay::new("s", 0, &view(TYPES), envelope, frontier, entries).unwrap()
 }
 
-/// Time, what it does, key and value.
+/// Returns the timestamp, operation, key and value of each row that the replay writes.
 fn written(replayed: &Replayed) -> Vec<(Timestamp, Op, i64, Option<String>)> {
     let rows = replayed
         .rows
@@ -56,13 +56,13 @@ fn written(replayed: &Replayed) -> Vec<(Timestamp, Op, i64, Option<String>)> {
 }
 
 #[test]
-fn what_the_object_holds_now_is_written_and_not_what_was_kept() {
+fn a_replay_writes_the_current_row_instead_of_the_stored_one() {
     let kept = [
         change(10, 1, "old"),
         change(10, 2, "gone"),
         change(11, 1, "older"),
     ];
-    let mut replay = replay(Envelope::Upsert, 100, letters(Envelope::Upsert, &kept));
+    let mut replay = replay(Envelope::Upsert, 100, dead_letters(Envelope::Upsert, &kept));
     assert_eq!(replay.reads_at(), Some(98));
     let decoder = decoder_for(TYPES, Envelope::Upsert);
     for row in [
@@ -104,16 +104,16 @@ fn a_key_in_its_other_spelling_is_found_and_not_deleted() {
         let entries = vec![entry.clone()];
         let mut replay = ViewReplay::new("s", 0, &view, Envelope::Upsert, 100, entries).unwrap();
         for row in [["98", "t", "", "", ""], ["98", "f", state, printed, "v"]] {
-            let row = row.map(|it| Some(it.as_bytes()));
+            let row = row.map(|field| Some(field.as_bytes()));
             replay.accept(&decoder, &row[..]).unwrap();
         }
         let replayed = replay.finish().unwrap();
         let rows = replayed
             .rows
             .iter()
-            .flat_map(|it| (0..it.rows()).map(move |row| (it, row)));
+            .flat_map(|chunk| (0..chunk.rows()).map(move |row| (chunk, row)));
         let rows: Vec<_> = rows
-            .map(|(it, row)| (it.op(row), it.columns[0].get(row)))
+            .map(|(chunk, row)| (chunk.op(row), chunk.columns[0].get(row)))
             .collect();
         let expected: Vec<_> = expected
             .iter()
@@ -152,7 +152,7 @@ fn a_repair_finds_a_key_whose_typed_form_is_lossy() {
                 ViewReplay::new("s", 0, &view, Envelope::Upsert, 100, vec![entry]).unwrap();
             replay.accept(&decoder, &progress(98)).unwrap();
             for key in [exact, unrelated] {
-                let row = ["98", "f", "upsert", key, "v"].map(|it| Some(it.as_bytes()));
+                let row = ["98", "f", "upsert", key, "v"].map(|field| Some(field.as_bytes()));
                 replay.accept(&decoder, &row[..]).unwrap();
             }
             let replayed = replay.finish().unwrap();
@@ -167,8 +167,8 @@ fn a_repair_finds_a_key_whose_typed_form_is_lossy() {
 }
 
 #[test]
-fn a_key_that_several_rows_have_stays() {
-    let entries = letters(Envelope::Upsert, &[change(10, 1, "a"), change(10, 2, "b")]);
+fn a_duplicated_key_keeps_its_dead_letter() {
+    let entries = dead_letters(Envelope::Upsert, &[change(10, 1, "a"), change(10, 2, "b")]);
     let mut replay = replay(Envelope::Upsert, 100, entries);
     let decoder = decoder_for(TYPES, Envelope::Upsert);
     let violation = crate::decode::tests::violation(98, 1);
@@ -185,8 +185,8 @@ fn a_key_that_several_rows_have_stays() {
 }
 
 #[test]
-fn what_an_older_version_kept_can_be_replaced_but_not_deleted() {
-    let mut entries = letters(Envelope::Upsert, &[change(10, 1, "a"), change(10, 2, "b")]);
+fn a_dead_letter_without_values_can_be_replayed_as_a_put_but_not_as_a_delete() {
+    let mut entries = dead_letters(Envelope::Upsert, &[change(10, 1, "a"), change(10, 2, "b")]);
     entries.iter_mut().for_each(|entry| entry.text = None);
     let mut replay = replay(Envelope::Upsert, 100, entries);
     let decoder = decoder_for(TYPES, Envelope::Upsert);
@@ -198,21 +198,21 @@ fn what_an_older_version_kept_can_be_replaced_but_not_deleted() {
     assert_eq!(replayed.stays(&replayed.entries[1]), Some(Stays::NoValues));
 }
 
-/// The target may have something of the last committed time, which a row of that time does not
-/// replace.
+/// The target may hold a row with the last committed timestamp, which a replayed row with the same
+/// timestamp would not replace.
 #[test]
 fn a_key_that_changed_at_the_last_committed_time_stays() {
     use crate::decode::tests::violation;
     let decoder = decoder_for(TYPES, Envelope::Upsert);
     let kept = [1, 2, 3, 4].map(|key| change(10, key, "old"));
-    let mut replay = replay(Envelope::Upsert, 100, letters(Envelope::Upsert, &kept));
+    let mut replay = replay(Envelope::Upsert, 100, dead_letters(Envelope::Upsert, &kept));
     for row in [
         progress(98),
         violation(98, 1),
         change(98, 2, "b"),
         change(98, 3, "c"),
         progress(99),
-        // One of two rows was deleted. The stream does not show the other one, which remains.
+        // One of key 1's two rows was deleted. The stream does not show the remaining row.
         deletion(99, 1),
         change(99, 2, "newer"),
         deletion(99, 3),
@@ -238,7 +238,7 @@ fn the_last_change_itself_can_be_replayed() {
         deletion(99, 4),
         change(50, 1, "old"),
     ];
-    let mut replay = replay(Envelope::Upsert, 100, letters(Envelope::Upsert, &kept));
+    let mut replay = replay(Envelope::Upsert, 100, dead_letters(Envelope::Upsert, &kept));
     for row in [
         progress(98),
         change(98, 1, "before"),
@@ -262,7 +262,7 @@ fn the_last_change_itself_can_be_replayed() {
 }
 
 #[test]
-fn a_refusal_keeps_what_it_is_of() {
+fn a_rejected_replay_keeps_only_the_matching_dead_letters() {
     let view = view(TYPES);
     let decoder = decoder_for(TYPES, Envelope::Upsert);
     let mut chunk = Chunk::new(0, view.columns.iter().map(|c| &c.ty));
@@ -270,7 +270,7 @@ fn a_refusal_keeps_what_it_is_of() {
         decoder.decode(&row, &mut chunk).unwrap();
     }
     let kept = [change(10, 1, "a"), deletion(10, 2)];
-    let mut replay = replay(Envelope::Upsert, 100, letters(Envelope::Upsert, &kept));
+    let mut replay = replay(Envelope::Upsert, 100, dead_letters(Envelope::Upsert, &kept));
     for row in [progress(98), change(98, 1, "a")] {
         replay.accept(&decoder, &row).unwrap();
     }
@@ -286,8 +286,8 @@ fn a_refusal_keeps_what_it_is_of() {
     replayed.refuse(&refusal(0));
     assert_eq!(replayed.rows_written(), 1);
     assert_eq!(replayed.stays(&replayed.entries[0]), Some(Stays::Refused));
-    // The sink refuses even a delete for this key, so the target has no row for it, and the object
-    // has none.
+    // The sink rejects even a delete for this key, so neither the target nor the view has a row for
+    // it.
     let no_key = |is_delete| Refusal {
         has_null_key: true,
         is_delete,
@@ -303,7 +303,7 @@ fn a_refusal_keeps_what_it_is_of() {
 fn changes_of_the_diff_envelope_are_repeated_as_they_were() {
     use crate::decode::tests::difference;
     let kept = [difference(12, -1, 1, "a"), difference(10, 3, 2, "b")];
-    let entries = letters(Envelope::Diff, &kept);
+    let entries = dead_letters(Envelope::Diff, &kept);
     let ids: Vec<_> = entries.iter().map(|entry| entry.id.clone()).collect();
     let replay = replay(Envelope::Diff, 13, entries);
     assert_eq!(replay.reads_at(), None);
@@ -320,16 +320,16 @@ fn changes_of_the_diff_envelope_are_repeated_as_they_were() {
 }
 
 #[test]
-fn what_is_not_committed_is_not_replayed() {
+fn an_uncommitted_dead_letter_is_not_replayed() {
     let early = |envelope, frontier, row| {
-        let entries = letters(envelope, &[row]);
+        let entries = dead_letters(envelope, &[row]);
         ViewReplay::new("s", 0, &view(TYPES), envelope, frontier, entries).err()
     };
-    let told = |frontier| Some(ReplayError::TooEarly { frontier, time: 10 });
+    let too_early = |frontier| Some(ReplayError::TooEarly { frontier, time: 10 });
     for frontier in [9, 10] {
         assert_eq!(
             early(Envelope::Upsert, frontier, change(10, 1, "a")),
-            told(frontier)
+            too_early(frontier)
         );
     }
     assert_eq!(early(Envelope::Upsert, 11, change(10, 1, "a")), None);
@@ -338,14 +338,14 @@ fn what_is_not_committed_is_not_replayed() {
         None
     );
     let difference = || crate::decode::tests::difference(10, 1, 1, "a");
-    assert_eq!(early(Envelope::Diff, 10, difference()), told(10));
+    assert_eq!(early(Envelope::Diff, 10, difference()), too_early(10));
     assert_eq!(early(Envelope::Diff, 11, difference()), None);
 }
 
 #[test]
 fn a_snapshot_of_another_time_or_without_a_beginning_is_refused() {
     let decoder = decoder_for(TYPES, Envelope::Upsert);
-    let entries = || letters(Envelope::Upsert, &[change(10, 1, "a")]);
+    let entries = || dead_letters(Envelope::Upsert, &[change(10, 1, "a")]);
     for row in [progress(97), change(98, 1, "a")] {
         let mut replay = replay(Envelope::Upsert, 100, entries());
         assert!(replay.accept(&decoder, &row).is_err());
@@ -391,8 +391,9 @@ fn a_replay_takes_an_epoch_and_leaves_the_frontier() {
     assert_eq!(error, ReplayError::NothingCommitted);
 }
 
-/// The checkpoint of a target that counts rows, and whose last snapshot is of the time 20.
-fn counting(view: &View) -> Checkpoint {
+/// Returns the checkpoint of a target that stores row counts, with its last snapshot at timestamp
+/// 20.
+fn counting_checkpoint(view: &View) -> Checkpoint {
     let mut found = Checkpoint {
         format: FORMAT,
         sink_id: "s".into(),
@@ -403,8 +404,8 @@ fn counting(view: &View) -> Checkpoint {
         component: "c".into(),
         views: Vec::new(),
     };
-    found.annotate(|it| {
-        it.snapshots.insert(view.name.clone(), 20);
+    found.annotate(|annotations| {
+        annotations.snapshots.insert(view.name.clone(), 20);
     });
     found
 }
@@ -413,14 +414,15 @@ fn counting(view: &View) -> Checkpoint {
 fn a_target_that_counts_rows_ends_with_the_counts_of_the_view() {
     use crate::decode::tests::difference;
     let view = view(TYPES);
-    let found = counting(&view);
-    // Key 1 was in the snapshot, 2 is missing once, 3 was deleted since, and 4 was not deleted.
+    let found = counting_checkpoint(&view);
+    // Key 1 was superseded by the snapshot, key 2 lacks one copy in the target, key 3 was later
+    // deleted from the view, and the delete of key 4 was rejected.
     let kept = [(10, 1, 1), (30, 1, 2), (31, 1, 3), (32, -1, 4)];
     let kept = kept.map(|(time, diff, key)| difference(time, diff, key, "v"));
     let [key, value] = [0, 1].map(|column| &view.columns[column].name);
     let page = serde_json::json!([1, 2, 4].map(|k| serde_json::json!({ key: k, value: "v" })));
     for page in [None, Some(page.to_string())] {
-        let entries = letters(Envelope::Diff, &kept);
+        let entries = dead_letters(Envelope::Diff, &kept);
         let mut replay = CountedReplay::new(&found, 0, &view, page.as_deref(), entries).unwrap();
         assert_eq!(replay.reads_target(), page.is_some());
         replay.accept_page(page.as_deref().unwrap_or("[]")).unwrap();
@@ -459,9 +461,9 @@ fn without_read_back_a_row_is_written_only_if_its_count_is_known() {
         let row = |&(time, diff): &(u64, i64)| difference(time, diff, 1, "v");
         changes.iter().map(row).collect()
     };
-    // The number of rows written, or `None` if the dead letters stay.
+    // Runs a replay, and returns the number of rows written, or `None` if the dead letters remain.
     let replay = |found: &Checkpoint, rejected: &[(u64, i64)], as_of, stream: &[(u64, i64)]| {
-        let entries = letters(Envelope::Diff, &changes(rejected));
+        let entries = dead_letters(Envelope::Diff, &changes(rejected));
         let mut replay = CountedReplay::new(found, 0, &view, None, entries).unwrap();
         for row in [progress(as_of)].into_iter().chain(changes(stream)) {
             replay.accept(&decoder, &row).unwrap();
@@ -471,7 +473,7 @@ fn without_read_back_a_row_is_written_only_if_its_count_is_known() {
         assert!(stays.is_none() || replayed.rows.is_empty());
         stays.is_none().then(|| replayed.rows_written())
     };
-    let mut found = counting(&view);
+    let mut found = counting_checkpoint(&view);
     let again = [(30, 1), (40, -1), (50, 1)];
     assert_eq!(replay(&found, &again[..1], 30, &again), None);
     assert_eq!(replay(&found, &again[..1], 99, &[(99, 1)]), None);
@@ -483,10 +485,10 @@ fn without_read_back_a_row_is_written_only_if_its_count_is_known() {
     assert_eq!(replay(&found, &[(10, 1)], 99, &[(99, 1)]), Some(0));
     for (generation, history_from) in [(1, Some(30)), (2, None)] {
         found.generation = generation;
-        let entries = letters(Envelope::Diff, &changes(&again));
+        let entries = dead_letters(Envelope::Diff, &changes(&again));
         let replay = CountedReplay::new(&found, 0, &view, None, entries).unwrap();
         assert_eq!(replay.history_from(), history_from);
     }
-    found.annotate(|it| it.snapshots.clear());
+    found.annotate(|annotations| annotations.snapshots.clear());
     assert_eq!(replay(&found, &[(30, 1)], 30, &[(30, 1)]), None);
 }

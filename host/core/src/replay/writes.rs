@@ -8,16 +8,17 @@ use crate::checkpoint::Checkpoint;
 use crate::chunk::Chunk;
 use crate::types::Frontier;
 
-/// The texts of the writes: one takes the epoch, one writes the rows.
+/// The encoded checkpoints of a replay. The first write claims a new epoch, and the last write
+/// stores the rows and releases the sink.
 #[derive(Clone, Debug)]
 pub struct Writes {
-    /// The text that must be stored before the replay.
+    /// The checkpoint that the target is expected to hold before the replay.
     pub stored: String,
-    /// Takes the epoch, and holds the sink.
+    /// The checkpoint that claims a new epoch and makes a running worker wait.
     pub claim: String,
-    /// The text that is stored with the rows. It gives the sink back.
+    /// The checkpoint that is stored with the rows. It lets a waiting worker continue.
     pub next: String,
-    /// Gives the sink back without rows, after a failure.
+    /// The checkpoint that lets a waiting worker continue after a failure, without writing rows.
     pub release: String,
     /// The committed frontier, which does not change.
     pub frontier: Frontier,
@@ -26,10 +27,12 @@ pub struct Writes {
 }
 
 impl Writes {
-    /// `stored` is the text of `found`; `command` must differ between any two replays.
+    /// Prepares the checkpoints. `stored` is the encoded form of `found`, and `command` must be
+    /// unique to this replay.
     ///
     /// # Errors
-    /// [`ReplayError::NothingCommitted`]; [`CheckpointError::TooLong`].
+    /// Returns [`ReplayError::NothingCommitted`] if `found` has no frontier, and
+    /// [`ReplayError::Checkpoint`] if a checkpoint is too long to store.
     pub fn new(
         stored: &str,
         found: &Checkpoint,
@@ -62,11 +65,15 @@ impl Writes {
         })
     }
 
-    /// [`Self::next`] for these rows. It records those that must not be written twice. Internal.
+    /// Returns [`Self::next`] with a record of the replayed timestamp ranges that a later replay
+    /// must not write again. Internal.
     #[doc(hidden)]
     pub fn next_for(&self, replayed: &[Replayed]) -> Result<String, ReplayError> {
         let mut annotations = self.claimed.annotations();
-        for (view, range) in replayed.iter().filter_map(|it| it.unrepeatable.clone()) {
+        for (view, range) in replayed
+            .iter()
+            .filter_map(|result| result.unrepeatable.clone())
+        {
             let known = annotations.replayed.entry(view).or_insert(range);
             *known = (known.0.min(range.0), known.1.max(range.1));
         }
@@ -77,7 +84,8 @@ impl Writes {
         Ok(next.encode()?)
     }
 
-    /// The text after write number `write` of several, which still holds the sink. Internal.
+    /// Returns the checkpoint for the intermediate write number `write` of a replay that needs
+    /// several writes. It keeps a running worker waiting. Internal.
     #[doc(hidden)]
     pub fn held(&self, write: usize) -> Result<String, ReplayError> {
         let mut held = self.claimed.clone();
@@ -89,7 +97,7 @@ impl Writes {
         Ok(held.encode()?)
     }
 
-    /// The description of the batch for the sink. The rows are below the committed frontier.
+    /// Describes `rows` as a batch for the sink. All of the rows are below the committed frontier.
     pub fn info(&self, rows: &[Arc<Chunk>]) -> BatchInfo {
         let first = rows.iter().flat_map(|c| &c.timestamps).min();
         BatchInfo {

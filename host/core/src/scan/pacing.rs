@@ -1,7 +1,7 @@
 //! Divides a backlog into windows of time that fit into the memory budget.
 //!
-//! The server cannot report the size of a backlog. So the first window is short, and each later one
-//! is sized by the rate of changes in the one before.
+//! The server cannot report the size of a backlog. The first window is therefore short, and each
+//! later window is sized by the rate of changes in the previous one.
 
 use super::{DOUBLINGS, Scan};
 use crate::budget::MemoryBudget;
@@ -11,19 +11,24 @@ use crate::release::Start;
 use crate::session::Now;
 use crate::types::{CLOSED, Frontier};
 
-/// In milliseconds. An ordinary reconnect or restart has a shorter backlog, and needs no window.
+/// The width of the first window, in milliseconds. An ordinary reconnect or restart has a shorter
+/// backlog, and so needs no window.
 const FIRST_WIDTH: u64 = 30_000;
 
-/// One tick of the server's clock. A narrower window would not hold fewer timestamps.
+/// The minimum width of a window in milliseconds, which is one tick of the server's clock. A
+/// narrower window would not contain fewer timestamps.
 const MIN_WIDTH: u64 = 1000;
 
-/// A backlog of up to two ticks is no larger than what a running subscription gets.
+/// A The longest backlog, in milliseconds, that needs no memory reservation. Two ticks of the
+/// server's clock are no more than a running subscription receives at once. ticks is no larger than
+/// what a running subscription gets.
 const NO_BACKLOG: u64 = 2000;
 
-/// A window is at most this many times as wide as the one before.
+/// A The maximum factor by which a window can be wider than the previous window. this many times as
+/// wide as the one before.
 const GROWTH: u64 = 8;
 
-/// The rate may rise by this factor before a window exceeds its estimate.
+/// The factor by which the rate of changes can rise before a window exceeds its size estimate.
 const HEADROOM: u64 = 2;
 
 #[derive(Debug)]
@@ -32,13 +37,14 @@ pub(super) struct Pacing {
     /// The object's write frontier at the time `looked_up`.
     write: Frontier,
     looked_up: Now,
-    /// Whether that frontier advances with the clock.
+    /// Whether the object's write frontier advances with the wall clock.
     follows_clock: bool,
     snapshot_bytes: Option<u64>,
-    /// Where the current piece began, and the bytes that it has delivered.
+    /// The timestamp at which the current piece began.
     opened: Frontier,
+    /// The bytes that the current window has delivered.
     received: u64,
-    /// The width and the bytes of the last window.
+    /// The width in milliseconds and the size in bytes of the last completed window.
     sample: Option<(u64, u64)>,
 }
 
@@ -69,14 +75,14 @@ impl Pacing {
     }
 }
 
-/// `value * numerator / denominator`, without overflow.
+/// Returns `value * numerator / denominator`, saturating instead of overflowing.
 fn scaled(value: u64, numerator: u64, denominator: u64) -> u64 {
     let product = u128::from(value) * u128::from(numerator);
     u64::try_from(product / u128::from(denominator.max(1))).unwrap_or(u64::MAX)
 }
 
 impl Scan {
-    /// Lets [`Self::fit`] keep the pieces within a budget. Internal.
+    /// Enables pacing, with which [`Self::fit`] keeps each piece within `budget`. Internal.
     #[doc(hidden)]
     pub fn pace(
         &mut self,
@@ -98,11 +104,13 @@ impl Scan {
         });
     }
 
-    /// Estimates the result with which the next piece begins. `None` if it only follows the present.
+    /// Estimates the size in bytes of the snapshot or backlog with which the next piece begins.
+    /// Returns `None` if there is no significant backlog, or if pacing is off.
     pub(crate) fn expected_bytes(&self, now: Now) -> Option<u64> {
         let pacing = self.pacing.as_ref()?;
         let most = pacing.budget.max_result();
-        // The server has refused a larger piece.
+        // A window is already open because the server refused a larger piece, so assume the
+        // maximum.
         if self.window.is_some() {
             return Some(most);
         }
@@ -124,8 +132,9 @@ impl Scan {
         upper.saturating_sub(lower)
     }
 
-    /// Ends the next piece early if it has a long backlog, and the rest of it stays readable. To be
-    /// called before [`Self::statements`]. Internal.
+    /// Limits the next piece to a window if its backlog is long. `stays_readable` says whether the
+    /// server will keep the history that later pieces need; without it, no window is set. Call this
+    /// before [`Self::statements`]. Internal.
     #[doc(hidden)]
     pub fn fit(&mut self, now: Now, stays_readable: bool) {
         let lower = self.lower();
@@ -141,13 +150,14 @@ impl Scan {
         {
             let is_snapshot = self.start.is_snapshot();
             self.open_window(lower, if is_snapshot { 1 } else { pacing.width() });
-            // Only a refusal starts the doubling of windows.
+            // Do not double this window. Doubling applies only after the server has refused a
+            // piece.
             self.doublings = DOUBLINGS;
         }
         self.pacing = Some(pacing);
     }
 
-    /// Whether the current piece has delivered the snapshot or backlog with which it began.
+    /// Returns whether the current piece has delivered the snapshot or backlog with which it began.
     pub(crate) fn has_caught_up(&self) -> bool {
         match (&self.pacing, self.start) {
             (Some(pacing), Start::Resume(closed)) => {
@@ -157,12 +167,13 @@ impl Scan {
         }
     }
 
-    /// Whether a subscription that has not started yet will read the object's history.
+    /// Returns whether a paced scan may still open a SUBSCRIBE, which would need the object's
+    /// history.
     pub(crate) fn needs_history(&self) -> bool {
         self.pacing.is_some() && !(self.is_last_piece() && self.has_piece_started)
     }
 
-    /// The AS OF of the next piece, unless the server chooses it.
+    /// Returns the AS OF of the next piece, or `None` if the server chooses it.
     pub(crate) fn as_of(&self) -> Option<Frontier> {
         self.start.as_of()
     }

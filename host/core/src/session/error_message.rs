@@ -10,7 +10,7 @@ fn resnapshot() -> Part {
     command("resnapshot")
 }
 
-fn of_server(summary: &str, error: &ServerError) -> Message {
+fn server_message(summary: &str, error: &ServerError) -> Message {
     let message = error.to_message(&format!("{summary}: "));
     if error.code.as_deref() != Some("MZ011") {
         return message;
@@ -22,7 +22,7 @@ fn of_server(summary: &str, error: &ServerError) -> Message {
 }
 
 #[allow(clippy::disallowed_methods, reason = "a guest's text")]
-fn of_sink(summary: &str, FailedCall { call, failure }: &FailedCall) -> Message {
+fn sink_message(summary: &str, FailedCall { call, failure }: &FailedCall) -> Message {
     Message::from_guest(&failure.message).in_call(format!("{summary} in {call} ({})", failure.code))
 }
 
@@ -40,8 +40,8 @@ fn summary(class: ErrorClass) -> &'static str {
     }
 }
 
-fn of_class(class: ErrorClass, error: &ServerError) -> Message {
-    let message = of_server(summary(class), error);
+fn message_with_remedy(class: ErrorClass, error: &ServerError) -> Message {
+    let message = server_message(summary(class), error);
     match class {
         ErrorClass::CredentialsExpired => message.advise("renew the credentials"),
         ErrorClass::FellBehind => message.append("; the sink cannot keep up with the changes"),
@@ -79,29 +79,30 @@ fn too_many_duplicates(object: &str) -> Message {
 }
 
 impl SessionError {
-    /// What happened, without the advice for an operator. This is for errors that are retried.
+    /// Describes the error for a log line about a retry. A server error omits its remedy, because
+    /// the operator does not need to act yet.
     pub fn cause(&self) -> String {
         self.cause_message().to_string()
     }
 
-    /// [`Self::cause`] as data. Internal.
+    /// Returns [`Self::cause`] as a structured [`Message`]. Internal.
     #[doc(hidden)]
     pub fn cause_message(&self) -> Message {
         match self {
-            Self::Server { class, error } => of_server(summary(*class), error),
+            Self::Server { class, error } => server_message(summary(*class), error),
             other => other.message(),
         }
     }
 
-    /// What is wrong, and what to do. Internal.
+    /// Returns the problem and its remedy. Internal.
     #[doc(hidden)]
     #[allow(clippy::disallowed_methods, reason = "released `SessionError`")]
     pub fn message(&self) -> Message {
         match self {
-            Self::Server { class, error } => of_class(*class, error),
-            Self::Unreachable(error) => of_server("Materialize is unreachable", error)
+            Self::Server { class, error } => message_with_remedy(*class, error),
+            Self::Unreachable(error) => server_message("Materialize is unreachable", error)
                 .advise_restart("; ", "start the sink again once it is reachable"),
-            Self::ViewBroken(error) => of_server(summary(ErrorClass::StreamPoisoned), error)
+            Self::ViewBroken(error) => server_message(summary(ErrorClass::StreamPoisoned), error)
                 .append(". --once does not wait")
                 .advise("run it again when the object can be queried"),
             Self::Catalog(error) => error.message(),
@@ -134,11 +135,11 @@ impl SessionError {
                 "Run one worker per sink_id, or give this one its own id. If there is no other worker, \
                  the target was restored from a backup: start this one again",
             ),
-            Self::SinkRetryable(call) => of_sink("the sink failed", call),
-            Self::SinkPermanent(call) => of_sink("the sink reported a permanent error", call),
-            Self::SinkUnknown(call) => of_sink("the outcome is unknown after an error", call),
-            Self::SinkTrapped(call) => of_sink("the component failed", call),
-            Self::SinkLimit(call) => of_sink("the component exceeded a limit", call),
+            Self::SinkRetryable(call) => sink_message("the sink failed", call),
+            Self::SinkPermanent(call) => sink_message("the sink reported a permanent error", call),
+            Self::SinkUnknown(call) => sink_message("the outcome is unknown after an error", call),
+            Self::SinkTrapped(call) => sink_message("the component failed", call),
+            Self::SinkLimit(call) => sink_message("the component exceeded a limit", call),
             Self::RetriesSpent {
                 last,
                 tries,
@@ -242,7 +243,8 @@ impl SessionError {
                     command("retire"),
                 ],
             ),
-            // The command is for the other sink, so it must not get this one's arguments.
+            // `retire` is plain text instead of a `command` part, which would add this sink's
+            // arguments. The operator must run it for the other sink.
             Self::ForeignState(place) => Message::new(format!(
                 "the ledger in {place} belongs to another sink, or to another copy of this sink's \
                  target; nothing was changed"

@@ -4,9 +4,10 @@
 //!   ordered sample ──> bounds ──EXPLAIN FILTER PUSHDOWN──> ranges, if storage skips enough
 //! ```
 //!
-//! Compaction sorts an object's parts, and a read skips those whose statistics exclude its filter. A
-//! slice by hash always scans all of them. Only the server compares values, so the host needs no
-//! collation. Bounds are row values, and must not reach a log.
+//! Materialize stores an object in parts, which compaction sorts, and a read skips the parts whose
+//! statistics rule out its filter. A range can therefore skip most parts, while a hash slice scans
+//! them all. Only the server compares values, so the host needs no collation. Range bounds are row
+//! values, and must never be logged.
 
 #[cfg(test)]
 mod tests;
@@ -22,35 +23,40 @@ use crate::statements;
 use crate::text::parse_unsigned;
 use crate::types::{ColumnType, Envelope, Guarantee, Timestamp, View};
 
-/// With fewer slices, ranges cannot save the scan that the sample takes.
+/// The minimum number of slices for using ranges. With fewer, the saving cannot pay for the extra
+/// scan that takes the sample.
 const MIN_SLICES: u64 = 4;
 
-/// With fewer rows in a slice, single rows would make ranges oversized, which no hash can split.
+/// The minimum number of rows per slice for using ranges. With fewer, a single row could make a
+/// range oversized, and a hash cannot split a single row.
 const MIN_ROWS_PER_SLICE: u64 = 4;
 
-/// This many give the size of a range to about 3%.
+/// The number of sampled rows per slice, which estimates the size of a range to within about 3%.
 const SAMPLES_PER_SLICE: u64 = 1024;
 const MAX_SAMPLES: u64 = 1 << 18;
 
-/// The number of ranges from which the cost of all is extrapolated.
+/// The maximum number of ranges that are probed with EXPLAIN to estimate the cost of all ranges.
 const PROBES: usize = 8;
 
-/// A statement has a size limit.
+/// A The longest value that can be a range bound, because the server limits the size of a
+/// statement. limit.
 const MAX_BOUND_BYTES: usize = 4096;
 
 #[derive(Clone, Debug)]
 pub(super) struct RangeColumn {
     name: String,
-    /// Whether a bare number has its type. A cast of the column could prevent the pushdown.
+    /// Whether bounds can be written as unquoted integers. For other numeric types, the server
+    /// might then cast the column, which could prevent filter pushdown.
     is_integer: bool,
 }
 
 impl RangeColumn {
-    /// `None` unless ranges keep the rows of a key together, and may change the order of rows.
+    /// Returns the object's first column if it can be used for ranges. It must be a key column, so
+    /// that the rows of a key stay together, and the sink must not depend on the order of rows.
     pub(super) fn of(object: &Object, view: &View, config: &SessionConfig) -> Option<Self> {
         use ColumnType as T;
         let (column, sql_type) = object.columns.first()?;
-        // These have equal values with different texts, or no ordered statistics.
+        // These types have equal values with different text forms, or lack ordered statistics.
         let is_unordered = sql_type == "character"
             || matches!(
                 column.ty,
@@ -67,53 +73,58 @@ impl RangeColumn {
     }
 }
 
-/// Consecutive rows from a value on.
+/// A run of consecutive rows in sort order: its inclusive lower bound and its estimated size.
 #[derive(Clone, Default)]
 struct Span {
     lower: Option<String>,
     bytes: u64,
 }
 
-/// Leaves out the row value.
+/// Omits the lower bound, which is a row value and must not be logged.
 impl fmt::Debug for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes", self.bytes)
     }
 }
 
-/// Ranges that cover every value and NULL.
+/// A division of a column into ranges that together cover every value and NULL.
 #[derive(Clone, Debug)]
 pub struct Ranges {
     column: RangeColumn,
-    /// Only the first has no lower bound.
+    /// The ranges in ascending order. Every range except the first has a lower bound.
     spans: Vec<Span>,
     total_bytes: u64,
     slice_bytes: u64,
-    /// Over the slices that were explained: the stored bytes that they read, and that exist.
+    /// The stored bytes that the probed slices would read with filter pushdown, according to
+    /// EXPLAIN.
     selected: u64,
+    /// The stored bytes that the probed slices would read without filter pushdown.
     stored: u64,
 }
 
 impl Ranges {
-    /// The name of the column.
+    /// Returns the name of the column that the ranges divide.
     pub fn column(&self) -> &str {
         &self.column.name
     }
 
-    /// The number of slices at the outset.
+    /// Returns the initial number of slices, before any is split after a refusal.
     pub fn slice_count(&self) -> u64 {
         (0..self.spans.len())
             .map(|at| u64::from(self.parts(at)))
             .sum()
     }
 
-    /// The bytes that all slices together are expected to scan, in the unit of the object's size.
+    /// Estimates the total bytes that all slices will scan, in the same encoding as
+    /// [`Size::bytes`].
     pub fn scanned_bytes(&self) -> u64 {
         let unfiltered = self.total_bytes.saturating_mul(self.slice_count());
         scale(unfiltered, self.selected, self.stored)
     }
 
-    /// A range is oversized if many keys have one value, and is then split by hash.
+    /// A Returns the number of hash slices for the range at index `at`. A range needs several if it
+    /// is oversized because many keys have the same value in the column. if many keys have one
+    /// value, and is then split by hash.
     fn parts(&self, at: usize) -> u32 {
         let parts = self.spans[at].bytes.div_ceil(self.slice_bytes);
         parts.min(MAX_SLICES.into()).next_power_of_two() as u32
@@ -130,7 +141,8 @@ impl Ranges {
         })
     }
 
-    /// One range's share of `bytes`.
+    /// Returns the share of `bytes` that falls to the range at index `at`, in proportion to its
+    /// size.
     pub(super) fn share(&self, at: usize, bytes: u64) -> u64 {
         scale(bytes, self.spans[at].bytes, self.total_bytes)
     }
@@ -146,7 +158,8 @@ impl Ranges {
         statements::in_range(&self.column.name, bound(at), bound(at + 1))
     }
 
-    /// Adds the rows of the next value.
+    /// Adds the sampled rows of the next distinct value, and starts a new range if the last one is
+    /// full.
     fn push(&mut self, group: Span) {
         let at = group.lower.as_ref().map_or(0, |_| self.spans.len() - 1);
         // The wire protocol cannot carry NUL in a statement.
@@ -162,7 +175,7 @@ impl Ranges {
     }
 }
 
-/// Reduces an error of a statement with bounds to its code, because the server may quote them.
+/// Removes the text of an error but keeps its code, because the server may quote range bounds.
 pub(crate) fn redact(error: &mut ServerError) {
     error.message = "a read by range failed (details omitted, because they can quote a key)".into();
     (error.detail, error.hint) = (None, None);
@@ -177,14 +190,16 @@ pub struct RangePlanner {
     step: u64,
     hash_slices: u64,
     ranges: Ranges,
-    /// The sampled rows with the latest value.
+    /// The sampled rows that have the most recently read value, and are not yet in a range.
     group: Span,
-    /// The ranges that are left to explain, the current one last. Empty during the sample.
+    /// The indexes of the ranges that remain to be probed with EXPLAIN, with the current range
+    /// last. Empty while the sample is read.
     probes: Vec<usize>,
 }
 
 impl RangePlanner {
-    /// For a relation of this size that would be read in `slices` by hash. `None` if ranges cannot help.
+    /// Creates a planner for a relation of the given size that would otherwise be read in `slices`
+    /// hash slices. Returns `None` if ranges cannot help.
     pub fn new(
         relation: &Relation,
         Size { rows, bytes }: Size,
@@ -214,7 +229,7 @@ impl RangePlanner {
         })
     }
 
-    /// The next statement. Call it again to repeat one that has failed.
+    /// Returns the next statement to run. Call this again to retry a statement that failed.
     pub fn statement(&mut self) -> String {
         if let Some(at) = self.probes.last() {
             return statements::explain_pushdown(&self.relation, &self.ranges.predicate(*at));
@@ -223,7 +238,8 @@ impl RangePlanner {
         self.sample.clone()
     }
 
-    /// Takes a row of the response. Returns `None` if it is malformed.
+    /// Processes one row of the current statement's response. Returns `None` if the row is
+    /// malformed.
     pub fn push(&mut self, row: &(impl Fields + ?Sized)) -> Option<()> {
         let number = |at| parse_unsigned((at < row.len()).then(|| row.get(at))??);
         let ranges = &mut self.ranges;
@@ -245,7 +261,7 @@ impl RangePlanner {
         Some(())
     }
 
-    /// Ends a response. Returns whether another statement follows.
+    /// Finishes the current response, and returns whether another statement follows.
     pub fn advance(&mut self) -> bool {
         if self.probes.pop().is_none() {
             self.ranges.push(std::mem::take(&mut self.group));
@@ -256,9 +272,11 @@ impl RangePlanner {
         !self.probes.is_empty()
     }
 
-    /// The ranges, if they save at least a quarter. EXPLAIN has no row for an indexed input.
+    /// Returns the ranges if they scan at least a quarter less than hash slices. Returns `None` if
+    /// EXPLAIN returned no rows, which happens for an indexed input.
     pub fn finish(self) -> Option<Ranges> {
         let by_hash = self.ranges.total_bytes.saturating_mul(self.hash_slices);
-        Some(self.ranges).filter(|it| it.stored > 0 && it.scanned_bytes() <= by_hash / 4 * 3)
+        Some(self.ranges)
+            .filter(|ranges| ranges.stored > 0 && ranges.scanned_bytes() <= by_hash / 4 * 3)
     }
 }

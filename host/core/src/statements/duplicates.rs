@@ -1,15 +1,17 @@
-//! The statements of the key watch.
+//! Statements for the key watch, which detects keys that several rows share and looks up their
+//! rows.
 
 use super::{LiveSubscribe, identifier, identifiers, in_buckets, literal, subscribe_live};
 use crate::duplicates::may_be_rounded;
 use crate::types::{Timestamp, View};
 
-/// Opens a cursor over the keys that several rows of `relation` have.
+/// Returns the statements that subscribe to the keys that occur in several rows of `relation`.
 pub fn subscribe_duplicates(relation: &str, key: &[String], as_of: Timestamp) -> [String; 2] {
     subscribe_groups(relation, &identifiers(key, ", "), as_of)
 }
 
-/// [`subscribe_duplicates`], except that keys with the same text count as one, as they do in a target.
+/// Like [`subscribe_duplicates`], but keys with the same text form count as equal, as they do in a
+/// target.
 pub(crate) fn subscribe_duplicated_texts(
     relation: &str,
     view: &View,
@@ -34,7 +36,7 @@ fn subscribe_groups(relation: &str, key: &str, as_of: Timestamp) -> [String; 2] 
     })
 }
 
-/// Selects the rows whose `columns` have one of `keys`, which are in text format.
+/// Returns a query for the rows whose `columns` equal one of `keys`, which are in text form.
 pub fn rows_by_key(
     relation: &str,
     columns: &[String],
@@ -45,7 +47,7 @@ pub fn rows_by_key(
     format!("SELECT * FROM {relation} WHERE {filter} AS OF {as_of}")
 }
 
-/// The predicate of [`rows_by_key`].
+/// Returns a predicate that is true if `columns` equal one of `keys`.
 pub(crate) fn has_key(columns: &[String], keys: &[Vec<Option<String>>]) -> String {
     let equals = |(column, value): (&String, &Option<String>)| match value {
         None => format!("{} IS NULL", identifier(column)),
@@ -64,7 +66,7 @@ pub(crate) fn has_key(columns: &[String], keys: &[Vec<Option<String>>]) -> Strin
     conditions.join(" OR ")
 }
 
-/// Selects the rows whose keys are in the buckets of `bitmap`.
+/// Returns a query for the rows whose key hashes to a bucket that is set in `bitmap`.
 pub(crate) fn rows_by_bucket(
     relation: &str,
     view: &View,

@@ -11,8 +11,8 @@ use crate::types::ColumnType;
 /// Bounds the recursion over JSON that comes from a component.
 const MAX_DEPTH: usize = 128;
 
-/// Rewrites the text of each scalar in a value; `map` returns `None` for NULL. Returns `None` if the
-/// value is malformed.
+/// Applies `map` to the text of each scalar in a value. If `map` returns `None`, that scalar
+/// becomes NULL. Returns `None` if the value is malformed.
 pub fn map_elements(
     ty: &Type,
     text: &str,
@@ -31,9 +31,12 @@ pub fn map_elements(
     })
 }
 
-/// The contents of a JSON string. Any other JSON is returned as it is.
+/// Returns the unescaped contents of a JSON string. Any other JSON is returned unchanged.
 pub(crate) fn unquote(json: &str) -> Cow<'_, str> {
-    match json.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+    match json
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+    {
         None => json.into(),
         Some(plain) if !plain.contains('\\') => plain.into(),
         Some(_) => serde_json::from_str(json).map_or(json.into(), Cow::Owned),
@@ -43,7 +46,7 @@ pub(crate) fn unquote(json: &str) -> Cow<'_, str> {
 /// Converts the JSON of a scalar to its text.
 type ScalarText = fn(&Type, &str) -> String;
 
-/// The text form of a value. Returns `None` if the JSON does not have the shape of the type.
+/// Converts typed JSON to text form. Returns `None` if the JSON does not have the shape of `ty`.
 pub(crate) fn to_text(ty: &Type, json: &str, scalar: ScalarText) -> Option<String> {
     encode(ty, json, scalar, MAX_DEPTH)
 }
@@ -102,7 +105,7 @@ fn encode(ty: &Type, json: &str, scalar: ScalarText, depth: usize) -> Option<Str
         }
         _ => return Some(scalar(ty, json)),
     };
-    // The last comma.
+    // Remove the trailing comma.
     out.pop();
     Some(format!("{open}{out}{close}"))
 }

@@ -18,7 +18,10 @@ fn planner(sql_type: &str, key: &[usize], guarantee: Guarantee) -> Option<RangeP
         index: None,
         frontiers: None,
         has_own_timeline: false,
-        columns: columns.clone().map(|it| (it, sql_type.into())).into(),
+        columns: columns
+            .clone()
+            .map(|column| (column, sql_type.into()))
+            .into(),
     };
     let view = View {
         name: "t".into(),
@@ -38,7 +41,8 @@ fn planner(sql_type: &str, key: &[usize], guarantee: Guarantee) -> Option<RangeP
     )
 }
 
-/// Plans slices of 100 bytes from rows of 50, where each range selects so many percent.
+/// Plans 100-byte slices from a sample of 50-byte rows. EXPLAIN reports that each range reads
+/// `selected` percent of the stored bytes.
 fn plan(sql_type: &str, sample: &[Option<&str>], selected: Option<&str>) -> Option<Ranges> {
     let mut planner = planner(sql_type, &[1, 0], Guarantee::Convergent).unwrap();
     for value in sample {
@@ -49,7 +53,7 @@ fn plan(sql_type: &str, sample: &[Option<&str>], selected: Option<&str>) -> Opti
     while planner.advance() {
         if let Some(selected) = selected {
             planner
-                .push(&["t", "100", selected].map(|it| Some(it.as_bytes()))[..])
+                .push(&["t", "100", selected].map(|field| Some(field.as_bytes()))[..])
                 .unwrap();
         }
     }
@@ -57,9 +61,15 @@ fn plan(sql_type: &str, sample: &[Option<&str>], selected: Option<&str>) -> Opti
 }
 
 fn describe(ranges: &Ranges) -> Vec<String> {
-    let first_parts = ranges.slices().filter(|it| it.index == 0);
+    let first_parts = ranges.slices().filter(|slice| slice.index == 0);
     first_parts
-        .map(|it| format!("{} in {}", ranges.predicate(it.range.unwrap()), it.modulus))
+        .map(|slice| {
+            format!(
+                "{} in {}",
+                ranges.predicate(slice.range.unwrap()),
+                slice.modulus
+            )
+        })
         .collect()
 }
 
@@ -95,8 +105,8 @@ fn ranges_need_a_keyed_sink_an_ordered_first_key_column_and_a_saving() {
     assert!(planner("text", &[0], Guarantee::AtLeastOnce).is_none());
     assert!(planner("text", &[1], Guarantee::Transactional).is_none());
     assert!(planner("real", &[0], Guarantee::Transactional).is_none());
-    let values: Vec<_> = (0..16).map(|it| it.to_string()).collect();
-    let sample: Vec<_> = values.iter().map(|it| Some(it.as_str())).collect();
+    let values: Vec<_> = (0..16).map(|number| number.to_string()).collect();
+    let sample: Vec<_> = values.iter().map(|value| Some(value.as_str())).collect();
     for (selected, is_used) in [(Some("75"), true), (Some("76"), false), (None, false)] {
         assert_eq!(plan("integer", &sample, selected).is_some(), is_used);
     }
