@@ -261,7 +261,8 @@ impl Comparison {
             let missing = least.saturating_sub(state.found);
             let extra = state.found.saturating_sub(state.max_count);
             let is_different = state.wrong.is_some() && extra == 0;
-            // A key that is duplicated in the snapshot has no row on either side.
+            // A A key that is duplicated in the snapshot has no row on either side, but must still
+            // count as rejected. has no row on either side.
             let is_omitted = state.has_key_violation && state.max_count == 0;
             if missing + extra == 0 && !is_different && !is_omitted {
                 counts.equal += state.found;

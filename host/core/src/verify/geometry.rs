@@ -206,7 +206,7 @@ fn geojson(object: &Value) -> Option<Geometry> {
 fn with_coordinates(mut geometry: Geometry, coordinates: &Value) -> Option<Geometry> {
     let parse = |array: &Value| {
         let number = |value: &Value| value.as_f64().or_else(|| value.as_str()?.parse().ok());
-        // GeoJSON gives a fourth number no meaning.
+        // Ignore a fourth ordinate, because GeoJSON does not define its meaning.
         let ordinates = array.as_array()?.iter().take(3).map(number);
         position(&ordinates.collect::<Option<Vec<_>>>()?, false)
     };
@@ -255,7 +255,7 @@ fn wkb(bytes: &mut &[u8], depth: usize) -> Option<Geometry> {
     }
     for _ in 0..integer(bytes)? {
         geometry.parts.push(match code {
-            // Rings have no header.
+            // Unlike other parts, the rings of a polygon have no WKB header of their own.
             POLYGON | TRIANGLE => read_positions(bytes, LINE)?,
             _ => wkb(bytes, depth.checked_sub(1)?)?,
         });

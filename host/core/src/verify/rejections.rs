@@ -6,7 +6,7 @@
 //!
 //! | dead letter | explains |
 //! | --- | --- |
-//! | a put of a row that the view still has | the row is missing, or the target has an older row (unless the sink deletes older rows) |
+//! | a put of a row that the view still has | a missing row, or an older row if the sink keeps it |
 //! | a delete | an extra row, while the view has none for the key |
 //! | any with the category [`Rejections::AWAITS_REPLAY`] | a missing row, whatever its values |
 //!
