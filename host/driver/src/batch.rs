@@ -1,4 +1,4 @@
-//! The rows of one write as a sink pulls them, from memory and from the spill file.
+//! Serves the rows of one write to the sink that pulls them, from memory and from the spill file.
 
 use std::io;
 use std::ops::Range;
@@ -30,14 +30,14 @@ mod streamed;
 #[cfg(test)]
 mod tests;
 
-/// Turns a write into rows that a sink can pull.
+/// Turns a [`Write`] into a [`BatchReader`], from which a sink pulls the rows.
 #[derive(Clone)]
 pub(crate) struct Prepare {
     pub(crate) spill: Spill,
     pub(crate) requests: RowRequests,
     pub(crate) dead_letters: Arc<dyn DeadLetters>,
     pub(crate) acknowledged: Acknowledged,
-    /// `buffer.memory`.
+    /// The `buffer.memory` setting, in bytes.
     pub(crate) memory: usize,
     /// Whether the sink gets [previous rows](pairing).
     pub(crate) pairs_rows: bool,
@@ -86,7 +86,8 @@ impl Prepare {
         })
     }
 
-    /// Returns the parts, and the segments with the number of rows that the sink gets of each.
+    /// Splits `segments` into parts. Also returns the segments with their row counts as the sink
+    /// sees them, which pairing can reduce.
     fn parts(
         &self,
         views: &[View],
@@ -99,7 +100,8 @@ impl Prepare {
         Ok((segments.iter().map(Part::of).collect(), segments.to_vec()))
     }
 
-    /// The views as the sink sees them.
+    /// Returns the views as the sink sees them, with the extra columns for previous rows if
+    /// enabled.
     fn sink_views(&self, views: &Arc<[View]>) -> Arc<[View]> {
         if self.pairs_rows {
             return views.iter().map(pairing::extended).collect();
@@ -107,14 +109,14 @@ impl Prepare {
         views.clone()
     }
 
-    /// The last change per key, view by view.
+    /// Reduces each view's changes to the last change per key.
     fn net(&self, write: &Write) -> Result<Vec<Part>, PullError> {
         let mut netted = Vec::new();
         let fits = write.segments.iter().map(|s| s.bytes).sum::<usize>() <= self.memory;
         for (view, index) in write.views.iter().zip(0..) {
             let segments: Vec<_> = write.segments.iter().filter(|s| s.view == index).collect();
             if segments.iter().any(|segment| segment.id == STREAMED) {
-                // A snapshot has each key once.
+                // A streamed snapshot has each key only once, so it needs no netting.
                 netted.extend(segments.into_iter().map(Part::of));
                 continue;
             }
@@ -137,8 +139,8 @@ impl Prepare {
         Ok(netted)
     }
 
-    /// Keeps the pending rows of a dead letter in memory until [`Self::dead_letter`] logs them, because
-    /// they may be discarded before. Returns how many bytes it keeps in memory.
+    /// Pins the rows of `dead` that are still waiting to be spilled, because they may be discarded
+    /// before [`Self::dead_letter`] logs them. Returns the bytes of memory that `dead` then holds.
     pub(crate) fn hold(&self, dead: &mut DeadLetter) -> usize {
         let mut bytes = 0;
         for segment in &mut dead.segments {
@@ -150,7 +152,8 @@ impl Prepare {
         bytes + size_of::<DeadLetter>() + dead.message.len()
     }
 
-    /// Puts the rows that the sink has not acknowledged into the dead-letter log. May wait for a disk.
+    /// Writes the rows that the sink has not acknowledged to the dead-letter log. May block on disk
+    /// I/O.
     pub(crate) fn dead_letter(&self, dead: &DeadLetter) -> io::Result<()> {
         let (parts, segments) = self
             .parts(&dead.views, &dead.segments, &[])
@@ -174,7 +177,7 @@ impl Prepare {
     }
 }
 
-/// A row that never reaches the target.
+/// Describes a rejected row for the dead-letter log.
 fn refused<'a>(
     view: &'a View,
     chunk: &'a Chunk,
@@ -200,30 +203,31 @@ pub(crate) fn lost(error: PullError) -> SinkError {
     })
 }
 
-/// A part with the position of its first row: in the batch, and among the streamed rows.
+/// A [`Part`] with the position of its first row, both in the batch and among the streamed rows.
 struct Placed {
     part: Part,
     first: u64,
     streamed_first: Option<u64>,
 }
 
-/// The rows that were last needed, because their neighbours are likely to be next.
+/// Caches the most recently loaded rows, because the next access is likely to be near them.
 #[derive(Default)]
 struct Loaded {
     part: Option<(u64, Arc<Chunk>)>,
     streamed: Streamed,
 }
 
-/// The rows of one write.
+/// Gives a sink access to the rows of one write, and loads them on demand.
 pub struct BatchReader {
     info: BatchInfo,
-    /// The views that are whole, even if the sink gets them as ordinary changes.
+    /// The views of which this batch has a snapshot, even if the sink gets it as ordinary changes.
     snapshot_of: Vec<u32>,
     parts: Vec<Placed>,
     /// The next row to pull.
     position: u64,
     resync_of: Vec<u32>,
-    /// The checkpoint that names the origin of the resynced views, if it is not the next one.
+    /// The checkpoint that identifies the source object of the resynced views' rows. `None` means
+    /// the checkpoint that this write stores.
     pub(crate) resync_origin: Option<String>,
     pulls: Loaded,
     rejects: Loaded,
@@ -232,7 +236,7 @@ pub struct BatchReader {
 }
 
 impl BatchReader {
-    /// Moves to the first row of a view.
+    /// Moves the read position to the first row of `view`.
     pub(crate) fn seek_view(&mut self, view: u32) {
         let first = self.parts.iter().find(|placed| placed.part.view() >= view);
         self.position = first.map_or(self.info.rows, |placed| placed.first);
@@ -244,7 +248,8 @@ impl BatchReader {
             .is_some_and(|(placed, ..)| placed.part.view() == view)
     }
 
-    /// Leaves out the streamed snapshots that the ledger has replaced with other rows.
+    /// Removes the streamed snapshots that the ledger has replaced with other rows, such as the
+    /// difference that a resync sends.
     pub(crate) fn replace_snapshots(
         &mut self,
         is_replaced: impl Fn(&u32) -> bool,
@@ -265,7 +270,8 @@ impl BatchReader {
         }
     }
 
-    /// The part that an access needs and the row's index in it; `None` beyond the end.
+    /// Finds the part that holds the accessed row, and the row's index in that part. Returns `None`
+    /// if the row is beyond the end of the batch.
     fn locate(&mut self, access: Access) -> Option<(&Placed, u64, &mut Loaded, &Prepare)> {
         let (row, loaded) = match access {
             Access::Next(_) => (self.position, &mut self.pulls),
@@ -278,7 +284,8 @@ impl BatchReader {
         Some((placed, row - placed.first, loaded, &self.prepare))
     }
 
-    /// The chunk that an access needs and the row's index in it. Does not wait for the source.
+    /// Loads the chunk that holds the accessed row, and returns it with the row's index in it.
+    /// Fails instead of waiting if a streamed row has not arrived yet.
     fn load(&mut self, access: Access) -> Result<Option<(Arc<Chunk>, usize)>, PullError> {
         let Some((placed, row, loaded, prepare)) = self.locate(access) else {
             return Ok(None);
@@ -303,7 +310,7 @@ impl BatchReader {
         Ok(Some((chunk, row as usize)))
     }
 
-    /// Waits on behalf of a native sink that does not call `poll_ready`.
+    /// Blocks until the accessed row is available, for native sinks that do not call `poll_ready`.
     fn block_until_ready(&mut self, access: Access) {
         if self
             .poll_ready(&mut Context::from_waker(Waker::noop()), access)
@@ -356,13 +363,13 @@ impl BatchRows for BatchReader {
         let Some((part, row)) = self.load(access)? else {
             return Ok(None);
         };
-        // A row that is larger comes alone.
+        // Return at least one row, even if that row is larger than `max_bytes`.
         let end = part.end_within(row, max_bytes).max(row + 1);
         let (view, mut bytes) = (part.view, part.bytes_of(row..end));
         let mut pieces = vec![(part, row..end)];
         self.position += (end - row) as u64;
-        // A part has only about 1 MiB. Sinks send what they get at once in one request, so more rows
-        // make fewer requests. If the next part cannot be read, the next call returns the error.
+        // A part has only about 1 MiB, and sinks send each chunk as one request, so join parts up
+        // to `max_bytes`. If the next part cannot be read, the next call returns the error.
         while let Ok(Some((part, row))) = self.load(access) {
             let end = part.end_within(row, max_bytes.saturating_sub(bytes));
             if part.view != view || end == row {

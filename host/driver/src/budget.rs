@@ -19,22 +19,24 @@ use tokio::time::Instant;
 
 use crate::progress::Progress;
 
-/// A shorter wait is not shown or logged.
+/// A wait for the budget is logged and shown as queued only after this long.
 const NOTICEABLE: Duration = Duration::from_millis(500);
 
-/// After this wait, the next slice of a snapshot goes ahead of all tenants, because the target may
-/// end a write that is idle for minutes.
+/// After waiting this long, the next slice of a snapshot takes priority over all tenants, because
+/// the target may abort a write that is idle for minutes.
 const OVERDUE: Duration = Duration::from_secs(60);
 
-/// What a read is charged at its start, so that tenants alternate before any read has ended.
+/// The duration that is charged up front for each read, so that tenants take turns even before any
+/// read has finished.
 const MIN_CHARGE: Duration = Duration::from_millis(100);
 
-/// The pools of all environments, by their ids. Clones share them.
+/// The memory pools of all Materialize environments, keyed by environment id. Clones share the
+/// pools.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct BudgetPools(Arc<Mutex<BTreeMap<String, [Pool; 2]>>>);
 
-/// One tenant's shares of the pools. Clones are of the same tenant.
+/// One tenant's shares of the memory pools. Clones belong to the same tenant.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct BudgetShare {
@@ -44,7 +46,8 @@ pub struct BudgetShare {
 
 struct Pool {
     semaphore: FairSemaphore,
-    /// The first share. It is never charged, so it comes before all tenants.
+    /// The share for overdue snapshot slices. It is created first and never charged, so the
+    /// semaphore serves it before any tenant.
     overdue: Share,
 }
 
@@ -55,7 +58,7 @@ struct PoolShare {
 }
 
 impl BudgetPools {
-    /// The shares of a new tenant.
+    /// Creates the shares of a new tenant.
     pub fn share(&self) -> BudgetShare {
         BudgetShare {
             pools: self.clone(),
@@ -63,7 +66,7 @@ impl BudgetPools {
         }
     }
 
-    /// The first sink of an environment sets the size of its pools.
+    /// Adds a tenant to the pools of `environment`. The first caller's `budget` sets their size.
     fn join(&self, environment: &str, budget: MemoryBudget) -> [PoolShare; 2] {
         let pool = |bytes| {
             let semaphore = FairSemaphore::new(permits(bytes));
@@ -82,7 +85,8 @@ impl BudgetPools {
 }
 
 impl BudgetShare {
-    /// Joins the queue at once. Dropping the future leaves it, and dropping its output frees the memory.
+    /// Reserves `memory` bytes. The request is queued immediately, before the future is polled.
+    /// Dropping the future cancels the request, and dropping the [`Reserved`] releases the memory.
     pub fn reserve(
         &self,
         environment: &str,
@@ -94,7 +98,8 @@ impl BudgetShare {
             .entry(environment.to_owned())
             .or_insert_with(|| self.pools.join(environment, budget))[budget.pool_of(memory)]
         .clone();
-        // Finishing snapshots before starting more keeps few of them open at a time.
+        // Prefer the next slice of a running snapshot to a new read, so that few snapshots are open
+        // at once.
         let in_turn = if is_continuation {
             own.wait_urgently(permits(memory))
         } else {
@@ -122,7 +127,7 @@ impl BudgetShare {
     }
 }
 
-/// A part of the budget.
+/// A granted reservation of the memory budget, which is released on drop.
 #[non_exhaustive]
 pub struct Reserved {
     _permit: Permit,
@@ -132,7 +137,8 @@ pub struct Reserved {
 }
 
 impl Reserved {
-    /// Tenants get equal amounts of memory times duration, so slow reads delay only their own tenant.
+    /// Charges the tenant for memory times duration, so that slow reads delay only their own
+    /// tenant.
     fn charge(&self, time: Duration) {
         let kib = self.memory / 1024 + 1;
         self.share
@@ -146,7 +152,7 @@ impl Drop for Reserved {
     }
 }
 
-/// The reservations of one worker, by connection. Dropping them releases all.
+/// The pending and granted reservations of one worker, by connection. All are released on drop.
 pub(crate) struct Reservations {
     share: BudgetShare,
     budget: MemoryBudget,
@@ -196,7 +202,7 @@ impl Reservations {
         self.held.remove(&connection);
     }
 
-    /// The next connection whose request is granted. This is cancel-safe.
+    /// Waits until a request is granted, and returns its connection. Cancel-safe.
     pub(crate) async fn granted(&mut self) -> usize {
         std::future::poll_fn(|context| {
             let ready = self.waiting.iter_mut().find_map(|(connection, wait)| {
@@ -220,7 +226,7 @@ fn permits(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// No step under these locks can leave the content half changed.
+/// Locks a mutex and ignores poisoning, because no critical section here can leave partial changes.
 fn lock<T>(content: &Mutex<T>) -> MutexGuard<'_, T> {
     content.lock().unwrap_or_else(PoisonError::into_inner)
 }

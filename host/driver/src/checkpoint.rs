@@ -1,8 +1,8 @@
-//! Who keeps the checkpoint of a sink: the sink itself, or the host for it.
+//! Decides where a sink's checkpoint is stored: in the sink's target, or in a store of the host.
 //!
-//! A webhook or a queue cannot store a checkpoint, and cannot take back what was sent. For such a
-//! sink, the host stores it. [`Checkpointed`] joins the two into one [`Sink`], so that the core
-//! decides about epochs, conflicts and unknown outcomes as for every other sink:
+//! A webhook or a queue cannot store a checkpoint or roll back what was sent, so the host stores
+//! the checkpoint for it. [`Checkpointed`] combines the sink and the store into one [`Sink`], so
+//! that the core handles epochs, conflicts and unknown outcomes as it does for every other sink:
 //!
 //! ```text
 //!  write(rows, C0, C1) ──> store.prepare(C0, C1) ──> sink.write(rows) ──> store.replace(C0, C1)
@@ -21,28 +21,29 @@ use crate::lease::{Lease, LeaseTerms};
 use crate::sink::{Page, ReadBack, Retire, Sink};
 use crate::state::SinkState;
 
-/// Who keeps the checkpoint of a sink.
+/// Who stores the checkpoint of a sink. `C` is the host's checkpoint store.
 #[derive(Debug)]
 pub enum Keeper<C> {
-    /// The sink, in its target.
+    /// The sink stores the checkpoint in its target.
     Sink,
-    /// The sink must, because the operator has named no store. A sink for events may not be able
-    /// to, and its first write shows this.
+    /// The sink must store the checkpoint, because no store is configured. An event sink may be
+    /// unable to, which is checked after its first write.
     SinkToBeSeen,
-    /// The host, because the operator wants it. The sink must not keep one, too.
+    /// The host stores the checkpoint, as the operator has configured. It is an error if the sink
+    /// also stores one.
     Host(C),
-    /// The host, unless the sink keeps one.
+    /// The host stores the checkpoint, unless the sink turns out to store its own.
     HostIfNeeded(C),
 }
 
-/// A sink together with its checkpoint.
+/// A sink combined with the store that holds its checkpoint, if the host provides one.
 #[derive(Debug)]
 pub struct Checkpointed<S, C> {
-    /// The sink alone.
+    /// The wrapped sink.
     pub sink: S,
     keeper: Keeper<C>,
     lease: Option<Lease>,
-    /// See [`Sink::state`]. Internal.
+    /// The value that [`Sink::state`] returns. Internal.
     #[doc(hidden)]
     pub state: Option<Arc<dyn SinkState>>,
 }
@@ -55,7 +56,7 @@ impl<C> Keeper<C> {
         }
     }
 
-    /// The sink turns out to keep a checkpoint.
+    /// Switches to the sink's own checkpoint. Fails if the operator has required the host's store.
     fn leave_to_sink(&mut self) -> Result<(), SinkError> {
         if matches!(self, Self::Host(_)) {
             return Err(two_checkpoints());
@@ -66,7 +67,7 @@ impl<C> Keeper<C> {
 }
 
 impl<S, C> Checkpointed<S, C> {
-    /// Joins a sink and the keeper of its checkpoint.
+    /// Wraps `sink`. `keeper` says whether the sink or the host stores the checkpoint.
     pub fn new(sink: S, keeper: Keeper<C>) -> Self {
         Self {
             sink,
@@ -76,8 +77,9 @@ impl<S, C> Checkpointed<S, C> {
         }
     }
 
-    /// Joins a keyed sink without compare-and-set and the store of its checkpoint. The sink is called only
-    /// for batches with rows or snapshots, and only while this worker holds a lease in the store.
+    /// Wraps a keyed sink whose target has no compare-and-set, and keeps its checkpoint in `store`.
+    /// The sink is called only for batches with rows or snapshots, and only while this worker holds
+    /// the lease.
     pub fn leased(sink: S, store: C, terms: LeaseTerms) -> Self {
         Self {
             sink,
@@ -133,12 +135,13 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
                 .write(&mut self.sink, store, rows, expected.as_deref(), &next)
                 .await;
         }
-        // A worker that was replaced sends nothing more, and nothing is sent again and again because
-        // a disk is full.
+        // Check the store before sending, so that a replaced worker sends nothing, and a full disk
+        // does not cause the same events to be resent on every retry.
         store.prepare(expected.as_deref(), &next).await?;
-        // The sink has no checkpoint, so it must expect none.
+        // The checkpoint is in the host's store, so the sink is told to expect none.
         match self.sink.write(rows, None, next.clone()).await {
-            // The sink keeps one after all: an earlier attempt or another worker has stored it.
+            // The conflict shows that the sink stores its own checkpoint after all, written by an
+            // earlier attempt or by another worker.
             Err(conflict @ SinkError::Conflict(_)) if is_first => {
                 return self.keeper.leave_to_sink().and(Err(conflict));
             }
@@ -178,7 +181,7 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
 impl<S: Retire, C: CheckpointStore> Retire for Checkpointed<S, C> {
     async fn belongings(&mut self) -> Result<Option<Vec<String>>, SinkError> {
         match (self.sink.belongings().await?, self.keeper.store()) {
-            // Events cannot be taken back.
+            // An event sink has nothing to remove, because sent events cannot be recalled.
             (None, Some(_)) => Ok(Some(Vec::new())),
             (found, _) => Ok(found),
         }

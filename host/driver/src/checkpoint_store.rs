@@ -2,29 +2,30 @@
 
 use mz_sink_core::batch::SinkError;
 
-/// A place that holds the checkpoint of one sink. Several workers may use it at the same time.
+/// Stores the checkpoint of one sink. Several workers may use it at the same time.
 ///
 /// Errors are [`SinkError::Retryable`] when nothing was changed, [`SinkError::Unknown`] when the
 /// checkpoint may have been replaced, and [`SinkError::Store`] when a retry cannot help.
 pub trait CheckpointStore: Send + 'static {
-    /// Reads the checkpoint, seeing the latest change. What it returns is durable.
+    /// Reads the latest checkpoint. The returned checkpoint must be durable.
     fn read(&mut self) -> impl Future<Output = Result<Option<String>, SinkError>> + Send;
 
-    /// Makes as sure as possible that [`replace`](Self::replace) will succeed. Changes nothing that
-    /// others can see.
+    /// Checks, as far as possible, that [`replace`](Self::replace) will succeed. Makes no change
+    /// that other workers can see.
     ///
     /// # Errors
-    /// [`SinkError::Conflict`] when another checkpoint than `expected` is stored.
+    /// Returns [`SinkError::Conflict`] if the stored checkpoint is not `expected`.
     fn prepare(
         &mut self,
         expected: Option<&str>,
         next: &str,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
 
-    /// Replaces the checkpoint `expected` (`None`: there is none) by `next`, durably.
+    /// Durably replaces the checkpoint `expected` with `next`. `None` means that no checkpoint may
+    /// exist yet.
     ///
     /// # Errors
-    /// [`SinkError::Conflict`] when another checkpoint is stored.
+    /// Returns [`SinkError::Conflict`] if the stored checkpoint is not `expected`.
     fn replace(
         &mut self,
         expected: Option<&str>,
@@ -34,6 +35,6 @@ pub trait CheckpointStore: Send + 'static {
     /// Removes the checkpoint `expected`, and everything that belongs to it.
     ///
     /// # Errors
-    /// [`SinkError::Conflict`] when another checkpoint is stored.
+    /// Returns [`SinkError::Conflict`] if the stored checkpoint is not `expected`.
     fn remove(&mut self, expected: &str) -> impl Future<Output = Result<(), SinkError>> + Send;
 }

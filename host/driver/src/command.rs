@@ -1,7 +1,8 @@
-//! What commands write into a target beside its worker.
+//! Writes to a target on behalf of an operator's command, such as a replay, while a worker may be
+//! running.
 //!
-//! A command takes the next epoch, and its last write gives the sink back. Between the two, a running
-//! worker waits.
+//! A command claims the sink by storing the next epoch, and releases it with its last write. A
+//! running worker waits in between.
 
 use mz_sink_core::batch::{BatchInfo, SinkError};
 use mz_sink_core::checkpoint::Checkpoint;
@@ -18,17 +19,17 @@ use crate::writer::{Payload, WriteError, Writer};
 #[non_exhaustive]
 #[error("{}", self.message())]
 pub enum CommandFailure {
-    /// The sink. Nothing was written.
+    /// The sink returned an error, or the checkpoint could not be encoded. Nothing was written.
     #[error(transparent)]
     Session(#[from] SessionError),
-    /// Another writer came first.
+    /// A worker or another command changed the checkpoint first. Nothing was written.
     Overtaken,
-    /// It is not known whether it was written.
+    /// The write may or may not have been committed.
     Unknown(SessionError),
 }
 
 impl CommandFailure {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the error message with its remedy. Internal.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
@@ -45,17 +46,18 @@ impl CommandFailure {
         }
     }
 
-    /// Whether a command that has written no rows yet must read the checkpoint again and try again:
-    /// it has changed since it was read.
+    /// Whether the checkpoint may have changed since it was read. A command that has written no
+    /// rows yet should then read it again and retry.
     pub(crate) fn is_outdated(&self) -> bool {
         matches!(self, Self::Overtaken | Self::Unknown(_))
     }
 }
 
-/// How often a command tries to write between two commits of a busy worker.
-pub(crate) const TRIES: u64 = 20;
+/// How many times a command tries to write when a busy worker keeps changing the checkpoint.
+pub(crate) const MAX_ATTEMPTS: u64 = 20;
 
-/// Replaces the checkpoint `expected` by `next`, and reads it back if the outcome is unknown.
+/// Writes `rows` and replaces the checkpoint `expected` with `next`. If the outcome is unknown,
+/// reads the checkpoint back to find out whether the write was committed.
 pub(crate) async fn write(
     writer: &mut Writer<'_, impl Sink>,
     rows: Rows,
@@ -76,15 +78,15 @@ pub(crate) async fn write(
     match stored {
         Ok(Some(stored)) if stored == next => Ok(()),
         Ok(stored) if stored.as_deref() == expected => Err(error.into()),
-        // Another writer came before this write, or has gone on from it.
+        // Either the read failed, or another writer committed before or after this write.
         Ok(_) | Err(_) => Err(CommandFailure::Unknown(error)),
     }
 }
 
-/// Gives the sink back without rows after a failure, if `held` is stored. If this fails, too, a waiting
-/// worker goes on after a minute.
+/// Releases the sink after a failed command, if the command's checkpoint `held` is still stored.
+/// Errors are ignored, because a waiting worker resumes after a minute anyway.
 pub(crate) async fn release(writer: &mut Writer<'_, impl Sink>, held: &str, writes: &Writes) {
-    // The instance may have trapped.
+    // Reopen the sink, because its WebAssembly instance may have trapped.
     let stored = writer.reopen().await;
     if stored.is_ok_and(|stored| stored.as_deref() == Some(held)) {
         let nothing = Rows::none(writes.info(&[]));
@@ -92,7 +94,7 @@ pub(crate) async fn release(writer: &mut Writer<'_, impl Sink>, held: &str, writ
     }
 }
 
-/// Stores a checkpoint that an operator has decided on, and returns its text.
+/// Stores the checkpoint `next` without writing rows, and returns it in encoded form.
 pub(crate) async fn store(
     writer: &mut Writer<'_, impl Sink>,
     expected: Option<&str>,
@@ -117,10 +119,11 @@ mod tests {
 
     use super::*;
 
-    /// A sink that never tells whether it has written, and a target in which this is stored then.
-    struct Doubtful(Option<&'static str>);
+    /// A sink whose writes always have an unknown outcome. The field is the checkpoint that it
+    /// reads back.
+    struct UnknownOutcomeSink(Option<&'static str>);
 
-    impl Sink for Doubtful {
+    impl Sink for UnknownOutcomeSink {
         async fn open(&mut self, _: &[View]) -> Result<Option<String>, SinkError> {
             self.checkpoint().await
         }
@@ -160,10 +163,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_stored_tells_what_became_of_a_write() {
+    async fn the_stored_checkpoint_resolves_an_unknown_outcome() {
         let written = async |stored| {
             write(
-                &mut Writer::new(&mut Doubtful(stored), None),
+                &mut Writer::new(&mut UnknownOutcomeSink(stored), None),
                 nothing(),
                 Some("before"),
                 "after",

@@ -1,4 +1,4 @@
-//! The rows that a command gives to a sink.
+//! The in-memory batch that an operator's command, such as a replay or a repair, writes to a sink.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,10 +16,10 @@ use mz_sink_core::types::{Envelope, Op, View};
 use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
 
-/// Rejected rows by their position.
+/// The rows that the sink has rejected, keyed by their position in the batch.
 pub(crate) type Refused = Arc<Mutex<BTreeMap<u64, Refusal>>>;
 
-/// The rows of a command. A row that the sink rejects is recorded here.
+/// The batch that a command writes. It also records which rows the sink rejects.
 pub(crate) struct Rows {
     info: BatchInfo,
     chunks: Vec<Arc<Chunk>>,
@@ -27,16 +27,17 @@ pub(crate) struct Rows {
     sink_id: String,
     envelope: Envelope,
     views: Vec<View>,
-    /// Rejected rows by their position, because a sink may reject the same row again after a
-    /// rewind.
+    /// The rejected rows, keyed by position so that a row that is rejected again after a rewind
+    /// counts once.
     refused: Refused,
     resync_of: Vec<u32>,
-    /// Stores the rejected rows of a repair. Those of a replay are dead letters already.
+    /// The log for rows that the sink rejects during a repair. `None` for a replay, whose rows are
+    /// already dead letters.
     dead_letters: Option<Arc<dyn DeadLetters>>,
 }
 
 impl Rows {
-    /// A batch that changes only the checkpoint.
+    /// Creates an empty batch, for a write that changes only the checkpoint.
     pub(crate) fn none(info: BatchInfo) -> Self {
         Self {
             info,
@@ -51,7 +52,8 @@ impl Rows {
         }
     }
 
-    /// A batch with rows, which only an admitted command can make.
+    /// Creates a batch with rows. The [`Admission`] proves that the command is allowed to write
+    /// them.
     pub(crate) fn new(
         _: &Admission,
         info: BatchInfo,
@@ -89,7 +91,8 @@ impl Rows {
         self.rewind();
     }
 
-    /// Presents the rows of one view as the events that they were.
+    /// Presents the rows, which must be of one view, as their original kind of event: snapshot,
+    /// resync or change.
     pub(crate) fn into_events(mut self, kind: EventKind) -> Self {
         let views = self.chunks.first().map(|chunk| chunk.view);
         match kind {
@@ -97,7 +100,8 @@ impl Rows {
             EventKind::Resync => self.resync_of.extend(views),
             _ => {}
         }
-        // A rejection is about one event, and not about its key.
+        // With the diff envelope, a rejection applies to one event instead of all events of its
+        // key.
         self.envelope = Envelope::Diff;
         self
     }
@@ -107,7 +111,7 @@ impl Rows {
         self
     }
 
-    /// What will be rejected.
+    /// Returns a handle from which the rejected rows can be read after the write.
     pub(crate) fn refused(&self) -> Refused {
         self.refused.clone()
     }
@@ -153,7 +157,8 @@ impl BatchRows for Rows {
                 let at = (row - first) as usize;
                 let view = &self.views[chunk.view as usize];
                 let refusal = Refusal::new(&self.sink_id, view, self.envelope, chunk, at);
-                // The dead letter of a delete would excuse a row that somebody else has written.
+                // A rejected delete gets no dead letter, because verification would then accept a
+                // row that another writer has put under that key.
                 let bytes = if let Some(letters) = &self.dead_letters
                     && chunk.op(at) == Op::Put
                 {

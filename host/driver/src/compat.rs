@@ -1,4 +1,4 @@
-//! Released items that have successors.
+//! Older public API, kept for compatibility and implemented on top of its replacements.
 
 use std::io;
 use std::path::Path;
@@ -31,16 +31,18 @@ pub fn check_spill_folder(folder: &Path) -> io::Result<()> {
 #[derive(Default)]
 #[non_exhaustive]
 pub struct SourceOptions {
-    /// The settings.
+    /// How the run reads from Materialize.
     pub policy: SourcePolicy,
-    /// Holds history. Without it, [`SourcePolicy::hold_limit`] is ignored.
+    /// Keeps the views' history readable. If `None`, [`SourcePolicy::hold_limit`] is ignored.
     pub lease: Option<Arc<HoldLease>>,
-    /// Reads the catalog. Without it, the run does so over its own connections.
+    /// The shared catalog reader. If `None`, the run reads the catalog over its own connections.
     pub catalog: Option<SharedCatalog>,
-    /// Notices swaps at once. Without it, the catalog poll does so within a minute. Internal.
+    /// Detects swapped views immediately. If `None`, the catalog poll detects them within a minute.
+    /// Internal.
     #[doc(hidden)]
     pub names: Option<NameWatch>,
-    /// Without it, [`SourcePolicy::keeps_ledger`] is ignored. Internal.
+    /// The ledger's store and quota. If `None`, [`SourcePolicy::keeps_ledger`] is ignored.
+    /// Internal.
     #[doc(hidden)]
     pub ledger: Option<LedgerOptions>,
     /// The tenant's share of the memory budget. By default, the run has the budget to itself.
@@ -50,7 +52,7 @@ pub struct SourceOptions {
 }
 
 impl SourceOptions {
-    /// Options that share nothing.
+    /// Creates options for a run that shares no connections or budget with other runs.
     pub fn new(policy: SourcePolicy) -> Self {
         Self {
             policy,
@@ -61,7 +63,7 @@ impl SourceOptions {
 
 /// Runs until the stream ends, an error ends the session, or a shutdown is requested.
 ///
-/// `sources` are as many connections as `SessionConfig::connections` says.
+/// `sources` must yield `SessionConfig::connections` connections.
 pub async fn run<S: Source>(
     sources: impl IntoIterator<Item = S>,
     sink: impl Sink,
@@ -70,7 +72,8 @@ pub async fn run<S: Source>(
     run_with(sources, sink, options, SourceOptions::default()).await
 }
 
-/// [`run`] with source options. `sources` are as many as [`SourcePolicy::peak_connections`] says.
+/// Like [`run`], with source options. `sources` must yield [`SourcePolicy::peak_connections`]
+/// connections.
 pub async fn run_with<S: Source>(
     sources: impl IntoIterator<Item = S>,
     sink: impl Sink,

@@ -1,4 +1,5 @@
-//! Reads a subscription of any size for a command, on one connection and without retries.
+//! Reads a subscription of any size for an operator's command, on one connection and without
+//! retries. A result that is too large is read in *pieces*, each with its own `SUBSCRIBE`.
 
 use std::time::Duration;
 
@@ -21,21 +22,21 @@ use crate::source::{BlockEnd, RowBlock, Source};
 /// How long a FETCH waits for rows.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// If the server sends neither a row nor an end for this long, it counts as dead.
+/// The connection counts as dead if the server sends nothing during a FETCH for this long.
 const SILENCE: Duration = Duration::from_secs(600);
 
-/// Takes the rows of a [`Cursor`].
+/// Receives the rows that a [`Cursor`] reads.
 pub(crate) trait Consumer {
     type Error: From<SessionError>;
 
     /// Called before the first row, and when the columns change.
     fn columns(&mut self, names: &[String], constant_time: Timestamp) -> Result<(), Self::Error>;
 
-    /// May block.
+    /// Handles one row. May block.
     fn row(&mut self, row: &impl Fields) -> Result<(), Self::Error>;
 }
 
-/// What each piece of a snapshot reserves of a memory budget.
+/// The memory that each piece of a snapshot reserves, and the budget that it is reserved from.
 pub(crate) struct SnapshotCost {
     pub(crate) share: BudgetShare,
     pub(crate) environment: String,
@@ -49,7 +50,7 @@ pub(crate) struct Cursor<'a, S: Source> {
     cost: Option<SnapshotCost>,
     reserved: Option<Reserved>,
     names: Vec<String>,
-    /// The start of the scan's clock.
+    /// When the cursor was opened. The times passed to `scan` are relative to this instant.
     opened: Instant,
     /// When the running FETCH began.
     since: Instant,
@@ -57,7 +58,7 @@ pub(crate) struct Cursor<'a, S: Source> {
     proves_end: bool,
     /// A query to run before the next piece, when the connection is not in a transaction.
     pub(crate) pending_query: Option<String>,
-    /// Its result.
+    /// The result of the last `pending_query` that was run.
     pub(crate) query_result: Option<Table>,
 }
 
@@ -66,7 +67,8 @@ impl<'a, S: Source> Cursor<'a, S> {
         Self::open_within(source, scan, None).await
     }
 
-    /// [`Self::open`] for a read that queues with those of workers.
+    /// Like [`Self::open`], but each snapshot piece first waits for `cost` in the memory budget
+    /// that it shares with workers.
     pub(crate) async fn open_within(
         source: &'a mut S,
         scan: Scan,
@@ -108,7 +110,7 @@ impl<'a, S: Source> Cursor<'a, S> {
     }
 
     async fn declare(&mut self) -> Result<(), SessionError> {
-        // Workers get their turn between two slices.
+        // Release the previous reservation first, so that workers can read between two slices.
         self.reserved = None;
         if let Some(cost) = self.cost.as_ref().filter(|_| self.scan.is_at_snapshot()) {
             let share = &cost.share;
@@ -148,7 +150,8 @@ impl<'a, S: Source> Cursor<'a, S> {
             .map_err(|error| server_error(Phase::Fetch, error))
     }
 
-    /// Passes on the next rows, if any come soon. Returns false at the end of the subscription.
+    /// Passes the next block of rows, which may be empty, to `consumer`. Returns false at the end
+    /// of the subscription.
     pub(crate) async fn step<C: Consumer>(&mut self, consumer: &mut C) -> Result<bool, C::Error> {
         let mut block = S::Block::default();
         let end = self.source.next_block(&mut block, SILENCE).await;
@@ -183,7 +186,8 @@ impl<'a, S: Source> Cursor<'a, S> {
             return Ok(true);
         }
         if self.has_rows || !self.proves_end {
-            // An empty FETCH returns at once if the stream has ended.
+            // A FETCH that returns early without rows suggests that the stream has ended, so the
+            // next FETCH checks for that.
             self.fetch(!self.has_rows && self.since.elapsed() < FETCH_TIMEOUT / 2)
                 .await?;
         } else if self.scan.is_last_piece() {

@@ -1,4 +1,5 @@
-//! Keeps the rows that a sink rejects. They are durable before the write may commit past them.
+//! Stores the rows that a sink rejects, as *dead letters*. They are durable before their batch
+//! commits.
 
 mod appender;
 mod file;
@@ -17,19 +18,19 @@ pub use file::{LetterFile, LetterFileError};
 
 use crate::progress::Progress;
 
-/// Keeps refused rows. Each call may take its time.
+/// A store for rejected rows. Every method may block.
 pub trait DeadLetters: Send + Sync {
-    /// Keeps one row. It is durable on return. Returns about how many bytes that takes.
+    /// Durably stores one rejected row, and returns the approximate number of bytes that it takes.
     ///
     /// # Errors
-    /// When it could not be kept: the batch must not be committed then.
+    /// Returns an error if the row could not be stored. The batch must not be committed then.
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64>;
 
-    /// Like [`Self::keep`], with the target's error message. That may quote row values: store it with
-    /// the row, and never log it.
+    /// Like [`Self::keep`], with the target's error message. The message may quote row values, so
+    /// store it with the row and never log it.
     ///
     /// # Errors
-    /// As [`Self::keep`].
+    /// Returns the same errors as [`Self::keep`].
     fn keep_with_server_message(
         &self,
         refused: &Refused<'_>,
@@ -39,13 +40,16 @@ pub trait DeadLetters: Send + Sync {
         self.keep(refused)
     }
 
-    /// Like [`Self::keep`] for many duplicated keys of one view. Internal.
+    /// Like [`Self::keep`] for a list of key violations, which are duplicated keys in one view.
+    /// Internal.
     #[doc(hidden)]
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
-        violations.iter().try_for_each(|it| self.keep(it).map(drop))
+        violations
+            .iter()
+            .try_for_each(|refused| self.keep(refused).map(drop))
     }
 
-    /// Durably removes the dead letters of key violations that have ended. Internal.
+    /// Durably removes the dead letters of duplicated keys that have become unique again. Internal.
     #[doc(hidden)]
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
         let _ = resolved;
@@ -53,18 +57,18 @@ pub trait DeadLetters: Send + Sync {
     }
 }
 
-/// About how many bytes a log line has in addition to its texts.
-const FRAME: usize = 200;
+/// The approximate size of a log line in bytes, excluding the key, the category and the message.
+const LOG_LINE_OVERHEAD: usize = 200;
 
-/// More duplicated keys than this share one log line.
+/// If more keys than this are duplicated at once, one summary is logged instead of a line for each.
 const MAX_LOGGED_VIOLATIONS: usize = 10;
 
-/// Only says that a row was refused, without its values.
+/// Logs a warning for each rejected row, without storing the row or logging its values.
 #[derive(Clone, Debug)]
 pub struct LogDeadLetters {
-    /// The deployment, for the log line.
+    /// The id of the sink, which each log line includes.
     pub sink_id: String,
-    /// Whether an operator wants to see the key in the log.
+    /// Whether log lines include the key of the rejected row.
     pub log_key: bool,
 }
 
@@ -74,7 +78,7 @@ impl DeadLetters for LogDeadLetters {
         let key = self
             .log_key
             .then(|| keys::key_text(refused.view, refused.chunk, refused.row));
-        // The sink's words can advise a command.
+        // Parse the sink's message, because it may recommend a command as a remedy.
         let message =
             Message::from_guest(refused.message).after("a row was not delivered to the target: ");
         tracing::warn!(
@@ -86,12 +90,14 @@ impl DeadLetters for LogDeadLetters {
             key
         );
         let key = key.map_or(0, |key| key.len());
-        Ok((FRAME + key + refused.category.len() + refused.message.len()) as u64)
+        Ok((LOG_LINE_OVERHEAD + key + refused.category.len() + refused.message.len()) as u64)
     }
 
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
         if violations.len() <= MAX_LOGGED_VIOLATIONS {
-            return violations.iter().try_for_each(|it| self.keep(it).map(drop));
+            return violations
+                .iter()
+                .try_for_each(|refused| self.keep(refused).map(drop));
         }
         let first = &violations[0];
         tracing::warn!(
@@ -107,25 +113,26 @@ impl DeadLetters for LogDeadLetters {
     }
 }
 
-/// A file of JSON lines, readable by its owner only.
+/// Appends dead letters to a file of JSON lines that only its owner can read.
 #[derive(Debug)]
 pub struct FileDeadLetters {
     file: Mutex<Appender>,
-    /// The limit for the listed dead letters, in bytes.
-    most: u64,
+    /// The maximum total size of the live (not superseded) dead letters, in bytes.
+    max_bytes: u64,
     log: LogDeadLetters,
 }
 
 impl FileDeadLetters {
-    /// Appends to the file at `path`, creating it with mode 0600, until it has `most` bytes. While
-    /// this lives, nobody can take lines out of the file; other workers may append to it.
+    /// Opens the file at `path` for appending, and creates it with mode 0600 if needed. Appends
+    /// fail once the dead letters would exceed `max_bytes`. While the file is open, other workers
+    /// may append to it, but no command can remove lines.
     ///
     /// # Errors
-    /// When it cannot be opened for appending, or somebody is taking lines out.
-    pub fn open(path: &Path, most: u64, log: LogDeadLetters) -> Result<Self, LetterFileError> {
+    /// Returns an error if the file cannot be opened for appending, or a command is removing lines.
+    pub fn open(path: &Path, max_bytes: u64, log: LogDeadLetters) -> Result<Self, LetterFileError> {
         Ok(Self {
             file: Mutex::new(Appender::open(path)?),
-            most,
+            max_bytes,
             log,
         })
     }
@@ -143,15 +150,17 @@ impl DeadLetters for FileDeadLetters {
     ) -> io::Result<u64> {
         let line = refused.line_with_server_message(&self.log.sink_id, server_message);
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        file.append(&line, self.most)?;
+        file.append(&line, self.max_bytes)?;
         self.log.keep(refused)?;
         Ok(line.len() as u64)
     }
 
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
-        let lines = violations.iter().flat_map(|it| it.line(&self.log.sink_id));
+        let lines = violations
+            .iter()
+            .flat_map(|refused| refused.line(&self.log.sink_id));
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        file.append(&lines.collect::<Vec<_>>(), self.most)?;
+        file.append(&lines.collect::<Vec<_>>(), self.max_bytes)?;
         self.log.keep_violations(violations)
     }
 
@@ -161,7 +170,7 @@ impl DeadLetters for FileDeadLetters {
     }
 }
 
-/// Counts what is kept.
+/// Wraps a dead-letter store, and counts each stored row in the sink's [`Progress`].
 pub(crate) struct Counted {
     pub(crate) kept_by: Arc<dyn DeadLetters>,
     pub(crate) progress: Arc<Progress>,

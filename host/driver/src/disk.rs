@@ -1,4 +1,4 @@
-//! Blocking disk operations. They never block the threads that run other tasks.
+//! Runs blocking disk operations without stalling the other tasks of the runtime.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
@@ -44,30 +44,31 @@ impl<T: Send + 'static> Disk<T> {
         }
     }
 
-    /// Adds an operation to the queue. It keeps `bytes` of memory until it has finished.
+    /// Queues an operation. `bytes` is the memory that the operation holds until it has finished.
     pub(crate) fn send(&mut self, bytes: usize, work: impl FnOnce() -> T + Send + 'static) {
         self.waiting += bytes;
         // If the task has ended, `done` reports it.
         let _ = self.work.send((bytes, Box::new(work)));
     }
 
-    /// The result of the next operation that finishes; `None` when the task has ended.
+    /// Waits for the next operation to finish and returns its result, or `None` if the task has
+    /// ended.
     pub(crate) async fn done(&mut self) -> Option<T> {
         let (bytes, result) = self.done.recv().await?;
         self.waiting = self.waiting.saturating_sub(bytes);
         Some(result)
     }
 
-    /// Bytes in memory that belong to unfinished operations.
+    /// Returns the bytes of memory that unfinished operations hold.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting
     }
 
-    /// Waits until all operations have finished, at most until `until`.
+    /// Waits for all queued operations to finish, but not past the deadline `until`.
     pub(crate) async fn close(mut self, until: Instant) {
         let (work, _) = mpsc::unbounded_channel();
         self.work = work;
-        // The result is ignored: the runtime has already reported a panic.
+        // A join error is ignored, because the runtime has already reported the panic.
         if tokio::time::timeout_at(until, &mut self.task)
             .await
             .is_err()

@@ -1,12 +1,12 @@
 //! Fences a keyed sink whose target has no compare-and-set.
 //!
-//! The checkpoint in the host's store is the lease. A read that finds this worker's epoch lets it write for
-//! [`LeaseTerms::validity`], counted from before the read. A successor stores its epoch and then waits for
-//! [`LeaseTerms::duration`]. The difference is how long a request may be delayed without harm. No clocks are
-//! compared between machines.
+//! The checkpoint in the host's store is the lease. A read that finds this worker's epoch lets it
+//! write for [`LeaseTerms::validity`], counted from before the read. A successor stores its epoch
+//! and then waits for [`LeaseTerms::duration`]. The difference is how long a request may be delayed
+//! without harm. No clocks are compared between machines.
 //!
-//! A worker that stops while no request can be in flight releases the lease, by marking its checkpoint. A
-//! successor that replaces exactly that checkpoint does not wait.
+//! A worker that stops while no request can be in flight releases the lease, by marking its
+//! checkpoint. A successor that replaces exactly that checkpoint does not wait.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -21,14 +21,15 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use crate::checkpoint_store::CheckpointStore;
 use crate::sink::Sink;
 
-/// Ends the first word of the nonce when the lease is released. Releases that do not know it ignore it, and
-/// every writer generates a new nonce, so it is never inherited.
+/// The suffix on the first word of the checkpoint's nonce that marks the lease as released. Older
+/// versions of the host ignore it. Every writer generates a new nonce, so the mark is never
+/// inherited.
 const CLOSED: &str = "-closed";
 
 /// The timing of a lease. All workers of a sink must use the same terms.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseTerms {
-    /// How long a new epoch, or a retry, waits for earlier requests.
+    /// How long a new worker, or a retry, waits for earlier requests to the target to finish.
     pub duration: Duration,
     /// How long the sink may run after a renewal.
     pub validity: Duration,
@@ -51,10 +52,11 @@ pub(crate) struct Lease {
     terms: LeaseTerms,
     /// The epoch that this worker is known to have stored.
     epoch: Option<u64>,
-    /// Earlier requests may be in flight until then.
+    /// Requests from a previous worker or a failed attempt may be in flight until this instant.
     not_before: Instant,
-    /// The batch that the sink has written last. Its checkpoint can arrive late, and must not find the
-    /// target in the middle of a second attempt.
+    /// The last batch that the sink wrote successfully. A retry does not write it again, because
+    /// the first attempt's checkpoint may still be stored late, while the target is being
+    /// rewritten.
     applied: Option<BatchInfo>,
     /// The checkpoint that this worker has stored, unless it has begun another write since.
     stored: Option<String>,
@@ -71,8 +73,8 @@ impl Lease {
         }
     }
 
-    /// Writes a batch under the lease, and then its checkpoint. Workers and commands store their epoch
-    /// with an empty batch before they write rows.
+    /// Writes a batch under the lease, and then its checkpoint. Workers and commands store their
+    /// epoch with an empty batch before they write rows.
     pub(crate) async fn write(
         &mut self,
         sink: &mut impl Sink,
@@ -84,7 +86,8 @@ impl Lease {
         self.stored = None;
         let info = rows.info().clone();
         let has_effects = info.rows > 0 || !info.snapshot_of.is_empty();
-        // Replays do not advance the frontier, so two different ones can look alike.
+        // Never skip a replay: replays do not advance the frontier, so two different ones can have
+        // the same `BatchInfo`.
         let is_applied = info.committed != Some(info.upper) && self.applied.as_ref() == Some(&info);
         if has_effects && !is_applied {
             self.acquired(info.epoch);
@@ -106,7 +109,7 @@ impl Lease {
             self.applied = Some(info.clone());
         }
         store.replace(expected, next).await?;
-        // There is no predecessor to wait for.
+        // Skip the wait if there was no previous worker, or if it has released its lease.
         if self.epoch != Some(info.epoch) && expected.is_none_or(is_closed) {
             self.epoch = Some(info.epoch);
         }
@@ -115,8 +118,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Releases the lease, unless a request of this worker or of a predecessor may still arrive. The
-    /// sink must be closed. A failure only makes the successor wait.
+    /// Releases the lease, unless a request of this worker or of a predecessor may still arrive.
+    /// The sink must be closed. A failure only makes the successor wait.
     pub(crate) async fn release(&mut self, store: &mut impl CheckpointStore) {
         let is_quiet = self.not_before <= Instant::now();
         let Some(stored) = self.stored.take().filter(|_| is_quiet) else {
@@ -138,7 +141,8 @@ impl Lease {
         }
     }
 
-    /// Waits until no earlier request can arrive.
+    /// Waits until no request from a previous worker or a failed attempt can still reach the
+    /// target.
     pub(crate) async fn wait(&self) {
         if let Some(left) = self.not_before.checked_duration_since(Instant::now()) {
             tracing::info!("waiting {left:.0?} for the previous lease to expire");
@@ -146,7 +150,8 @@ impl Lease {
         }
     }
 
-    /// Runs `write` while renewals succeed. Dropping it drops the instance with its requests.
+    /// Runs `write` and renews the lease meanwhile. If the lease is lost, `write` is dropped, which
+    /// drops the sink's instance and cancels its requests.
     async fn guard(
         &self,
         write: impl Future<Output = Result<(), SinkError>>,
@@ -166,8 +171,8 @@ impl Lease {
                     Ok((_, Ok(found))) if found.as_deref() != expected => {
                         return SinkError::Conflict(found);
                     }
-                    Ok((asked, Ok(_))) => {
-                        expiry.send_replace(asked + self.terms.validity);
+                    Ok((requested_at, Ok(_))) => {
+                        expiry.send_replace(requested_at + self.terms.validity);
                     }
                     Ok((_, Err(error))) => tracing::debug!(?error, "the lease was not renewed"),
                     Err(_) => return expired(),
@@ -175,7 +180,8 @@ impl Lease {
             }
         };
         let mut write = pin!(write);
-        // After the process was paused, a response can wake the sink before any timer fires.
+        // Check the expiry before every poll. If the process was suspended, a response can wake the
+        // sink before any timer fires.
         let guarded = poll_fn(|context| {
             if Instant::now() >= *expiry.borrow() {
                 return Poll::Ready(Err(expired()));
@@ -190,8 +196,8 @@ impl Lease {
     }
 }
 
-/// A worker's checkpoint with the mark of a released lease. Commands keep theirs unchanged, because a
-/// waiting worker watches it.
+/// Returns a worker's checkpoint with the lease marked as released. Returns `None` for a command's
+/// checkpoint, which must not change because a waiting worker watches it.
 fn closed(text: &str) -> Option<String> {
     let mut checkpoint: Checkpoint = serde_json::from_str(text).ok()?;
     if checkpoint.is_held() || checkpoint.is_released() {

@@ -6,10 +6,9 @@
 //!                             └──rows──> Disk task <──pull┘
 //! ```
 //!
-//! Reading, deciding, writing and the disk are four tasks, so that reading goes on during a write
-//! and while a disk stalls (in a runtime with several threads). This
-//! crate must not contain SQL text, wasmtime, tokio-postgres or retry decisions: what is done is
-//! decided by `mz-sink-core`.
+//! Reading, deciding, writing and disk I/O run as four tasks, so that reading continues during a
+//! write and, on a multi-threaded runtime, while a disk stalls. This crate must not contain SQL,
+//! wasmtime, tokio-postgres or retry decisions: `mz-sink-core` decides what to do.
 
 mod batch;
 #[doc(hidden)]

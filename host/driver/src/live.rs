@@ -1,4 +1,5 @@
-//! Runs a live subscription: its changes are shown and not written to a target.
+//! Runs a live subscription for `tail`, which outputs a view's changes instead of writing them to a
+//! target.
 
 use std::future::pending;
 use std::io;
@@ -15,45 +16,45 @@ use tokio::time::Instant;
 
 use crate::disk::Disk;
 use crate::look_up::server_error;
-use crate::source::{self, RowBlock, Source, What};
+use crate::source::{self, RowBlock, Source, SourceResponse};
 use crate::spill::{Spill, SpillStore};
 
-/// How long a request to stop waits for the reader of the output.
-const GOODBYE: Duration = Duration::from_secs(1);
+/// How long a shutdown waits for the current batch to be written to the output.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// Why a live subscription has failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LiveFailure {
-    /// Materialize, or the way to it.
+    /// Materialize returned an error, or the connection to it failed.
     #[error(transparent)]
     Server(SessionError),
-    /// The stream, or too much of it.
+    /// The stream is invalid, or has exceeded a buffer limit.
     #[error(transparent)]
     Live(#[from] LiveError),
-    /// Changes could not be kept on disk.
+    /// Changes could not be spilled to disk.
     #[error(
         "changes could not be spilled to disk: {0}; free some disk space, or choose another \
          directory with --spill-dir"
     )]
     Spill(io::Error),
-    /// A line could not be written.
+    /// A line could not be written to the output, or a background task has stopped.
     #[error(transparent)]
     Output(io::Error),
 }
 
-/// What is being shown, and where it can be read.
-struct Showing {
+/// A batch for the output thread, with the view that describes its columns.
+struct OutputBatch {
     batch: LiveBatch,
     view: Arc<View>,
 }
 
-/// Subscribes on a connection that is set up, and gives every line to `show`, which may wait as
-/// long as it likes: reading goes on. Returns `Ok` when the stream ends, when `shutdown` becomes
-/// true, and when nobody reads the output any more (a broken pipe).
+/// Subscribes on the connected `source`, and passes each output line to `show`. Reading continues
+/// while `show` blocks. Returns `Ok` when the stream ends, when `shutdown` becomes true, or when
+/// `show` reports a broken pipe.
 ///
 /// # Errors
-/// [`LiveFailure`].
+/// Returns an error if the subscription, spilling to disk or `show` fails.
 pub async fn tail<S: Source>(
     mut source: S,
     mut live: Live,
@@ -67,8 +68,8 @@ pub async fn tail<S: Source>(
     }
     let spill = Spill::new(spill);
     let mut disk = Disk::spawn();
-    let most_waiting = live.memory_bytes();
-    let (to_show, mut shown) = spawn_show(spill.clone(), show);
+    let max_waiting = live.memory_bytes();
+    let (to_show, mut shown) = spawn_output(spill.clone(), show);
     let mut sources = [source::spawn(source, "tail".to_owned())];
     let mut turn = 0;
     let start = Instant::now();
@@ -96,25 +97,25 @@ pub async fn tail<S: Source>(
             && let Some(view) = live.view()
         {
             showing = Some(batch.clone());
-            // If the thread has ended, `shown.recv()` below notices it.
-            let _ = to_show.send(Showing { batch, view });
+            // If the output thread has ended, `shown.recv()` below reports it.
+            let _ = to_show.send(OutputBatch { batch, view });
         }
         if has_ended && showing.is_none() {
             return Ok(());
         }
-        let has_room = disk.waiting() <= most_waiting;
+        let has_room = disk.waiting() <= max_waiting;
         let idle_until = live.idle_until().filter(|_| showing.is_none());
         let idle_until = idle_until.map(|at| start + at);
         tokio::select! {
             biased;
-            () = asked(&mut shutdown) => {
-                // A line that is being written is finished, if somebody reads it.
+            () = shutdown_requested(&mut shutdown) => {
+                // Give the output thread a moment to finish, so that no line is cut off.
                 if showing.is_some() {
-                    let _ = tokio::time::timeout(GOODBYE, shown.recv()).await;
+                    let _ = tokio::time::timeout(SHUTDOWN_GRACE, shown.recv()).await;
                 }
                 return Ok(());
             }
-            answer = shown.recv() => match (answer, showing.take()) {
+            result = shown.recv() => match (result, showing.take()) {
                 (Some(Ok(())), Some(batch)) => {
                     let (spill, ids) = (spill.clone(), live.shown(&batch));
                     spill.discard(&ids);
@@ -125,8 +126,8 @@ pub async fn tail<S: Source>(
                 }
                 (Some(Err(error)), _) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
                 (Some(Err(error)), _) => return Err(LiveFailure::Output(error)),
-                (answer, _) => {
-                    let text = format!("the output task stopped: {answer:?}");
+                (result, _) => {
+                    let text = format!("the output task stopped: {result:?}");
                     return Err(LiveFailure::Output(io::Error::other(text)));
                 }
             },
@@ -135,22 +136,22 @@ pub async fn tail<S: Source>(
                 done.unwrap_or_else(lost).map_err(LiveFailure::Spill)?;
             }
             report = source::next_report(&mut sources, &mut turn, |_| has_room), if !has_ended => {
-                match report.map(|(_, what)| what) {
-                    Some(What::Rows(block)) => {
+                match report.map(|(_, response)| response) {
+                    Some(SourceResponse::Rows(block)) => {
                         for row in block.rows() {
                             rows += 1;
                             live.handle_row(block.names(), &row)?;
                         }
                     }
-                    Some(What::Fetched(Ok(()))) => fetched = Some((rows, since.elapsed())),
-                    Some(What::Fetched(Err(error))) if live.drop_refused_bound(&error) => {
+                    Some(SourceResponse::Fetched(Ok(()))) => fetched = Some((rows, since.elapsed())),
+                    Some(SourceResponse::Fetched(Err(error))) if live.drop_refused_bound(&error) => {
                         for sql in ["ROLLBACK".into()].into_iter().chain(live.statements()) {
                             sources[0].send(SourceCommand::Run { sql });
                         }
                         send(&mut sources[0], live.next(None)?);
                     }
-                    Some(What::Ran(Ok(_))) => {}
-                    Some(What::Fetched(Err(error)) | What::Ran(Err(error))) => {
+                    Some(SourceResponse::Ran(Ok(_))) => {}
+                    Some(SourceResponse::Fetched(Err(error)) | SourceResponse::Ran(Err(error))) => {
                         let error = server_error(Phase::Fetch, error);
                         return Err(LiveFailure::Server(error.in_relation(live.relation_name())));
                     }
@@ -171,28 +172,28 @@ fn send<B>(source: &mut source::SourceTask<B>, next: Next) {
     }
 }
 
-type Answers = mpsc::UnboundedReceiver<io::Result<()>>;
+type OutputResults = mpsc::UnboundedReceiver<io::Result<()>>;
 
-/// Starts the thread that writes the output, which may wait for its reader. The thread ends when
-/// the sender is dropped.
-fn spawn_show(
+/// Starts the thread that writes the output, because writing may block on a slow reader. The thread
+/// ends when the returned sender is dropped.
+fn spawn_output(
     spill: Spill,
     mut show: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static,
-) -> (std::sync::mpsc::Sender<Showing>, Answers) {
-    let (to_show, batches) = std::sync::mpsc::channel::<Showing>();
-    let (answer, answers) = mpsc::unbounded_channel();
+) -> (std::sync::mpsc::Sender<OutputBatch>, OutputResults) {
+    let (to_show, batches) = std::sync::mpsc::channel::<OutputBatch>();
+    let (result_sender, results) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
-        for Showing { batch, view } in batches {
+        for OutputBatch { batch, view } in batches {
             let shown = lines(&batch, &view, &spill, &mut show);
-            if answer.send(shown).is_err() {
+            if result_sender.send(shown).is_err() {
                 break;
             }
         }
     });
-    (to_show, answers)
+    (to_show, results)
 }
 
-/// One line for each segment, and one for a batch without any.
+/// Outputs one line per segment of `batch`, or a single line if the batch has no rows.
 fn lines(
     batch: &LiveBatch,
     view: &View,
@@ -224,8 +225,12 @@ async fn sleep_until(at: Option<Instant>) {
     }
 }
 
-async fn asked(shutdown: &mut watch::Receiver<bool>) {
-    if shutdown.wait_for(|asked| *asked).await.is_err() {
+async fn shutdown_requested(shutdown: &mut watch::Receiver<bool>) {
+    if shutdown
+        .wait_for(|is_requested| *is_requested)
+        .await
+        .is_err()
+    {
         pending::<()>().await;
     }
 }

@@ -1,4 +1,4 @@
-//! Looking objects up outside of a run.
+//! Connects to Materialize and looks up catalog objects outside of a worker's run loop.
 
 use mz_sink_core::catalog::{
     BatchLookUp, CatalogError, LookUpResult, Object, ObjectName, ResolvedObject, Table,
@@ -16,26 +16,28 @@ use crate::source::Source;
 /// How often a lookup is repeated while the catalog lists no storage for a new object.
 const STORAGE_RETRIES: u32 = 4;
 
-/// Says what an error means that came in this phase. A view's error loses the values that it quotes.
+/// Classifies a server error that occurred in `phase`. Redacts the row values that a view's error
+/// quotes.
 pub fn server_error(phase: Phase, error: ServerError) -> SessionError {
     let class = classify(phase, error.code.as_deref(), &error.message);
     let error = view_error::redact(error);
     SessionError::Server { class, error }
 }
 
-/// Runs a statement before any SUBSCRIBE.
+/// Runs one statement on a connection that has not subscribed yet, and returns its rows.
 ///
 /// # Errors
-/// [`SessionError::Server`].
+/// Returns [`SessionError::Server`] if the statement fails.
 pub async fn run(source: &mut impl Source, sql: &str) -> Result<Table, SessionError> {
-    let answer = source.run(sql).await;
-    answer.map_err(|error| server_error(Phase::SetUp, error))
+    let response = source.run(sql).await;
+    response.map_err(|error| server_error(Phase::SetUp, error))
 }
 
 /// Connects, applies the settings that every session needs, and returns the cluster of the session.
 ///
 /// # Errors
-/// [`SessionError::Server`].
+/// Returns [`SessionError::Unreachable`] if the connection fails transiently, and
+/// [`SessionError::Server`] for other failures.
 pub async fn connect(
     source: &mut impl Source,
     cluster: Option<&str>,
@@ -72,10 +74,10 @@ pub(crate) async fn show_cluster(source: &mut impl Source) -> Result<String, Ser
     Ok(name.flatten().unwrap_or_default())
 }
 
-/// Looks up one object. Also returns its kind as SQL names it.
+/// Looks up one object in the catalog, and returns it with its SQL kind, such as `table`.
 ///
 /// # Errors
-/// When it cannot be subscribed to, or the server does not answer.
+/// Returns an error if the object cannot be subscribed to, or the server does not respond.
 pub async fn look_up(
     source: &mut impl Source,
     object: &str,
@@ -89,7 +91,7 @@ pub async fn look_up(
 /// Looks up several objects together, and returns a result for each.
 ///
 /// # Errors
-/// [`SessionError::Server`].
+/// Returns [`SessionError::Server`] if a catalog query fails.
 pub async fn look_up_all(
     source: &mut impl Source,
     names: &[ObjectName],
@@ -136,10 +138,10 @@ pub(crate) async fn run_batch(
     }
 }
 
-/// Adds the keys that Materialize has proved.
+/// Asks Materialize which unique keys it can prove for the object, and stores them in `found`.
 ///
 /// # Errors
-/// [`SessionError::Server`].
+/// Returns [`SessionError::Server`] if the query fails.
 pub async fn prove_keys(
     source: &mut impl Source,
     found: &mut ResolvedObject,
@@ -149,7 +151,8 @@ pub async fn prove_keys(
     Ok(())
 }
 
-/// Connects, and returns the objects of a session with their views. Internal.
+/// Connects, looks up the objects in `names`, and returns them with the views that the sink gets.
+/// Internal.
 #[doc(hidden)]
 pub async fn views(
     source: &mut impl Source,

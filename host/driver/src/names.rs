@@ -1,5 +1,5 @@
-//! Watches which objects have the names that sinks read, and the columns of their tables, with one
-//! subscription for all sinks of a role.
+//! Detects swapped objects and added table columns by subscribing to the catalog. All sinks of a
+//! role share one subscription.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,16 +22,19 @@ use crate::source::{BlockEnd, RowBlock, Source};
 /// The catalog reports progress every second, so a longer silence means a dead connection.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// How long a new name waits for others, because each change of the set is a new subscription.
+/// How long to collect newly watched names before subscribing, because each change to the set needs
+/// a new subscription.
 const BATCH_WINDOW: Duration = Duration::from_millis(200);
 
-/// A swap must be noticed soon after Materialize is back.
+/// The reconnect backoff is short, so that a swap is detected soon after Materialize is back.
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 
-/// A failure is reported once it has lasted this long, so that a reconnect makes no noise.
+/// A failure is reported only after it has lasted this long, so that a quick reconnect logs no
+/// warning.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// A handle to the task. Dropping the last one closes the connection. Internal; not a stable API.
+/// A handle to the task that watches the catalog for swapped objects. Dropping the last handle
+/// closes the connection. Internal; not a stable API.
 #[derive(Clone)]
 pub struct NameWatch {
     requests: mpsc::UnboundedSender<Watcher>,
@@ -42,7 +45,7 @@ struct Watcher {
     watched: WatchedNames,
     events: mpsc::UnboundedSender<Event>,
     progress: Arc<Progress>,
-    /// What it was sent last.
+    /// The names that were last sent to this worker.
     reported: Option<Names>,
 }
 
@@ -58,7 +61,8 @@ impl NameWatch {
         }
     }
 
-    /// Replaces the names of the worker that reads `events`. Returns false if the task has panicked.
+    /// Sets the names to watch for the worker that receives `events`. Returns false if the task has
+    /// panicked.
     pub(crate) fn watch(
         &self,
         watched: WatchedNames,
@@ -78,7 +82,7 @@ impl NameWatch {
 struct Watchers {
     inbox: mpsc::UnboundedReceiver<Watcher>,
     all: Vec<Watcher>,
-    /// Since when the subscription has been failing, and how often.
+    /// When the subscription started failing, and the number of failures since.
     failing: Option<(Instant, u32)>,
 }
 
@@ -121,10 +125,13 @@ impl Watchers {
     }
 
     fn tables(&self) -> impl Iterator<Item = &String> {
-        self.all.iter().flat_map(|it| it.watched.tables.keys())
+        self.all
+            .iter()
+            .flat_map(|watcher| watcher.watched.tables.keys())
     }
 
-    /// Reports changes until another set of names is needed.
+    /// Subscribes to the watched names and reports their changes. Returns when no worker is left,
+    /// or when one needs a name or table that the subscription lacks.
     async fn follow<S: Source>(&mut self, source: &mut S) -> Result<(), ServerError> {
         self.update();
         let all = self.all.iter().flat_map(|watcher| &watcher.watched.names);
@@ -189,7 +196,7 @@ impl Watchers {
                 .filter(|(id, name)| watcher.watched.names.contains(name) && !is_altered(id));
             let own: Names = own.map(|(id, name)| (id.clone(), name.clone())).collect();
             if watcher.reported.replace(own.clone()).as_ref() != Some(&own) {
-                // The worker may have ended.
+                // A send error only means that the worker has ended.
                 let _ = watcher.events.send(Event::Names(Arc::new(own)));
             }
         }
@@ -225,14 +232,15 @@ fn malformed() -> ServerError {
     }
 }
 
-/// The result of the subscription.
+/// The state of the watched catalog entries, built from the subscription's rows.
 #[derive(Default)]
 struct Catalog {
     /// The time of the snapshot, from the first progress row.
     as_of: Option<u64>,
-    /// Changes that no progress row has closed: time, whether it is an insertion, id and name.
+    /// Changes whose timestamp is not complete yet, as `(time, is_insert, id, name)`.
     open: BTreeSet<(u64, bool, String, [String; 3])>,
-    /// The names, once the snapshot is complete.
+    /// The object names by id, as of the last complete timestamp. `None` until the snapshot is
+    /// complete.
     closed: Option<Names>,
     /// The number of columns of each watched table.
     columns: BTreeMap<String, usize>,
@@ -240,7 +248,7 @@ struct Catalog {
 }
 
 impl Catalog {
-    /// Returns `None` if the row is malformed.
+    /// Applies one row of the subscription. Returns `None` if the row is malformed.
     fn apply(&mut self, row: &impl Fields) -> Option<()> {
         let text = |at| Some(std::str::from_utf8(row.get(at)?).ok()?.to_owned());
         let time: u64 = text(0)?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! Opens a sink for a command, beside its worker.
+//! Opens a sink for an operator's command, while a worker may be running.
 
 use mz_sink_core::admission::{Admission, Lookup, admit_command};
 use mz_sink_core::batch::SinkError;
@@ -19,46 +19,50 @@ pub(crate) struct Opened {
     pub(crate) admission: Admission,
     pub(crate) objects: Vec<ResolvedObject>,
     pub(crate) views: Vec<View>,
-    /// The text of the checkpoint.
+    /// The stored checkpoint in encoded form. `found` is the parsed form.
     pub(crate) stored: String,
     pub(crate) found: Checkpoint,
     /// When the checkpoint was read.
     pub(crate) at: tokio::time::Instant,
 }
 
-/// The objects of the configuration as they are now, and the text that the target has.
-pub(crate) struct Seen {
+/// The result of looking up the configured objects and opening the sink, before any admission
+/// check.
+pub(crate) struct Inspection {
     pub(crate) environment: Option<String>,
     pub(crate) objects: Vec<ResolvedObject>,
-    /// Why there are no objects. The views are then those that the sink has written.
+    /// The lookup error, if the objects could not be resolved. `objects` is then empty, and `views`
+    /// are the views that the sink last wrote.
     pub(crate) missing: Option<CatalogError>,
     pub(crate) views: Vec<View>,
-    /// The text of the checkpoint. It may be damaged.
+    /// The stored checkpoint in encoded form, which may be damaged.
     pub(crate) stored: Option<String>,
 }
 
-impl Seen {
+impl Inspection {
     pub(crate) fn require_objects(&self) -> Result<(), SessionError> {
         self.missing
             .clone()
             .map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// The checkpoint, unless it is missing or damaged.
+    /// Parses the stored checkpoint. Returns `None` if it is missing or damaged.
     pub(crate) fn checkpoint(&self, config: &SessionConfig) -> Option<Checkpoint> {
         Checkpoint::parse(self.stored.as_ref()?, &config.sink_id).ok()
     }
 
-    /// Refuses a checkpoint of another environment. A damaged one is left to the caller.
+    /// Fails if the checkpoint was written for another Materialize environment. A damaged
+    /// checkpoint passes, and is left for the caller to handle.
     pub(crate) fn check_environment(&self, config: &SessionConfig) -> Result<(), CatalogError> {
         let found = self.checkpoint(config);
-        found.map_or(Ok(()), |it| {
-            it.check_environment(self.environment.as_deref())
+        found.map_or(Ok(()), |found| {
+            found.check_environment(self.environment.as_deref())
         })
     }
 
-    /// Reads the checkpoint again, because opening can take longer than the time between two commits.
-    /// A sink whose target is damaged fails here, and must still accept commands.
+    /// Reads the checkpoint again, because a running worker may have committed while the sink was
+    /// being opened. Most read errors are ignored, because a sink with a damaged target must still
+    /// accept commands.
     pub(crate) async fn refresh(
         &mut self,
         writer: &mut Writer<'_, impl Sink>,
@@ -66,7 +70,7 @@ impl Seen {
         let owner = self.stored.as_deref().and_then(Owner::of);
         match writer.checkpoint().await {
             Ok(stored) => self.stored = stored,
-            // The instance is gone.
+            // These errors destroy the sink's instance, so open a new one.
             Err(SinkError::Trapped(_) | SinkError::Limit(_)) => {
                 let stored = writer.reopen().await;
                 self.stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
@@ -77,7 +81,8 @@ impl Seen {
     }
 }
 
-/// Selects the state again if a worker has moved the sink, so that a command does not restore `owner`.
+/// Selects the sink's state again if the checkpoint's owner is no longer `owner`, so that a command
+/// does not write the outdated owner back.
 async fn follow_owner(
     writer: &mut Writer<'_, impl Sink>,
     owner: Option<Owner>,
@@ -90,14 +95,15 @@ async fn follow_owner(
     Ok(())
 }
 
-/// Opens the sink, even if its views are gone. Of the checkpoint, only the environment is checked.
-pub(crate) async fn see(
+/// Opens the sink, even if its objects no longer exist in Materialize. Checks the checkpoint's
+/// environment, but nothing else in it.
+pub(crate) async fn inspect(
     source: &mut impl Source,
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
-) -> Result<Seen, SessionError> {
+) -> Result<Inspection, SessionError> {
     use CatalogError::{DeclaredColumns, NoKey, NoKeyColumn, Unknown, UnknownInput};
-    let seen = match see_any_environment(source, writer, config).await {
+    let inspection = match inspect_any_environment(source, writer, config).await {
         Err(SessionError::Catalog(
             error @ (Unknown(_)
             | UnknownInput(_)
@@ -111,7 +117,7 @@ pub(crate) async fn see(
                 environment: environment.into_iter().flatten().next(),
                 ..Origin::default()
             };
-            Seen {
+            Inspection {
                 environment: writer.origin.environment.clone(),
                 objects: Vec::new(),
                 missing: Some(error),
@@ -119,28 +125,29 @@ pub(crate) async fn see(
                 views,
             }
         }
-        seen => seen?,
+        inspection => inspection?,
     };
-    seen.check_environment(config)?;
-    Ok(seen)
+    inspection.check_environment(config)?;
+    Ok(inspection)
 }
 
-/// Looks the objects up and opens the sink.
-pub(crate) async fn see_any_environment(
+/// Looks up the objects and opens the sink, without checking the checkpoint's environment.
+pub(crate) async fn inspect_any_environment(
     source: &mut impl Source,
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
-) -> Result<Seen, SessionError> {
+) -> Result<Inspection, SessionError> {
     let names = writer.object_names(config)?;
     let (objects, views) = look_up::views(source, &names, config).await?;
     for found in &objects {
-        // An index hides the object's retention. Without retention, a worker's holds cover both.
+        // An index on the object hides its retained history. That matters only if the sink relies
+        // on retention, because a worker's holds cover the index too.
         if found.resumable_for() >= config.commit_lag() {
             found.object.check_index()?;
         }
     }
     writer.origin = Origin::of(&objects);
-    Ok(Seen {
+    Ok(Inspection {
         environment: writer.origin.environment.clone(),
         objects,
         missing: None,
@@ -160,7 +167,7 @@ async fn open_with_state(
     Ok(stored)
 }
 
-/// The views that a sink has written, from its state or else from its checkpoint.
+/// Returns the views that the sink last wrote, from the host's state or else from the checkpoint.
 async fn written_views(
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
@@ -169,7 +176,8 @@ async fn written_views(
     if !recorded.is_empty() {
         return Some(recorded);
     }
-    // A sink may create what it is opened with, so it gets invented views only as a last resort.
+    // Try without views first: `open` may create tables for its views, so placeholder views are the
+    // last resort.
     let mut stored = writer.open(&[]).await;
     if stored.is_err() && writer.has_checkpoint_store() {
         stored = writer.checkpoint().await;
@@ -190,7 +198,8 @@ async fn written_views(
     found.views.iter().map(view).collect()
 }
 
-/// What the configuration says of a view, which is enough to read the checkpoint.
+/// Builds a placeholder view with only key columns, which is enough to open the sink and read its
+/// checkpoint.
 fn key_only(view: &ViewConfig) -> Option<View> {
     let name = view
         .name
@@ -209,56 +218,59 @@ fn key_only(view: &ViewConfig) -> Option<View> {
     View::with_key(&name, columns.collect(), key)
 }
 
-/// Opens the sink and admits the command. `None` if there is no checkpoint yet.
+/// Opens the sink, and checks that the command may write to it. Returns `None` if there is no
+/// checkpoint yet.
 pub(crate) async fn open(
     source: &mut impl Source,
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
 ) -> Result<Option<Opened>, SessionError> {
-    let seen = see_any_environment(source, writer, config).await?;
-    admit(seen, writer, config).await
+    let inspection = inspect_any_environment(source, writer, config).await?;
+    admit(inspection, writer, config).await
 }
 
-/// The second half of [`open`], which reads the checkpoint again.
+/// Checks that the command may write to the opened sink, against a freshly read checkpoint. Returns
+/// `None` if there is no checkpoint.
 pub(crate) async fn admit(
-    seen: Seen,
+    inspection: Inspection,
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
 ) -> Result<Option<Opened>, SessionError> {
     let policy = writer.policy();
     let admit = |stored: &str| {
         let found = Checkpoint::parse(stored, &config.sink_id)?;
-        let objects = seen.objects.iter().map(|found| &found.object);
+        let objects = inspection.objects.iter().map(|found| &found.object);
         let lookup = Lookup {
-            environment: seen.environment.as_deref(),
-            views: objects.zip(seen.views.clone()).collect(),
+            environment: inspection.environment.as_deref(),
+            views: objects.zip(inspection.views.clone()).collect(),
         };
         Ok::<_, SessionError>((admit_command(&found, lookup, &policy, config)?, found))
     };
-    let Some(stored) = &seen.stored else {
+    let Some(stored) = &inspection.stored else {
         return Ok(None);
     };
-    // The policy may leave out new columns.
+    // Use the admitted views, because the schema policy may omit newly added columns.
     let views: Vec<_> = admit(stored)?
         .0
         .views
         .into_iter()
-        .map(|it| it.view)
+        .map(|admitted| admitted.view)
         .collect();
     writer.switch_views(&views).await?;
     let owner = Owner::of(stored);
-    // This fails if rows cannot be written on from there.
+    // Unlike `open`, this call fails if the sink cannot continue writing from its checkpoint.
     let stored = writer.checkpoint().await;
     let mut stored = stored.map_err(|error| SessionError::of_sink("checkpoint", error))?;
     follow_owner(writer, owner, &mut stored).await?;
     let Some(stored) = stored else {
         return Ok(None);
     };
-    // A write compares this checkpoint, so this is the one to be admitted to.
+    // Repeat the admission for the fresh checkpoint, because the command's write will expect that
+    // one.
     let (admission, found) = admit(&stored)?;
     Ok(Some(Opened {
         at: tokio::time::Instant::now(),
-        objects: seen.objects,
+        objects: inspection.objects,
         admission,
         found,
         views,

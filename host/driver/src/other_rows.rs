@@ -12,10 +12,12 @@ use mz_sink_core::verification::{Unrepaired, Verification};
 
 use crate::sink::Sink;
 
-/// Lists the views that are new to the target of an open sink. See [`views_to_check`] for the checkpoints.
+/// Checks whether the target already has rows for the views that are new to it, and returns the
+/// resulting warnings and refusals. [`views_to_check`] explains `stored` and `claim`.
 ///
 /// # Errors
-/// Returns the error of `list` if other rows are refused, because an unreadable target is not empty.
+/// Returns the sink's error if it cannot list the target while `policy.other_rows` is set, because
+/// an unreadable target must not be taken for an empty one.
 pub async fn objections(
     sink: &mut impl Sink,
     policy: &SchemaPolicy,
@@ -28,15 +30,16 @@ pub async fn objections(
         match sink.occupancy(index).await {
             Ok(found) => objections.extend(objection(policy, &views[index as usize].name, found)),
             Err(error) if policy.other_rows.is_some() => return Err(error),
-            // Without the setting, `list` may fail before the first write. A trap has ended the instance.
+            // Without `other_rows`, tolerate a `list` that fails before the first write. Reopen the
+            // sink in case it has trapped.
             Err(_) => drop(sink.open(views).await?),
         }
     }
     Ok(objections)
 }
 
-/// With [`OtherRows::Refuse`], refuses a snapshot that would clear the rows that the `last` comparison has
-/// attributed to another writer.
+/// With [`OtherRows::Refuse`], refuses a snapshot that would clear the rows that the `last`
+/// comparison has attributed to another writer.
 pub(crate) fn check_snapshot(
     policy: &SchemaPolicy,
     last: &Verification,

@@ -13,10 +13,10 @@ use mz_sink_core::replay::events::EventKind;
 use mz_sink_core::replay::{ReplayError, Replayed, Writes};
 use mz_sink_core::session::{SessionConfig, SessionError};
 
-use crate::command::{CommandFailure, TRIES, release, write};
+use crate::command::{CommandFailure, MAX_ATTEMPTS, release, write};
 use crate::command_rows::Rows;
 use crate::dead_letter::DeadLetters;
-use crate::open::{Opened, admit, open, see_any_environment};
+use crate::open::{Opened, admit, inspect_any_environment, open};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
 use crate::writer::Writer;
@@ -27,21 +27,21 @@ use read::{PageReader, for_current_rows, read_all};
 #[non_exhaustive]
 #[error("{}", self.message())]
 pub enum ReplayFailure {
-    /// Materialize, the object or the sink.
+    /// The connection to Materialize, the object lookup or a call to the sink failed.
     #[error(transparent)]
     Session(#[from] SessionError),
     /// The dead letters do not match the target or the configuration.
     #[error(transparent)]
     Replay(#[from] ReplayError),
-    /// The target.
+    /// The write to the target failed.
     #[error(transparent)]
     Write(#[from] CommandFailure),
-    /// No longer returned, because a running worker now waits for the replay.
+    /// Never returned, because a running worker waits for the replay. Kept for API compatibility.
     WorkerRuns,
 }
 
 impl ReplayFailure {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the error message with its remedy. Internal.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
@@ -55,29 +55,34 @@ impl ReplayFailure {
     }
 }
 
-/// What a sink has declared about replays. Internal.
+/// The options of a replay or a repair, including the capabilities that the sink declares.
+/// Internal.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct ReplayOptions {
     /// Whether the receiver of an at-least-once sink stores the latest row of each key.
     pub stores_state: bool,
-    /// Whether an at-least-once sink accepts a part of a snapshot as a snapshot.
+    /// Whether an at-least-once sink can be sent some rows of a snapshot again as snapshot events,
+    /// without treating them as the whole view.
     pub replays_snapshots: bool,
     /// Whether the sink gets [previous rows](pairing).
     pub pairs_rows: bool,
-    /// Whether nothing is written.
+    /// Whether this is a dry run, which writes nothing.
     pub is_rehearsal: bool,
-    /// For a worker's own repair: its epoch. Nothing is written if another writer has come since.
+    /// The epoch of the worker that runs this repair, if any. Nothing is written if another writer
+    /// has claimed the sink since.
     pub owner_epoch: Option<u64>,
-    /// Whether a duplicated key gets its first row by text, instead of staying as it is.
+    /// Whether to write one row for a duplicated key (the first in text order), instead of leaving
+    /// the key unchanged.
     pub writes_first_rows: bool,
-    /// Whether a few keys are read with a filter, instead of with the whole view.
+    /// Whether to read only the affected keys with a filter, if they are few, instead of the whole
+    /// view.
     pub selects_keys: bool,
 }
 
-/// Pauses a worker's delivery when it is awaited, and yields [`ReplayOptions::owner_epoch`]. `None` cancels
-/// the repair. Internal.
+/// A future that pauses the worker's writes, and resolves to [`ReplayOptions::owner_epoch`].
+/// Resolving to `None` cancels the repair. Internal.
 #[doc(hidden)]
 pub type PauseWorker<'a> = Pin<Box<dyn Future<Output = Option<u64>> + Send + 'a>>;
 
@@ -87,15 +92,15 @@ pub type PauseWorker<'a> = Pin<Box<dyn Future<Output = Option<u64>> + Send + 'a>
 pub struct RepairHooks<'a> {
     /// Stores rejected rows before the commit.
     pub dead_letters: Option<Arc<dyn DeadLetters>>,
-    /// Awaited once Materialize is connected and the sink is open.
+    /// Pauses the worker. It is awaited only after Materialize is connected and the sink is open.
     pub pause: Option<PauseWorker<'a>>,
 }
 
-/// Reads what is to be written for `entries` and, unless `is_rehearsal`, writes it. `seed` must
-/// differ between any two replays.
+/// Replays the dead letters in `entries`: determines the rows to write and, unless `is_rehearsal`,
+/// writes them. `seed` must differ between any two replays.
 ///
 /// # Errors
-/// [`ReplayFailure`].
+/// Returns an error if Materialize or the sink fails, or the dead letters do not match the sink.
 pub async fn replay(
     source: &mut impl Source,
     sink: &mut impl Sink,
@@ -133,10 +138,11 @@ pub async fn replay(
     outcome
 }
 
-/// [`replay`] that reads the target back if it counts rows. Internal.
+/// Like [`replay`], but can read the target back, which is needed to correct row counts under the
+/// diff envelope. Internal.
 ///
 /// # Errors
-/// [`ReplayFailure`].
+/// Returns the same errors as [`replay`].
 #[doc(hidden)]
 pub async fn replay_with(
     source: &mut impl Source,
@@ -149,10 +155,11 @@ pub async fn replay_with(
     replay_keeping(source, sink, config, seed, entries, options, None).await
 }
 
-/// [`replay_with`] that stores rejected rows in `dead_letters` before it commits, as a repair must. Internal.
+/// Like [`replay_with`], but stores rejected rows in `dead_letters` before it commits, as a repair
+/// must. Internal.
 ///
 /// # Errors
-/// [`ReplayFailure`].
+/// Returns the same errors as [`replay`].
 #[doc(hidden)]
 pub async fn replay_keeping(
     source: &mut impl Source,
@@ -170,10 +177,10 @@ pub async fn replay_keeping(
     repair(source, sink, config, seed, entries, options, hooks).await
 }
 
-/// [`replay_with`] for the rows that a comparison has found to differ. Internal.
+/// Like [`replay_with`], but rewrites the rows that verification has found to differ. Internal.
 ///
 /// # Errors
-/// [`ReplayFailure`].
+/// Returns the same errors as [`replay`].
 #[doc(hidden)]
 pub async fn repair(
     source: &mut impl Source,
@@ -225,9 +232,9 @@ async fn attempt<S: Sink, R: PageReader<S>>(
     let outcome = async {
         let mut replayed =
             read_all::<S, R>(source, writer, config, &opened, entries, options).await?;
-        // Events come first, because current rows are newer.
-        replayed.sort_by_key(|it| it.events.is_none());
-        let events = replayed.partition_point(|it| it.events.is_some());
+        // Write the original events before the views' current rows, which are newer.
+        replayed.sort_by_key(|group| group.events.is_none());
+        let events = replayed.partition_point(|group| group.events.is_some());
         let (events, current) = replayed.split_at_mut(events);
         for (number, run) in events.chunks_mut(1).enumerate() {
             let next = writes.held(number)?;
@@ -242,7 +249,8 @@ async fn attempt<S: Sink, R: PageReader<S>>(
             )
             .await?;
             held = next;
-            // An instance must not take the next write for a retry of this one.
+            // Reopen the sink, so that its instance does not mistake the next write for a retry of
+            // this one.
             let reopened = writer.open(&opened.views).await;
             reopened.map_err(|error| SessionError::of_sink("open", error))?;
         }
@@ -277,18 +285,22 @@ async fn write_rows(
     (options, dead_letters): (ReplayOptions, Option<Arc<dyn DeadLetters>>),
     (expected, next): (&str, &str),
 ) -> Result<(), CommandFailure> {
-    let chunks: Vec<_> = replayed.iter().flat_map(|it| it.rows.clone()).collect();
-    let form = replayed.first().and_then(|it| it.events.as_ref());
+    let chunks: Vec<_> = replayed
+        .iter()
+        .flat_map(|group| group.rows.clone())
+        .collect();
+    let form = replayed.first().and_then(|group| group.events.as_ref());
     let mut views = opened.views.clone();
     if let Some((form, chunk)) = form.zip(chunks.first()) {
         views[chunk.view as usize] = form.view.clone();
     }
     writer.switch_views(&views).await?;
     let chunks: Vec<_> = match form {
-        // These rows were rejected before the sink asked for previous rows.
+        // These dead letters predate the sink's use of previous rows, so the kind of change is
+        // unknown.
         None if options.pairs_rows => chunks
             .iter()
-            .map(|it| pairing::of_unknown_kind(it).into())
+            .map(|chunk| pairing::of_unknown_kind(chunk).into())
             .collect(),
         _ => chunks,
     };
@@ -296,11 +308,16 @@ async fn write_rows(
         &opened.admission,
         writes.info(&chunks),
         chunks,
-        &for_current_rows(config, options, replayed.iter().flat_map(|it| &it.entries)),
+        &for_current_rows(
+            config,
+            options,
+            replayed.iter().flat_map(|group| &group.entries),
+        ),
         &views,
     );
-    let rows = match form.map(|it| it.kind) {
-        // Any other sink may replace its receiver's rows when it gets a snapshot.
+    let rows = match form.map(|form| form.kind) {
+        // Send snapshot rows as plain changes, because this sink might replace all of its
+        // receiver's rows on a snapshot.
         Some(EventKind::Snapshot) if !options.replays_snapshots => {
             rows.into_events(EventKind::Change)
         }
@@ -311,12 +328,13 @@ async fn write_rows(
     write(writer, rows, Some(expected), next).await?;
     let refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
     for refusal in refused.values() {
-        replayed.iter_mut().for_each(|it| it.refuse(refusal));
+        replayed.iter_mut().for_each(|group| group.refuse(refusal));
     }
     Ok(())
 }
 
-/// Opens and takes the sink. From then on, a running worker waits, so that the frontier does not move.
+/// Opens the sink and claims it with a new epoch. A running worker then waits, so the committed
+/// frontier stays fixed during the replay.
 async fn hold(
     source: &mut impl Source,
     writer: &mut Writer<'_, impl Sink>,
@@ -327,11 +345,11 @@ async fn hold(
 ) -> Result<(Opened, Writes), ReplayFailure> {
     let mut attempt = 0;
     loop {
-        let seen = see_any_environment(source, writer, config).await?;
+        let inspection = inspect_any_environment(source, writer, config).await?;
         if let Some(pause) = pause.take() {
             owner_epoch = Some(pause.await.ok_or(CommandFailure::Overtaken)?);
         }
-        let opened = admit(seen, writer, config).await?;
+        let opened = admit(inspection, writer, config).await?;
         let mut opened = opened.ok_or(ReplayError::NothingCommitted)?;
         if owner_epoch.is_some_and(|epoch| epoch != opened.found.epoch) {
             return Err(CommandFailure::Overtaken.into());
@@ -346,7 +364,7 @@ async fn hold(
         attempt += 1;
         match write(writer, nothing, Some(&writes.stored), &writes.claim).await {
             Ok(()) => return Ok((opened, writes)),
-            Err(failure) if failure.is_outdated() && attempt < TRIES => {}
+            Err(failure) if failure.is_outdated() && attempt < MAX_ATTEMPTS => {}
             Err(error) => return Err(error.into()),
         }
     }

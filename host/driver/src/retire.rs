@@ -1,4 +1,5 @@
-//! Ends a sink for good, with what it has put into its target.
+//! Retires a sink: permanently removes its checkpoint and the data that it has written to its
+//! target.
 
 use mz_sink_core::admission;
 use mz_sink_core::checkpoint::Checkpoint;
@@ -7,43 +8,45 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::steer::{self, Operator, SteerError};
 use mz_sink_core::types::View;
 
-use crate::command::{TRIES, store};
-use crate::open::{Seen, see};
+use crate::command::{MAX_ATTEMPTS, store};
+use crate::open::{Inspection, inspect};
 use crate::sink::Retire;
 use crate::source::Source;
 use crate::state::Intent;
 use crate::steer::{SteerFailure, identities};
 use crate::writer::Writer;
 
-/// What is in a target.
+/// What a sink owns in its target, which retiring it would remove.
 #[derive(Clone, Debug)]
 pub struct Belongings {
-    /// What the sink has put there, as texts for people.
+    /// A human-readable description of each object that the sink has created, such as a table.
     pub things: Vec<String>,
-    /// Whether there is a checkpoint.
+    /// Whether the sink has a stored checkpoint.
     pub has_checkpoint: bool,
 }
 
-/// What a sink has put into its target. `None` if the sink cannot tell.
+/// Lists what a sink owns in its target. Returns `None` if the sink does not support this.
 ///
 /// # Errors
-/// When Materialize or the sink cannot be reached.
+/// Returns an error if Materialize or the sink cannot be reached.
 pub async fn belongings(
     source: &mut impl Source,
     sink: &mut impl Retire,
     config: &SessionConfig,
 ) -> Result<Option<Belongings>, SessionError> {
     let mut writer = Writer::new(sink, None);
-    let seen = see(source, &mut writer, config).await;
-    let found = match seen {
-        Ok(seen) if may_have_other_rows(&writer, &seen, config) => Ok(Some(Belongings {
-            things: Vec::new(),
-            has_checkpoint: seen.stored.is_some(),
-        })),
-        Ok(seen) => match sink.belongings().await {
+    let inspection = inspect(source, &mut writer, config).await;
+    let found = match inspection {
+        Ok(inspection) if may_have_other_rows(&writer, &inspection, config) => {
+            Ok(Some(Belongings {
+                things: Vec::new(),
+                has_checkpoint: inspection.stored.is_some(),
+            }))
+        }
+        Ok(inspection) => match sink.belongings().await {
             Ok(things) => Ok(things.map(|things| Belongings {
                 things,
-                has_checkpoint: seen.stored.is_some(),
+                has_checkpoint: inspection.stored.is_some(),
             })),
             Err(error) => Err(SessionError::of_sink("belongings", error)),
         },
@@ -54,11 +57,11 @@ pub async fn belongings(
     found
 }
 
-/// Takes the sink from its worker and removes it from its target, also when somebody has deleted its
-/// checkpoint.
+/// Fences the sink's worker, and removes the sink's checkpoint and, unless `keep_data`, its data.
+/// Works even if the checkpoint was deleted. Returns false if the sink does not support retirement.
 ///
 /// # Errors
-/// [`SteerFailure`]. The removal can be repeated.
+/// Returns an error if the sink cannot be claimed or removed. Retrying is safe.
 pub async fn retire(
     source: &mut impl Source,
     sink: &mut impl Retire,
@@ -82,10 +85,10 @@ async fn attempt(
     let writer = &mut Writer::new(sink, None).with_intent(Intent::Remove);
     let mut attempt = 1;
     let held = loop {
-        let mut seen = see(source, writer, config).await?;
-        keep_data |= may_have_other_rows(writer, &seen, config);
-        if let Some(found) = seen.checkpoint(config) {
-            omit_new_columns(writer, &found, &seen.views).await?;
+        let mut inspection = inspect(source, writer, config).await?;
+        keep_data |= may_have_other_rows(writer, &inspection, config);
+        if let Some(found) = inspection.checkpoint(config) {
+            omit_new_columns(writer, &found, &inspection.views).await?;
             if let Err(error) = admission::admit_removal(&found, &writer.policy())
                 && !keep_data
                 && writer.has_belongings().await
@@ -93,14 +96,21 @@ async fn attempt(
                 return Err(SessionError::from(error).into());
             }
         }
-        seen.refresh(writer).await?;
-        let mut next = admission::hold(last(&seen, config, operator)?, operator.command, attempt);
-        // An interrupted retirement must not leave the target open to another environment.
-        if let Some(environment) = &seen.environment {
+        inspection.refresh(writer).await?;
+        let mut next = admission::hold(
+            last(&inspection, config, operator)?,
+            operator.command,
+            attempt,
+        );
+        // Record the environment, so that no other environment can use the target if the retirement
+        // is interrupted.
+        if let Some(environment) = &inspection.environment {
             next.record_environment(environment, false);
         }
-        match store(writer, seen.stored.as_deref(), &mut next).await {
-            Err(failure) if failure.is_outdated() && u64::from(attempt) < TRIES => attempt += 1,
+        match store(writer, inspection.stored.as_deref(), &mut next).await {
+            Err(failure) if failure.is_outdated() && u64::from(attempt) < MAX_ATTEMPTS => {
+                attempt += 1
+            }
             held => break held?,
         }
     };
@@ -108,24 +118,24 @@ async fn attempt(
     Ok(retired.map_err(|error| SessionError::of_sink("retire", error))?)
 }
 
-/// Whether the target of a leased sink is shared, or is one that no worker has claimed, as after a refused
-/// first snapshot.
+/// Whether the target of a leased sink may hold other writers' rows: it is shared, or no worker has
+/// claimed it, as after a refused first snapshot.
 fn may_have_other_rows(
     writer: &Writer<'_, impl Retire>,
-    seen: &Seen,
+    inspection: &Inspection,
     config: &SessionConfig,
 ) -> bool {
-    let (policy, stored) = (writer.policy(), seen.stored.as_deref());
+    let (policy, stored) = (writer.policy(), inspection.stored.as_deref());
     policy.shares_target()
-        || seen
+        || inspection
             .checkpoint(config)
             .as_ref()
             .is_some_and(other_rows::is_shared)
-        || !other_rows::views_to_check(&policy, &seen.views, stored, stored).is_empty()
+        || !other_rows::views_to_check(&policy, &inspection.views, stored, stored).is_empty()
 }
 
-/// Opens the sink again without the columns that were added since it has written, because its target does
-/// not have them.
+/// Reopens the sink without the columns that were added since its last write, because the target
+/// does not have them.
 async fn omit_new_columns(
     writer: &mut Writer<'_, impl Retire>,
     found: &Checkpoint,
@@ -139,21 +149,21 @@ async fn omit_new_columns(
     };
     let written = views
         .iter()
-        .map(|it| as_written(it).unwrap_or_else(|| it.clone()));
+        .map(|view| as_written(view).unwrap_or_else(|| view.clone()));
     writer.switch_views(&written.collect::<Vec<_>>()).await
 }
 
-/// The stored checkpoint, or a substitute for one that was deleted.
+/// Returns the stored checkpoint, or builds a fresh one if it was deleted.
 fn last(
-    seen: &Seen,
+    inspection: &Inspection,
     config: &SessionConfig,
     operator: Operator,
 ) -> Result<Checkpoint, SteerFailure> {
-    if let Some(stored) = &seen.stored {
+    if let Some(stored) = &inspection.stored {
         return Ok(Checkpoint::parse(stored, &config.sink_id).map_err(SteerError::from)?);
     }
-    seen.require_objects()?;
-    let (component, views) = (&config.component_digest, identities(seen, config));
+    inspection.require_objects()?;
+    let (component, views) = (&config.component_digest, identities(inspection, config));
     Ok(steer::reset(
         None,
         &config.sink_id,

@@ -1,5 +1,4 @@
-//! The run loop: takes commands from the session, carries them out, and gives the results back to
-//! the session.
+//! The run loop: executes the session's commands, and feeds their results back to the session.
 
 mod reporter;
 mod services;
@@ -23,39 +22,40 @@ use crate::ledger::Ledger;
 use crate::progress::Progress;
 use crate::sink::Sink;
 use crate::sink_task::{self, SinkTask};
-use crate::source::{self, RowBlock, Source, SourceTask, What};
+use crate::source::{self, RowBlock, Source, SourceResponse, SourceTask};
 use crate::spill::{Spill, SpillStore};
 use reporter::Reporter;
 pub use services::Services;
 use services::Shared;
 
-/// How long a fenced worker keeps its hold, for its successor to subscribe and reach its own.
+/// How long a fenced worker keeps its history hold, so that its successor has time to open its own.
 const HANDOVER: Duration = Duration::from_secs(5);
 
 /// What a run needs besides a source and a sink.
 pub struct Options {
-    /// What the session needs to know.
+    /// The configuration of the protocol session.
     pub session: SessionConfig,
-    /// Must differ between workers, because nonces and jitter come from it.
+    /// The seed for nonces and retry jitter. Must differ between workers.
     pub seed: u64,
-    /// Where rows are stored that do not fit into memory. Up to [`SessionConfig::memory_bytes`] more
-    /// stay in memory while it is slow; above that, reading pauses.
+    /// Stores the rows that do not fit into memory. While the store is slow, up to
+    /// [`SessionConfig::memory_bytes`] of additional rows wait in memory. Beyond that, reading
+    /// pauses.
     pub spill: Arc<dyn SpillStore>,
-    /// Where refused rows go.
+    /// Stores the rows that the sink rejects.
     pub dead_letters: Arc<dyn DeadLetters>,
-    /// Keeps what can be seen of the sink, also over several runs.
+    /// Receives the sink's metrics and status. Can be reused across runs.
     pub progress: Arc<Progress>,
     /// Called for each notice of the session.
     pub tell: Box<dyn FnMut(&Notice) + Send>,
-    /// Becomes true when an operator asks for a clean end.
+    /// Becomes true to request a graceful shutdown.
     pub shutdown: watch::Receiver<bool>,
-    /// The threads for the sink's own code, so that a sink that computes does not delay anything
-    /// else. Without them, it runs beside everything else.
+    /// A separate runtime for the sink's code, so that a CPU-bound sink does not delay other tasks.
+    /// If `None`, the sink runs on the current runtime.
     pub sink_threads: Option<Handle>,
 }
 
-/// Runs until the stream ends, an error ends the session, or a shutdown is requested. `sources` are as
-/// many as [`SinkSpec::peak_connections`] says. Internal.
+/// Runs until the stream ends, an error ends the session, or a shutdown is requested. `sources`
+/// must yield [`SinkSpec::peak_connections`] connections. Internal.
 pub async fn run_spec<S: Source>(
     sources: impl IntoIterator<Item = S>,
     sink: impl Sink,
@@ -63,7 +63,7 @@ pub async fn run_spec<S: Source>(
     spec: SinkSpec,
     services: Services,
 ) -> Outcome {
-    // Only a process with many sinks gives them threads of their own.
+    // Separate sink threads imply that this process runs many sinks.
     let (has_neighbours, seed) = (options.sink_threads.is_some(), options.seed);
     let (mut run, mut session) = Run::spawn(sources, sink, options, spec, services);
     if has_neighbours {
@@ -81,17 +81,18 @@ pub async fn run_spec<S: Source>(
                 return run.close(outcome).await;
             }
             if let Err(task) = run.execute(command, &session) {
-                return lost(task);
+                return task_ended(task);
             }
         }
         run.reporter.show(&session, run.disk.waiting());
         if let Err(task) = run.feed(&mut session).await {
-            return lost(task);
+            return task_ended(task);
         }
     }
 }
 
-/// The tasks around a session. An error is the name of one that has panicked.
+/// The tasks that execute a session's commands. The methods' `&str` errors name a task that has
+/// panicked.
 struct Run<B> {
     sources: Vec<SourceTask<B>>,
     turn: usize,
@@ -105,7 +106,7 @@ struct Run<B> {
     start: Instant,
     shutdown: watch::Receiver<bool>,
     stop_within: Duration,
-    /// After a request to stop: when to end without the sink's response.
+    /// The deadline for stopping without the sink's response. Set when a shutdown is requested.
     ends_by: Option<Instant>,
 }
 
@@ -140,7 +141,9 @@ impl<B: RowBlock> Run<B> {
                 progress: progress.clone(),
             }),
         };
-        let sources = sources.into_iter().map(|it| source::spawn(it, sink_id()));
+        let sources = sources
+            .into_iter()
+            .map(|connection| source::spawn(connection, sink_id()));
         let run = Self {
             sources: sources.collect(),
             turn: 0,
@@ -172,7 +175,7 @@ impl<B: RowBlock> Run<B> {
     /// Hands a command to the task that executes it.
     fn execute(&mut self, command: Command, session: &Session) -> Result<(), &'static str> {
         match command {
-            // The write may have ended meanwhile.
+            // Ignore a send error: the write that requested the rows may have ended meanwhile.
             Command::Rows(rows) => drop(self.rows_to.take().map(|sink| sink.send(rows))),
             Command::HoldHistory(targets) => self.shared.hold(targets, session.resume_point()),
             Command::Reserve(connection, demand) => {
@@ -210,7 +213,8 @@ impl<B: RowBlock> Run<B> {
             Command::ClearViolations(resolved) => {
                 let dead_letters = self.prepare.dead_letters.clone();
                 self.disk.send(0, move || {
-                    // No row is lost, and the next resync or replay removes them.
+                    // A failure is not fatal: no row is lost, and the next resync or replay removes
+                    // the stale dead letters.
                     if let Err(error) = dead_letters.clear_violations(&resolved) {
                         tracing::warn!(
                             "cannot clear the dead letters of keys that are unique again: {error}"
@@ -249,18 +253,19 @@ impl<B: RowBlock> Run<B> {
     /// Waits for the next input, and gives it to the session.
     async fn feed(&mut self, session: &mut Session) -> Result<(), &'static str> {
         let (start, progress, spill) = (self.start, &self.reporter.progress, &self.prepare.spill);
-        // Pausing is safe only while the sink has work whose result will wake this loop.
+        // Reading may pause to save spill space only while a write is running, because its result
+        // will wake this loop.
         let is_reading_ahead = session.is_writing() && self.rows_to.is_none();
         let yields_disk = is_reading_ahead && spill.is_scarce() && session.spilled_bytes() > 0;
         let has_room = self.disk.waiting() <= self.prepare.memory && !yields_disk;
         let wants_rows = |connection| has_room && session.wants_rows(connection);
         let wake = session.poll_timeout().and_then(|at| start.checked_add(at));
-        // The order is fixed, so that a test in paused time always runs in the same way. The result
-        // of a write comes before more rows, because it frees memory.
+        // `biased` keeps tests in paused time deterministic. A write's result is handled before
+        // more rows, because it frees memory.
         let event = tokio::select! {
             biased;
-            () = asked(&mut self.shutdown) => {
-                self.ends_by = Some(after(self.stop_within));
+            () = shutdown_requested(&mut self.shutdown) => {
+                self.ends_by = Some(deadline_after(self.stop_within));
                 Event::Shutdown
             }
             connection = self.shared.reservations.granted() => {
@@ -271,7 +276,7 @@ impl<B: RowBlock> Run<B> {
                 self.rows_to = Some(reply_to);
                 event
             }
-            event = self.sink.answer() => event.ok_or("sink")?,
+            event = self.sink.next_event() => event.ok_or("sink")?,
             done = self.disk.done() => match done.ok_or("disk")? {
                 Some(event) => event,
                 None => return Ok(()),
@@ -279,15 +284,15 @@ impl<B: RowBlock> Run<B> {
             Some(event) = self.shared.replies.recv() => event,
             () = sleep_until(wake) => Event::Timeout,
             report = source::next_report(&mut self.sources, &mut self.turn, wants_rows) => {
-                let (connection, what) = report.ok_or("source")?;
-                let event = match what {
-                    What::Connected(result, release) => {
+                let (connection, response) = report.ok_or("source")?;
+                let event = match response {
+                    SourceResponse::Connected(result, release) => {
                         session.set_release(release);
                         SourceEvent::Connected(result)
                     }
-                    What::Ran(result) => SourceEvent::Ran(result),
-                    What::Fetched(result) => SourceEvent::Fetched(result),
-                    What::Rows(block) => {
+                    SourceResponse::Ran(result) => SourceEvent::Ran(result),
+                    SourceResponse::Fetched(result) => SourceEvent::Fetched(result),
+                    SourceResponse::Rows(block) => {
                         session.handle_rows(start.elapsed(), connection, block.names(), block.rows());
                         progress.read_changes(session.take_changes_read());
                         return Ok(());
@@ -305,7 +310,9 @@ impl<B: RowBlock> Run<B> {
 
     async fn close(mut self, outcome: Outcome) -> Outcome {
         self.reporter.progress.end(&outcome);
-        let until = self.ends_by.unwrap_or_else(|| after(self.stop_within));
+        let until = self
+            .ends_by
+            .unwrap_or_else(|| deadline_after(self.stop_within));
         self.sink.close(until).await;
         self.prepare.spill.discard_all();
         self.disk.close(until).await;
@@ -314,7 +321,8 @@ impl<B: RowBlock> Run<B> {
             (Outcome::Failed(SessionError::Fenced { .. }), Some(lease))
                 if lease.is_holding() && !*self.shutdown.borrow() =>
             {
-                let _ = tokio::time::timeout(HANDOVER, asked(&mut self.shutdown)).await;
+                let _ =
+                    tokio::time::timeout(HANDOVER, shutdown_requested(&mut self.shutdown)).await;
             }
             _ => {}
         }
@@ -322,13 +330,13 @@ impl<B: RowBlock> Run<B> {
     }
 }
 
-/// The time so long from now, but at most a year, so that it cannot overflow.
-fn after(time: Duration) -> Instant {
+/// Returns the instant `time` from now, capped at one year to avoid overflow.
+fn deadline_after(time: Duration) -> Instant {
     const FAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
     Instant::now() + time.min(FAR)
 }
 
-fn lost(task: &'static str) -> Outcome {
+fn task_ended(task: &'static str) -> Outcome {
     Outcome::Failed(SessionError::Unexpected {
         event: "the end of a task",
         state: task,
@@ -342,9 +350,9 @@ async fn sleep_until(wake: Option<Instant>) {
     }
 }
 
-/// Waits for the first request to stop. Stays pending for ever after it, or when the sender is
-/// gone.
-async fn asked(shutdown: &mut watch::Receiver<bool>) {
+/// Resolves when `shutdown` changes to true. Later calls stay pending, as do calls after the sender
+/// was dropped.
+async fn shutdown_requested(shutdown: &mut watch::Receiver<bool>) {
     if shutdown.changed().await.is_err() || !*shutdown.borrow() {
         std::future::pending::<()>().await;
     }

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use crate::look_up::{log_in, run_batch, show_cluster};
 use crate::source::Source;
 
-/// The time between two polls is this minus some jitter, so that tenants drift apart.
+/// The interval between catalog polls. Jitter is subtracted from it, so that tenants do not poll in
+/// sync.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_JITTER_MS: u64 = 6000;
 
@@ -24,7 +25,8 @@ const BATCH_WINDOW: Duration = Duration::from_millis(50);
 /// The most requests in one batch of lookups, which bounds the size of a statement.
 const MAX_BATCH: usize = 256;
 
-/// A handle to the task. Dropping the last one closes the connection.
+/// A handle to the task that reads the catalog for many sinks. Dropping the last handle closes the
+/// connection.
 #[derive(Clone)]
 pub struct SharedCatalog {
     requests: mpsc::UnboundedSender<(CatalogRequest, ReplyTo)>,
@@ -38,7 +40,7 @@ struct ReplyTo {
 
 impl ReplyTo {
     fn send(self, response: CatalogResponse) {
-        // The worker may have ended.
+        // A send error only means that the worker has ended.
         let _ = self.events.send(Event::Catalog {
             id: self.id,
             response,
@@ -64,7 +66,8 @@ impl SharedCatalog {
         }
     }
 
-    /// Queues a request, whose response arrives on `events`. Returns false if the task has panicked.
+    /// Queues a request, whose response arrives on `events`. Returns false if the task has
+    /// panicked.
     pub(crate) fn send(
         &self,
         id: u64,
@@ -132,7 +135,8 @@ impl<S: Source> CatalogReader<S> {
         }
     }
 
-    /// Reconnects first: sessions look up after a failure, which may have hit this connection, too.
+    /// Looks up `names` on a fresh connection. Sessions request lookups after a failure, which may
+    /// have broken this connection too.
     async fn look_up(&mut self, names: Vec<ObjectName>) -> Result<Vec<LookUpResult>, ServerError> {
         self.source.disconnect().await;
         log_in(&mut self.source, self.cluster.as_deref()).await?;
@@ -140,7 +144,8 @@ impl<S: Source> CatalogReader<S> {
         run_batch(&mut self.source, names, &cluster).await
     }
 
-    /// After a failure, the requests stay for the next poll.
+    /// Polls frontiers and names for all waiting sessions. If that fails, their requests stay
+    /// queued for the next poll.
     async fn poll(&mut self) {
         self.polls.retain(|(_, reply)| !reply.events.is_closed());
         if self.polls.is_empty() {

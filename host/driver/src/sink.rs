@@ -1,4 +1,4 @@
-//! What the driver needs of a sink.
+//! The traits that a sink implements for the driver.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,15 +11,16 @@ use crate::state::SinkState;
 
 /// A sink: a component in the sandbox, or native code in a test.
 pub trait Sink: Send + 'static {
-    /// Makes the target ready and returns the stored checkpoint. It is called again after a failure
-    /// in which the sink lost its state.
+    /// Prepares the target and returns the stored checkpoint. Called again after a failure in which
+    /// the sink lost its state.
     fn open(
         &mut self,
         views: &[View],
     ) -> impl Future<Output = Result<Option<String>, SinkError>> + Send;
 
-    /// Reads the checkpoint back, seeing the latest commit. Right after `open`, an error says that rows
-    /// cannot be written on from it, although an operator can still reset or retire the sink.
+    /// Reads the latest committed checkpoint. Right after `open`, an error means that the sink
+    /// cannot continue writing from its checkpoint, although an operator can still reset or retire
+    /// it.
     fn checkpoint(&mut self) -> impl Future<Output = Result<Option<String>, SinkError>> + Send;
 
     /// Writes the rows and replaces the checkpoint `expected` by `next`.
@@ -30,19 +31,21 @@ pub trait Sink: Send + 'static {
         next: String,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
 
-    /// Whether [`Self::write`] is known to read the checkpoint before its first effect. Internal.
+    /// Whether [`Self::write`] is known to check the stored checkpoint before it changes the
+    /// target. Internal.
     #[doc(hidden)]
     fn checks_checkpoint_first(&self) -> bool {
         false
     }
 
-    /// What the host keeps for this sink beside its checkpoint. Internal.
+    /// Returns the state that the host stores for this sink, such as its ledger and dead letters.
+    /// Internal.
     #[doc(hidden)]
     fn state(&self) -> Option<Arc<dyn SinkState>> {
         None
     }
 
-    /// Whether the target has rows under the name of a view. Internal.
+    /// Reports whether the target already has rows for `view`. Internal.
     #[doc(hidden)]
     fn occupancy(
         &mut self,
@@ -68,7 +71,8 @@ pub trait Sink: Send + 'static {
 /// Opens a sink that will write rows, and returns the stored checkpoint.
 ///
 /// # Errors
-/// Those of the sink. Nothing was written then, so another worker can go on.
+/// Returns the sink's error. Nothing has been written at that point, so a running worker is
+/// unaffected.
 pub async fn open_to_write(
     sink: &mut impl Sink,
     views: &[View],
@@ -81,7 +85,8 @@ pub async fn open_to_write(
 
 /// A sink whose target can be read back.
 pub trait ReadBack: Sink {
-    /// A page of the rows of a view, and the start of the next one. `None` if the sink cannot do it.
+    /// Reads the page of up to `max` rows of `view` that starts at the token `after`. Returns
+    /// `None` if the sink cannot read its target back.
     fn rows(
         &mut self,
         view: u32,
@@ -90,23 +95,24 @@ pub trait ReadBack: Sink {
     ) -> impl Future<Output = Result<Option<Page>, SinkError>> + Send;
 }
 
-/// Some rows of a target.
+/// One page of rows that were read back from a target.
 #[derive(Clone, Debug)]
 pub struct Page {
     /// A JSON array of rows.
     pub rows: String,
-    /// Where the next page begins; `None` after the last one.
+    /// The token for the next page, or `None` if this is the last page.
     pub next: Option<Vec<u8>>,
 }
 
 /// A sink that can remove what it has written.
 pub trait Retire: Sink {
-    /// What there is in the target, one text for each thing. `None` if the sink cannot tell.
+    /// Describes each object that the sink has created in the target. Returns `None` if the sink
+    /// does not support this.
     fn belongings(&mut self)
     -> impl Future<Output = Result<Option<Vec<String>>, SinkError>> + Send;
 
-    /// Removes this, unless `keep_data` is true, and the checkpoint `expected`. Returns `false` if the
-    /// sink cannot do it.
+    /// Removes the checkpoint `expected` and, unless `keep_data` is true, the sink's data. Returns
+    /// `false` if the sink does not support this.
     fn retire(
         &mut self,
         expected: &str,

@@ -22,53 +22,57 @@ use crate::sink::Sink;
 use crate::state::Intent;
 use crate::writer::{Payload, WriteError, Writer};
 
-/// A waiting worker asks its open sink for the checkpoint before it opens the sink again. If a command
-/// has retired the sink, `open` would create its tables again, or refuse those that were kept.
+/// Lets a waiting worker poll the checkpoint without reopening the sink. If a command has retired
+/// the sink meanwhile, `open` would recreate its tables, or refuse the tables that were kept.
 #[derive(Clone, Copy)]
 struct Poll {
-    /// Whether nothing is written if a command holds the sink. It may be just about to retire it.
+    /// Whether the worker keeps waiting while a command holds the sink. The command may be about to
+    /// retire it.
     waits_for_command: bool,
 }
 
 impl Poll {
-    /// `None` unless the session opens the sink to see whether it can continue.
+    /// Returns `None` unless the session opens the sink only to check whether it can continue.
     fn of(session: &Session) -> Option<Self> {
         session.polls_checkpoint().then(|| Self {
             waits_for_command: session.waits_for_command(),
         })
     }
 
-    /// Whether the session can act on this checkpoint without a new instance of the sink.
+    /// Whether the polled checkpoint `stored` makes reopening unnecessary: it is gone, or a command
+    /// still holds the sink.
     fn is_settled_by(self, stored: Option<&str>, sink_id: &str) -> bool {
         stored.is_none_or(|text| {
-            self.waits_for_command && Checkpoint::parse(text, sink_id).is_ok_and(|it| it.is_held())
+            self.waits_for_command
+                && Checkpoint::parse(text, sink_id).is_ok_and(|checkpoint| checkpoint.is_held())
         })
     }
 }
 
-/// A command with what the session knew when it was sent. Only one that opens the sink has an origin.
+/// A command with the session state at the time it was sent. The origin is set only for `OpenSink`.
 type Call = (Command, Option<Poll>, Option<Origin>);
 
-/// The two ends of a running sink task.
+/// A handle to the sink task, for sending calls and receiving their results.
 pub(crate) struct SinkTask {
     commands: mpsc::UnboundedSender<Call>,
     events: mpsc::UnboundedReceiver<Event>,
-    /// The calls that have no response yet.
+    /// The number of calls that have no response yet.
     pending: usize,
     task: tokio::task::JoinHandle<()>,
 }
 
 impl SinkTask {
-    /// Sends one call to the sink. Only a sum of the ledger is queued with another.
+    /// Sends one call to the sink task. Calls do not overlap, except that `SumLedger` may be queued
+    /// with another.
     pub(crate) fn send(&mut self, command: Command, session: &Session) {
         let origin = matches!(command, Command::OpenSink { .. }).then(|| session.origin());
         let call = (command, Poll::of(session), origin);
-        // If the task has ended, `answer` notices it.
+        // If the task has ended, `next_event` reports it.
         self.pending += usize::from(self.commands.send(call).is_ok());
     }
 
-    /// The result of the call; `None` when the task has ended.
-    pub(crate) async fn answer(&mut self) -> Option<Event> {
+    /// Waits for the next event from the sink task. Returns `None` if the task has ended.
+    pub(crate) async fn next_event(&mut self) -> Option<Event> {
         let event = self.events.recv().await;
         let is_interim = matches!(
             event,
@@ -82,8 +86,8 @@ impl SinkTask {
         event
     }
 
-    /// Closes the sink and waits for it, at most until `until`. A call that has no answer yet is
-    /// aborted. Both are safe, because the target holds everything that was committed.
+    /// Closes the sink, and waits for that until the deadline `until`. A call that is still running
+    /// is aborted instead. Both are safe, because the target holds everything that was committed.
     pub(crate) async fn close(mut self, until: Instant) {
         if self.pending > 0 {
             self.task.abort();
@@ -146,7 +150,7 @@ async fn open(
     Ok(stored)
 }
 
-/// The event that ends a call.
+/// Converts a call's result into the event for the session. `of_sink` wraps the sink's own result.
 fn event<T>(result: Result<T, WriteError>, of_sink: fn(Result<T, SinkError>) -> Event) -> Event {
     match result {
         Ok(value) => of_sink(Ok(value)),
@@ -175,7 +179,8 @@ pub(crate) fn spawn<S: Sink>(
         // After an error, the instance may be gone until the sink is opened again.
         let mut has_instance = false;
         while let Some((command, poll, origin)) = inbox.recv().await {
-            // If the run loop has ended, the result of the call notices it.
+            // Ignore a send error here. If the run loop has ended, sending the call's result below
+            // fails too.
             let report = |event| drop(outbox.send(event));
             let (command, plan) = match command {
                 Command::WriteWithLedger(batch, plan) => (Command::Write(batch), Some(plan)),

@@ -1,4 +1,4 @@
-//! What the driver needs of a source, and the task that runs it.
+//! The [`Source`] trait, which abstracts a connection to Materialize, and the task that drives it.
 
 use std::future::Future;
 use std::task::{Context, Poll};
@@ -13,35 +13,35 @@ use mz_sink_core::spelling;
 use tokio::sync::mpsc;
 use tracing::Instrument as _;
 
-/// Blocks that may be read ahead of the run loop.
+/// How many blocks of rows the source task may read ahead of the run loop.
 const BLOCKS_AHEAD: usize = 4;
 
-/// Whether a FETCH goes on after a block.
+/// Whether a FETCH continues after a block of rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockEnd {
-    /// More may come.
+    /// The FETCH is still running, and may return more rows.
     More,
     /// The FETCH is complete; the block may hold its last rows.
     Complete,
 }
 
-/// Rows that arrived together.
+/// A block of rows that arrived together from one FETCH.
 pub trait RowBlock: Default + Send + 'static {
-    /// One row.
+    /// The type of one row in the block.
     type Row<'a>: Fields
     where
         Self: 'a;
 
-    /// The names of the columns.
+    /// Returns the column names.
     fn names(&self) -> &[String];
 
-    /// The rows, in order.
+    /// Returns the rows in the order of their arrival.
     fn rows(&self) -> impl Iterator<Item = Self::Row<'_>>;
 }
 
-/// Materialize, or something that behaves like it.
+/// A connection to Materialize, or to a simulation of it.
 pub trait Source: Send + 'static {
-    /// Rows that arrived together.
+    /// The buffer type that [`Self::next_block`] fills with rows.
     type Block: RowBlock;
 
     /// Opens a connection, closing an earlier one.
@@ -50,8 +50,8 @@ pub trait Source: Send + 'static {
     /// Runs one statement and collects its rows.
     fn run(&mut self, sql: &str) -> impl Future<Output = Result<Table, ServerError>> + Send;
 
-    /// [`Self::run`] for a caller that expects to pass the `next` statements to this method afterwards. The
-    /// source may send them at once, so they must be harmless if this one fails. Internal.
+    /// Like [`Self::run`], with a hint that the statements in `next` will follow. The source may
+    /// pipeline them, so they must be harmless if `sql` fails. Internal.
     #[doc(hidden)]
     fn run_pipelined(
         &mut self,
@@ -64,8 +64,8 @@ pub trait Source: Send + 'static {
     /// Starts a FETCH.
     fn fetch(&mut self, sql: &str) -> impl Future<Output = Result<(), ServerError>> + Send;
 
-    /// Waits for rows of the running FETCH and puts all that are there into `block`, replacing
-    /// what it held. Fails after `silence` without any. Must be cancel-safe.
+    /// Waits for rows from the running FETCH, and replaces the content of `block` with all that
+    /// have arrived. Fails if none arrive within `silence`. Must be cancel-safe.
     fn next_block(
         &mut self,
         block: &mut Self::Block,
@@ -83,7 +83,8 @@ pub trait Source: Send + 'static {
         None
     }
 
-    /// The budget for the reads of commands from this server. Internal.
+    /// Returns the memory budget for the reads that an operator's commands make on this server.
+    /// Internal.
     #[doc(hidden)]
     fn memory_budget(&self) -> Option<MemoryBudget> {
         None
@@ -105,27 +106,29 @@ pub trait Source: Send + 'static {
     fn disconnect(&mut self) -> impl Future<Output = ()> + Send;
 }
 
-/// What the source task reports. `connection` counts connections, so that late reports of a closed
-/// one can be ignored.
+/// A message from the source task. `connection` is the connection's sequence number, so that late
+/// messages from a closed connection can be ignored.
 pub(crate) struct Report<B> {
     pub(crate) connection: u64,
-    pub(crate) what: What<B>,
+    pub(crate) response: SourceResponse<B>,
 }
 
-pub(crate) enum What<B> {
-    /// With the server's release.
+/// The result of a source command, or a block of rows from a running FETCH.
+pub(crate) enum SourceResponse<B> {
+    /// The result of connecting, and the server's release number if it is known.
     Connected(Result<(), ServerError>, Option<u32>),
     Ran(Result<Table, ServerError>),
     Rows(B),
     Fetched(Result<(), ServerError>),
 }
 
-/// The two ends of a running source task.
+/// A handle to the source task, for sending commands and receiving their results.
 pub(crate) struct SourceTask<B> {
     commands: mpsc::UnboundedSender<Box<(SourceCommand, Vec<String>)>>,
-    /// Boxed, because a channel allocates room for 32 messages at once.
+    /// Messages from the task. They are boxed to save memory, because a channel allocates room for
+    /// 32 at once.
     reports: mpsc::Receiver<Box<Report<B>>>,
-    /// How many connections were closed.
+    /// The sequence number of the current connection, which increases with each disconnect.
     connection: u64,
     task: tokio::task::JoinHandle<()>,
 }
@@ -135,42 +138,43 @@ impl<B> SourceTask<B> {
         self.send_pipelined(command, Vec::new());
     }
 
-    /// `next` is for [`Source::run_pipelined`].
+    /// Sends a command. `next` lists the statements that may be pipelined, as in
+    /// [`Source::run_pipelined`].
     pub(crate) fn send_pipelined(&mut self, command: SourceCommand, next: Vec<String>) {
         if matches!(command, SourceCommand::Disconnect) {
             self.connection += 1;
         }
-        // If the task has ended, `poll` notices it.
+        // If the task has ended, `poll` reports it.
         let _ = self.commands.send(Box::new((command, next)));
     }
 
-    /// The next report of the current connection; ready with `None` when the task has ended.
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<What<B>>> {
+    /// Polls for the next response on the current connection. Yields `None` if the task has ended.
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<SourceResponse<B>>> {
         loop {
             match std::task::ready!(self.reports.poll_recv(context)) {
                 Some(report) if report.connection != self.connection => {}
-                report => return Poll::Ready(report.map(|report| report.what)),
+                report => return Poll::Ready(report.map(|report| report.response)),
             }
         }
     }
 }
 
-/// The next report of a task for which `wants` is true, with the index of that task. The tasks take
-/// turns, starting at `turn`. `None` when a task has ended.
+/// Waits for a response from any task for which `wants` is true, and returns it with the task's
+/// index. Tasks are polled round-robin, starting at `turn`. Returns `None` if a task has ended.
 pub(crate) async fn next_report<B>(
     tasks: &mut [SourceTask<B>],
     turn: &mut usize,
     wants: impl Fn(usize) -> bool,
-) -> Option<(usize, What<B>)> {
+) -> Option<(usize, SourceResponse<B>)> {
     std::future::poll_fn(|context| {
         let count = tasks.len();
         for step in 0..count {
             let index = (*turn + step) % count;
             if wants(index)
-                && let Poll::Ready(what) = tasks[index].poll(context)
+                && let Poll::Ready(response) = tasks[index].poll(context)
             {
                 *turn = index + 1;
-                return Poll::Ready(what.map(|what| (index, what)));
+                return Poll::Ready(response.map(|response| (index, response)));
             }
         }
         Poll::Pending
@@ -199,13 +203,18 @@ pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::
                 },
             };
             let (command, next) = *command;
-            let what = match command {
+            let response = match command {
                 SourceCommand::Connect => {
                     let span = tracing::info_span!("connect", sink_id);
                     let result = source.connect().instrument(span).await;
-                    What::Connected(result, source.server_version().and_then(spelling::release))
+                    SourceResponse::Connected(
+                        result,
+                        source.server_version().and_then(spelling::release),
+                    )
                 }
-                SourceCommand::Run { sql } => What::Ran(source.run_pipelined(&sql, &next).await),
+                SourceCommand::Run { sql } => {
+                    SourceResponse::Ran(source.run_pipelined(&sql, &next).await)
+                }
                 SourceCommand::Disconnect => {
                     source.disconnect().await;
                     connection += 1;
@@ -215,7 +224,8 @@ pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::
                     let fetching = fetch(&mut source, &sql, silence, connection, &outbox);
                     tokio::select! {
                         biased;
-                        // Only a Disconnect comes during a FETCH.
+                        // A command interrupts the FETCH. The session sends only `Disconnect` at
+                        // this point.
                         command = inbox.recv() => {
                             interrupted = command;
                             if interrupted.is_none() {
@@ -223,12 +233,15 @@ pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::
                             }
                             continue;
                         }
-                        result = fetching => What::Fetched(result),
+                        result = fetching => SourceResponse::Fetched(result),
                     }
                 }
             };
             if outbox
-                .send(Box::new(Report { connection, what }))
+                .send(Box::new(Report {
+                    connection,
+                    response,
+                }))
                 .await
                 .is_err()
             {
@@ -256,9 +269,14 @@ async fn fetch<S: Source>(
     loop {
         let mut block = S::Block::default();
         let end = source.next_block(&mut block, silence).await?;
-        let what = What::Rows(block);
-        // A closed channel means that the run loop has ended; the select above notices.
-        let _ = outbox.send(Box::new(Report { connection, what })).await;
+        let response = SourceResponse::Rows(block);
+        // Ignore a send error: the run loop has ended, which the `select!` in `spawn` detects.
+        let _ = outbox
+            .send(Box::new(Report {
+                connection,
+                response,
+            }))
+            .await;
         if end == BlockEnd::Complete {
             return Ok(());
         }

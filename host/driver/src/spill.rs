@@ -1,7 +1,7 @@
-//! Rows that do not fit into memory, in unlinked files that vanish with the process.
+//! Spills rows that do not fit into memory to unlinked files, which vanish with the process.
 //!
-//! Rows are appended to a file of [`FILE_BYTES`]; a file is dropped, and its space given back,
-//! when all its rows are forgotten.
+//! Rows are appended to files of about [`FILE_BYTES`]. A file is closed, which frees its space,
+//! once all of its rows have been deleted.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -24,13 +24,13 @@ pub trait SpillStore: Send + Sync {
     /// Stores rows under an id that is not in use.
     ///
     /// # Errors
-    /// When they cannot be stored, for example because the disk is full.
+    /// Returns an error if the rows cannot be stored, for example because the disk is full.
     fn write(&self, id: SegmentId, rows: &Chunk) -> io::Result<()>;
 
-    /// Reads rows that were written and not forgotten.
+    /// Reads the rows stored under `id`.
     ///
     /// # Errors
-    /// When they cannot be read back.
+    /// Returns an error if the rows were deleted or cannot be read.
     fn read(&self, id: SegmentId) -> io::Result<Chunk>;
 
     /// Deletes rows. Ids that were never written are ignored.
@@ -50,7 +50,7 @@ struct SpillFile {
 }
 
 #[derive(Debug)]
-struct Place {
+struct Location {
     file: Arc<SpillFile>,
     offset: u64,
     len: usize,
@@ -59,10 +59,10 @@ struct Place {
 #[derive(Debug, Default)]
 struct Files {
     current: Option<(Arc<SpillFile>, u64)>,
-    places: HashMap<SegmentId, Place>,
+    locations: HashMap<SegmentId, Location>,
 }
 
-/// Unlinked files in a folder.
+/// A [`SpillStore`] that uses unlinked temporary files in one directory.
 #[derive(Debug)]
 pub struct SpillFiles {
     folder: PathBuf,
@@ -71,10 +71,10 @@ pub struct SpillFiles {
 }
 
 impl SpillFiles {
-    /// Uses `folder`, after a check that files can be created there.
+    /// Creates a store in `folder`, after checking that files can be created there.
     ///
     /// # Errors
-    /// When no file can be created there.
+    /// Returns an error if no file can be created in `folder`.
     pub fn open(folder: PathBuf) -> io::Result<Self> {
         tempfile::tempfile_in(&folder)?;
         Ok(Self {
@@ -108,7 +108,8 @@ impl SpillStore for SpillFiles {
     fn write(&self, id: SegmentId, rows: &Chunk) -> io::Result<()> {
         let bytes = postcard::to_stdvec(rows).map_err(io::Error::other)?;
         let current = lock(&self.files).current.take();
-        // Smaller files return their space sooner.
+        // Use smaller files when space is scarce, because a file is freed only once all its rows
+        // are deleted.
         let file_bytes = FILE_BYTES / if self.is_scarce() { 16 } else { 1 };
         let (file, offset) = match current {
             Some((file, offset)) if offset < file_bytes => (file, offset),
@@ -117,20 +118,20 @@ impl SpillStore for SpillFiles {
         file.charge.add(bytes.len() as u64)?;
         // The lock is not held here, so that a sink can read other rows at the same time.
         file.file.write_all_at(&bytes, offset)?;
-        let place = Place {
+        let location = Location {
             file: file.clone(),
             offset,
             len: bytes.len(),
         };
         let mut files = lock(&self.files);
         files.current = Some((file, offset + bytes.len() as u64));
-        files.places.insert(id, place);
+        files.locations.insert(id, location);
         Ok(())
     }
 
     fn read(&self, id: SegmentId) -> io::Result<Chunk> {
-        let (file, offset, len) = match lock(&self.files).places.get(&id) {
-            Some(place) => (place.file.clone(), place.offset, place.len),
+        let (file, offset, len) = match lock(&self.files).locations.get(&id) {
+            Some(location) => (location.file.clone(), location.offset, location.len),
             None => return Err(io::Error::other("these rows were discarded")),
         };
         let mut bytes = vec![0; len];
@@ -140,13 +141,13 @@ impl SpillStore for SpillFiles {
 
     fn forget(&self, ids: &[SegmentId]) {
         let mut files = lock(&self.files);
-        let places: Vec<_> = ids.iter().map(|id| files.places.remove(id)).collect();
-        let is_empty = files.places.is_empty();
+        let locations: Vec<_> = ids.iter().map(|id| files.locations.remove(id)).collect();
+        let is_empty = files.locations.is_empty();
         let current = files.current.take_if(|_| is_empty);
         drop(files);
-        // Dropping the last reference to a file frees its space, which can take long. So this happens
-        // without the lock.
-        drop((places, current));
+        // Dropping the last reference to a file frees its space, which can take long. So this
+        // happens without the lock.
+        drop((locations, current));
     }
 
     fn is_scarce(&self) -> bool {
@@ -174,7 +175,7 @@ impl Spill {
         lock(&self.pending).insert(id, rows);
     }
 
-    /// Rows that are not on the disk yet.
+    /// Returns the rows of `id` if they are still in memory, waiting to be written to disk.
     pub(crate) fn pending(&self, id: SegmentId) -> Option<Arc<Chunk>> {
         lock(&self.pending).get(&id).cloned()
     }
@@ -211,7 +212,7 @@ impl Spill {
         lock(&self.pending).clear();
     }
 
-    /// See [`SpillStore::is_scarce`].
+    /// Whether the spill space that is shared with other sinks is running out.
     pub(crate) fn is_scarce(&self) -> bool {
         self.store.is_scarce()
     }

@@ -15,7 +15,7 @@ pub struct SpillTotal {
 
 #[doc(hidden)]
 impl SpillTotal {
-    /// A total of `limit` bytes.
+    /// Creates a counter with a limit of `limit` bytes.
     pub const fn new(limit: u64) -> Self {
         Self {
             limit: AtomicU64::new(limit),
@@ -23,7 +23,7 @@ impl SpillTotal {
         }
     }
 
-    /// The total of this process, which is unlimited until [`Self::set_limit`] is called.
+    /// Returns the process-wide counter, which is unlimited until [`Self::set_limit`] is called.
     pub fn of_process() -> &'static Self {
         static TOTAL: SpillTotal = SpillTotal::new(u64::MAX);
         &TOTAL
@@ -34,13 +34,13 @@ impl SpillTotal {
         self.limit.store(limit, Relaxed);
     }
 
-    /// The bytes in use.
+    /// Returns the bytes that temporary files currently use.
     pub fn used(&self) -> u64 {
         self.used.load(Relaxed)
     }
 
-    /// Whether the last quarter has been reached. It is kept for sinks that cannot commit without
-    /// it, so that an outage of one target does not stop the sinks of another.
+    /// Whether three quarters of the limit are used. The rest is reserved for sinks that must spill
+    /// in order to commit, so that an outage of one target does not stop the sinks of another.
     pub(crate) fn is_scarce(&self) -> bool {
         self.used() >= self.limit.load(Relaxed) / 4 * 3
     }
@@ -54,7 +54,7 @@ impl SpillTotal {
     }
 }
 
-/// One file's part of a [`SpillTotal`], which is returned on drop.
+/// The bytes that one file has added to a [`SpillTotal`]. They are subtracted again on drop.
 #[derive(Debug)]
 pub(crate) struct Charge {
     total: &'static SpillTotal,

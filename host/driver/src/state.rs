@@ -1,5 +1,5 @@
-//! What the driver needs of the state that the host keeps for a sink. Internal to the host; not a stable
-//! API.
+//! The driver's interface to the state that the host stores for a sink. Internal to the host; not a
+//! stable API.
 
 use std::pin::Pin;
 
@@ -14,77 +14,85 @@ use crate::ledger::LedgerOptions;
 /// What a writer is about to do with a sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
-    /// Change nothing.
+    /// Only read, and change nothing.
     Read,
-    /// Work on its stream.
+    /// Run as the sink's worker.
     Run,
-    /// Write rows as a command.
+    /// Write rows for a replay or a repair.
     Repair,
-    /// Replace its checkpoint, which is how an operator accepts a change.
+    /// Replace the sink's checkpoint, which is how an operator accepts a change.
     Steer,
-    /// Delete its rows or its state.
+    /// Delete the sink's rows or its state.
     Remove,
 }
 
-/// What a writer has found by opening the sink.
+/// The inputs of [`SinkState::identify`], which a writer has after opening the sink.
 #[derive(Clone, Copy, Debug)]
 pub struct Opening<'a> {
-    /// The checkpoint.
+    /// The stored checkpoint, if there is one.
     pub stored: Option<&'a str>,
-    /// Where the views are.
+    /// Where in Materialize the views were found.
     pub origin: &'a Origin,
-    /// The views.
+    /// The views that the sink was opened with.
     pub views: &'a [View],
-    /// What follows.
+    /// What the writer is about to do.
     pub intent: Intent,
 }
 
-/// Who a sink is.
+/// The identity of a sink, which decides which ledger and dead letters belong to it.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// For its ledger.
+    /// The mark of ownership that is written to the sink's ledger.
     pub stamp: Stamp,
-    /// For its checkpoint.
+    /// The ownership details that are written to the sink's checkpoint.
     pub claim: Claim,
-    /// Whether it has no checkpoint, and another component has run under its id.
+    /// Whether the sink has no checkpoint, although another component has run under the same sink
+    /// id.
     pub replaces_component: bool,
 }
 
-/// The result of [`SinkState::identify`].
+/// The future that [`SinkState::identify`] returns.
 pub type IdentifyFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Identity, SessionError>> + Send + 'a>>;
 
-/// A sink's ledger and dead letters. A writer calls [`identify`](Self::identify) when it has read the
-/// checkpoint, [`reserve`](Self::reserve) before its claim, and [`adopt`](Self::adopt) after it.
+/// A sink's ledger and dead letters. A writer calls [`identify`](Self::identify) after reading the
+/// checkpoint, [`reserve`](Self::reserve) before it claims the sink, and [`adopt`](Self::adopt)
+/// afterwards.
 pub trait SinkState: std::fmt::Debug + Send + Sync {
-    /// The objects, the component and the settings that a writer is admitted with.
+    /// Returns the objects, the component and the settings against which a writer's admission is
+    /// checked.
     fn spec(&self) -> &SinkSpec;
 
-    /// Decides which sink this is, selects its state, and changes nothing.
+    /// Determines the sink's identity, and selects the stored state that belongs to it. Writes
+    /// nothing.
     fn identify<'a>(&'a self, opening: Opening<'a>) -> IdentifyFuture<'a>;
 
-    /// Makes the selection survive a crash after the claim. Blocks.
+    /// Persists which state was selected, so that the choice survives a crash right after the
+    /// claim. May block.
     ///
     /// # Errors
-    /// Returns an error if it cannot be stored.
+    /// Returns an error if the selection cannot be stored.
     fn reserve(&self) -> Result<(), SessionError>;
 
-    /// Makes the selected state this sink's own, and records its views. Blocks.
+    /// Marks the selected state as owned by this sink, and records its views. May block.
     ///
     /// # Errors
-    /// Returns an error if it cannot be written.
+    /// Returns an error if the state cannot be written.
     fn adopt(&self, views: &[View], intent: Intent) -> Result<(), SessionError>;
 
-    /// Notes that the stored checkpoint now asks for [`Claim::needs_snapshot`]. Blocks.
+    /// Records that the stored checkpoint requests the snapshot that [`Claim::needs_snapshot`]
+    /// called for. May block.
     fn snapshot_requested(&self);
 
-    /// The views at the last claim; empty if none is recorded.
+    /// Returns the views that were recorded when the sink was last claimed, or an empty list.
     fn views(&self) -> Vec<View>;
 
-    /// The ledger, if the sink keeps one. It follows the selection.
+    /// Returns the ledger's options, if the sink keeps one. Its store uses whichever state
+    /// [`identify`](Self::identify) selects.
     fn ledger(&self) -> Option<LedgerOptions>;
 
-    /// The stored result of the last comparison, which a command may have made. Blocks.
+    /// Returns the stored result of the last verification, whether by a worker or a command. May
+    /// block.
     fn last_comparison(&self) -> Option<Verification> {
         None
     }

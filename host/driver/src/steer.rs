@@ -1,4 +1,4 @@
-//! Shows where a sink is, and lets an operator write its checkpoint.
+//! Reads a sink's position, and lets an operator replace its checkpoint.
 
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
@@ -11,22 +11,26 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
 use mz_sink_core::steer::{Operator, SteerError, reset};
 
-use crate::command::{CommandFailure, TRIES, store};
+use crate::command::{CommandFailure, MAX_ATTEMPTS, store};
 use crate::look_up::run;
-use crate::open::{Seen, see, see_any_environment};
+use crate::open::{Inspection, inspect, inspect_any_environment};
 use crate::sink::Sink;
 use crate::source::Source;
 use crate::state::Intent;
 use crate::writer::Writer;
 
-/// Where a sink is, as its target and Materialize say.
+/// The position of a sink: its stored checkpoint, and the current identity and frontiers of the
+/// objects that it reads in Materialize. Together they show how far behind the sink is, and whether
+/// it can resume.
 #[derive(Clone, Debug)]
 pub struct Standing {
-    /// The text of the checkpoint, which may be damaged. `None` before the first start.
+    /// The stored checkpoint in encoded form, which may be damaged. `None` before the sink's first
+    /// start.
     pub stored: Option<String>,
-    /// The objects of the configuration as they are now, in its order. Empty if one of them is missing.
+    /// The current identities of the configured objects, in configuration order. Empty if any
+    /// object is missing.
     pub objects: Vec<ViewIdentity>,
-    /// From when to when each of them can be read, in the same order.
+    /// The read and write frontiers of each entry in `objects`.
     pub frontiers: Vec<Frontiers>,
 }
 
@@ -34,19 +38,19 @@ pub struct Standing {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SteerFailure {
-    /// Materialize, the object or the sink.
+    /// The connection to Materialize, the object lookup or a call to the sink failed.
     #[error(transparent)]
     Session(#[from] SessionError),
-    /// The operator asks for something impossible.
+    /// The requested change to the checkpoint is invalid.
     #[error(transparent)]
     Steer(#[from] SteerError),
-    /// The target.
+    /// The new checkpoint could not be written to the target.
     #[error(transparent)]
     Write(#[from] CommandFailure),
 }
 
 impl SteerFailure {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the error message with its remedy. Internal.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
@@ -57,10 +61,11 @@ impl SteerFailure {
     }
 }
 
-/// Reads where a sink is. A running worker does not notice it.
+/// Reads a sink's checkpoint and the frontiers of its objects, without disturbing a running worker.
 ///
 /// # Errors
-/// When Materialize or the sink cannot be reached, or an object of a sink that has never run is missing.
+/// Returns an error if Materialize or the sink cannot be reached, or if the sink has never run and
+/// one of its objects is missing.
 pub async fn standing(
     source: &mut impl Source,
     sink: &mut impl Sink,
@@ -69,21 +74,21 @@ pub async fn standing(
     Ok(standing_with_cause(source, sink, config).await?.0)
 }
 
-/// [`standing`], and why it has no objects if a view is missing. Internal.
+/// Like [`standing`], but also returns the lookup error if an object is missing. Internal.
 ///
 /// # Errors
-/// As [`standing`].
+/// Returns the same errors as [`standing`].
 #[doc(hidden)]
 pub async fn standing_with_cause(
     source: &mut impl Source,
     sink: &mut impl Sink,
     config: &SessionConfig,
 ) -> Result<(Standing, Option<catalog::CatalogError>), SessionError> {
-    let seen = see(source, &mut Writer::new(sink, None), config).await;
-    let standing = match seen {
-        Ok(seen) => of_seen(source, &seen, config)
+    let inspection = inspect(source, &mut Writer::new(sink, None), config).await;
+    let standing = match inspection {
+        Ok(inspection) => position_of(source, &inspection, config)
             .await
-            .map(|standing| (standing, seen.missing)),
+            .map(|standing| (standing, inspection.missing)),
         Err(error) => Err(error),
     };
     sink.close().await;
@@ -91,39 +96,42 @@ pub async fn standing_with_cause(
     standing
 }
 
-async fn of_seen(
+async fn position_of(
     source: &mut impl Source,
-    seen: &Seen,
+    inspection: &Inspection,
     config: &SessionConfig,
 ) -> Result<Standing, SessionError> {
-    let ids = seen.objects.iter().flat_map(|found| found.frontier_ids());
+    let ids = inspection
+        .objects
+        .iter()
+        .flat_map(|found| found.frontier_ids());
     let mut found = BTreeMap::new();
-    if !seen.objects.is_empty() {
+    if !inspection.objects.is_empty() {
         found = catalog::frontiers(&run(source, &statements::frontiers(ids)).await?)?;
     }
-    let frontiers = seen.objects.iter().map(|resolved| {
+    let frontiers = inspection.objects.iter().map(|resolved| {
         let shape = catalog::CatalogError::Shape("mz_frontiers");
         resolved.frontiers_in(&found).ok_or(shape)
     });
     Ok(Standing {
-        stored: seen.stored.clone(),
+        stored: inspection.stored.clone(),
         frontiers: frontiers.collect::<Result<_, _>>()?,
-        objects: identities(seen, config),
+        objects: identities(inspection, config),
     })
 }
 
-pub(crate) fn identities(seen: &Seen, config: &SessionConfig) -> Vec<ViewIdentity> {
-    let both = seen.objects.iter().zip(&seen.views);
+pub(crate) fn identities(inspection: &Inspection, config: &SessionConfig) -> Vec<ViewIdentity> {
+    let both = inspection.objects.iter().zip(&inspection.views);
     both.map(|(found, view)| found.object.identity(view, config.envelope))
         .collect()
 }
 
-/// Replaces the checkpoint by what `decide` makes of the stored text and the objects. A running
-/// worker goes on from it. If it commits in between, this decides again, and the new checkpoint must
-/// have another nonce.
+/// Replaces the checkpoint with the one that `decide` computes from the stored checkpoint and the
+/// current objects. A running worker continues from the new checkpoint. If the worker commits in
+/// between, `decide` is called again, and must use a new nonce each time.
 ///
 /// # Errors
-/// [`SteerFailure`].
+/// Returns an error if `decide` fails, or the checkpoint cannot be read or written.
 pub async fn steer(
     source: &mut impl Source,
     sink: &mut impl Sink,
@@ -133,10 +141,11 @@ pub async fn steer(
     steer_with(source, sink, config, false, decide).await
 }
 
-/// [`steer`] that can move the sink to the environment of `source`. Internal.
+/// Like [`steer`], but if `accepts_environment` is true, it can move the sink to the Materialize
+/// environment of `source`. Internal.
 ///
 /// # Errors
-/// [`SteerFailure`].
+/// Returns the same errors as [`steer`].
 #[doc(hidden)]
 pub async fn steer_with(
     source: &mut impl Source,
@@ -146,7 +155,7 @@ pub async fn steer_with(
     mut decide: impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, SteerFailure> {
     let mut steered = attempt(source, sink, config, accepts_environment, &mut decide).await;
-    for _ in 1..TRIES {
+    for _ in 1..MAX_ATTEMPTS {
         match &steered {
             Err(SteerFailure::Write(failure)) if failure.is_outdated() => {}
             _ => break,
@@ -166,21 +175,24 @@ async fn attempt(
     decide: &mut impl FnMut(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
 ) -> Result<Checkpoint, SteerFailure> {
     let writer = &mut Writer::new(sink, None).with_intent(Intent::Steer);
-    let mut seen = see_any_environment(source, writer, config).await?;
-    seen.refresh(writer).await?;
+    let mut inspection = inspect_any_environment(source, writer, config).await?;
+    inspection.refresh(writer).await?;
     // A damaged checkpoint may be replaced, but not the intact one of another sink.
-    if let Some(stored) = &seen.stored
+    if let Some(stored) = &inspection.stored
         && let Err(error @ CheckpointError::OtherSink { .. }) =
             Checkpoint::parse(stored, &config.sink_id)
     {
         return Err(SessionError::from(error).into());
     }
     if !accepts_environment {
-        seen.check_environment(config).map_err(SessionError::from)?;
+        inspection
+            .check_environment(config)
+            .map_err(SessionError::from)?;
     }
-    let views = identities(&seen, config);
-    let mut found = seen.stored.clone();
-    // The former component keeps its checkpoint elsewhere, but a request for snapshots needs one.
+    let views = identities(&inspection, config);
+    let mut found = inspection.stored.clone();
+    // The previous component stored its checkpoint elsewhere. If `decide` needs a checkpoint, as a
+    // request for a snapshot does, give it a fresh one.
     if found.is_none() && writer.replaces_component() {
         let beyond = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let operator = Operator { command: 0, beyond };
@@ -194,18 +206,19 @@ async fn attempt(
         };
     }
     let mut next = decide(found.as_deref(), views)?;
-    if let Some(environment) = seen.environment.as_deref() {
+    if let Some(environment) = inspection.environment.as_deref() {
         next.record_environment(environment, accepts_environment);
     }
-    // An imported checkpoint can be from another environment, too.
-    next.check_environment(seen.environment.as_deref())
+    // Check the new checkpoint too, because an imported one may come from another environment.
+    next.check_environment(inspection.environment.as_deref())
         .map_err(SessionError::from)?;
     let text = next.encode().map_err(SteerError::from)?;
-    if seen.stored.is_none() && Owner::of(&text).is_some() {
-        // An import moves the sink here, with its state.
+    if inspection.stored.is_none() && Owner::of(&text).is_some() {
+        // Importing a checkpoint moves its sink here, so select the state of the checkpoint's
+        // owner.
         let found = writer.find_state(&mut Some(text)).await;
         found.map_err(|error| error.during("checkpoint"))?;
     }
-    store(writer, seen.stored.as_deref(), &mut next).await?;
+    store(writer, inspection.stored.as_deref(), &mut next).await?;
     Ok(next)
 }

@@ -1,4 +1,5 @@
-//! The one way to write to a sink.
+//! Routes every write to a sink, from a worker or a command, through the same checks and
+//! bookkeeping.
 //!
 //! ```text
 //!   worker ───Session admits───> Payload::Batch ───┐
@@ -6,7 +7,7 @@
 //!   command ──Admission────────> Payload::Command ─┘
 //! ```
 //!
-//! Workers and commands hold their sink only through a [`Writer`], which does not hand it out.
+//! Workers and commands access their sink only through a [`Writer`], which never exposes it.
 
 use std::sync::{Arc, PoisonError};
 
@@ -32,25 +33,27 @@ use crate::other_rows::objections;
 use crate::sink::{Page, ReadBack, Retire, Sink};
 use crate::state::{Identity, Intent, Opening, SinkState};
 
-/// How often the state is compared with a checkpoint that a running worker keeps replacing.
+/// How many times [`Writer::find_state`] tries to match the state with a checkpoint that a running
+/// worker keeps replacing.
 const FIND_ATTEMPTS: usize = 20;
 
 /// The rows of a write.
 pub(crate) enum Payload<'a> {
-    /// A batch of the session. Rejected rows become dead letters.
+    /// A batch from the worker's session. Rejected rows become dead letters.
     Batch {
         batch: &'a Write,
         plan: Option<&'a Plan>,
         prepare: &'a Prepare,
         report: &'a (dyn Fn(Report) + Sync),
     },
-    /// Rows below the committed frontier. Rejected ones stay dead letters.
+    /// A command's rows, which are below the committed frontier. Replayed rows that are rejected
+    /// again remain dead letters.
     Command(Box<Rows>),
 }
 
 pub(crate) enum WriteError {
     Sink(SinkError),
-    /// The ledger has kept the session's batch from the sink.
+    /// A ledger error prevented the batch from reaching the sink.
     Ledger(Report),
     State(SessionError),
 }
@@ -72,7 +75,7 @@ impl From<SessionError> for WriteError {
 }
 
 impl WriteError {
-    /// The error of a command that made this call.
+    /// Converts the error for an operator's command. `call` names the sink call that failed.
     pub(crate) fn during(self, call: &'static str) -> SessionError {
         match self {
             Self::Sink(error) => SessionError::of_sink(call, error),
@@ -87,10 +90,10 @@ pub(crate) struct Writer<'a, S> {
     state: Option<Arc<dyn SinkState>>,
     policy: SchemaPolicy,
     ledger: Option<Ledger>,
-    /// As of the last successful [`Self::open`].
+    /// The views of the last successful [`Self::open`].
     views: Vec<View>,
     intent: Intent,
-    /// As of the last lookup.
+    /// Where in Materialize the last lookup found the views.
     pub(crate) origin: Origin,
     identity: Option<Identity>,
     has_reserved_state: bool,
@@ -127,27 +130,30 @@ impl<'a, S: Sink> Writer<'a, S> {
         Self { policy, ..self }
     }
 
-    /// See [`Identity::replaces_component`].
+    /// Whether this sink replaces another component. See [`Identity::replaces_component`].
     pub(crate) fn replaces_component(&self) -> bool {
         self.identity
             .as_ref()
-            .is_some_and(|it| it.replaces_component)
+            .is_some_and(|identity| identity.replaces_component)
     }
 
-    /// A writer for a command with rows. Under the diff envelope a dead letter already counts as
-    /// delivered, so its replay needs no ledger.
+    /// Creates a writer for a command that writes rows. With the diff envelope it has no ledger,
+    /// because a dead letter is already recorded as delivered.
     pub(crate) fn for_command(sink: &'a mut S, config: &SessionConfig, seed: u64) -> Self {
         let state = sink.state().filter(|_| config.envelope == Envelope::Upsert);
         let ledger = state.and_then(|state| state.ledger());
-        Self::new(sink, ledger.map(|it| Ledger::new(it, config, false, seed)))
-            .with_intent(Intent::Repair)
+        Self::new(
+            sink,
+            ledger.map(|options| Ledger::new(options, config, false, seed)),
+        )
+        .with_intent(Intent::Repair)
     }
 
     pub(crate) fn policy(&self) -> SchemaPolicy {
         self.policy.clone()
     }
 
-    /// See [`SinkState::last_comparison`].
+    /// Returns the stored result of the last verification, if the policy sets `other_rows`.
     pub(crate) fn last_comparison(&self) -> Option<Arc<Verification>> {
         let state = self
             .state
@@ -171,7 +177,10 @@ impl<'a, S: Sink> Writer<'a, S> {
     }
 
     pub(crate) fn recorded_views(&self) -> Vec<View> {
-        self.state.as_ref().map(|it| it.views()).unwrap_or_default()
+        self.state
+            .as_ref()
+            .map(|state| state.views())
+            .unwrap_or_default()
     }
 
     pub(crate) async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
@@ -185,7 +194,7 @@ impl<'a, S: Sink> Writer<'a, S> {
         self.sink.open(&self.views).await
     }
 
-    /// Opens the sink with these views, unless it has them.
+    /// Reopens the sink with `views`, unless it is already open with them.
     pub(crate) async fn switch_views(&mut self, views: &[View]) -> Result<(), SessionError> {
         if self.views != views {
             let opened = self.open(views).await;
@@ -202,7 +211,8 @@ impl<'a, S: Sink> Writer<'a, S> {
         self.sink.maintain(committed).await
     }
 
-    /// Selects the state of a checkpoint, which it may read again. Returns what the next one records.
+    /// Selects the host's state that belongs to the checkpoint `stored`, and returns the claim to
+    /// record in the next checkpoint. Updates `stored` if the checkpoint had to be read again.
     pub(crate) async fn find_state(
         &mut self,
         stored: &mut Option<String>,
@@ -226,7 +236,8 @@ impl<'a, S: Sink> Writer<'a, S> {
             if !matches!(found, Err(SessionError::ForeignState(_))) {
                 break;
             }
-            // A ledger that is ahead looks like that of a clone's original.
+            // If a running worker has committed meanwhile, its newer ledger looks as if it belonged
+            // to another sink. Retry with the latest checkpoint.
             let latest = self.sink.checkpoint().await?;
             if std::mem::replace(stored, latest) == *stored {
                 break;
@@ -246,7 +257,8 @@ impl<'a, S: Sink> Writer<'a, S> {
         Ok(Some(identity.claim))
     }
 
-    /// Compares the ledger with a checkpoint, which it may read again.
+    /// Compares the ledger, if there is one, with the checkpoint `stored`. Updates `stored` if the
+    /// checkpoint had to be read again.
     pub(crate) async fn inspect_ledger(
         &mut self,
         stored: &mut Option<String>,
@@ -269,15 +281,16 @@ impl<'a, S: Sink> Writer<'a, S> {
             .await
     }
 
-    /// Names the owner in a command's checkpoint.
+    /// Records the sink's owner in the checkpoint that a command is about to write.
     pub(crate) fn annotate(&self, next: &mut Checkpoint) {
         if let Some(identity) = &self.identity {
             identity.claim.annotate(next);
         }
     }
 
-    /// Ensures that no ledger stays valid without recording a command's rows: if this process cannot
-    /// update it, the command's claim removes the tag.
+    /// Ensures that a command's rows cannot bypass a valid ledger. If this process cannot update
+    /// the ledger, removes its tag from `claim` to invalidate it, or fails if the sink depends on
+    /// it.
     pub(crate) async fn plan_ledger(
         &mut self,
         stored: &str,
@@ -290,15 +303,16 @@ impl<'a, S: Sink> Writer<'a, S> {
         let status = self.inspect_ledger(&mut Some(stored.into())).await;
         match status.map_err(|error| error.during("checkpoint"))? {
             Some(Status::Valid { .. }) => {}
-            // Without their ledger, these sinks could not close the next gap. If the checkpoint has
-            // changed, the claim fails and is planned again.
+            // Event sinks and sinks with a shared target need their ledger to close the next gap,
+            // so refuse. If the checkpoint has changed meanwhile, the claim fails anyway and is
+            // planned again.
             Some(_)
                 if config.guarantee == Guarantee::AtLeastOnce || self.policy().shares_target() =>
             {
                 if self
                     .checkpoint()
                     .await
-                    .is_ok_and(|it| it.as_deref() == Some(stored))
+                    .is_ok_and(|latest| latest.as_deref() == Some(stored))
                 {
                     return Err(SessionError::Ledger(
                         "the sink's ledger is not available here, so nothing was written; run this \
@@ -347,7 +361,8 @@ impl<'a, S: Sink> Writer<'a, S> {
                 match ledger {
                     _ if batch.info.rows == 0 => {}
                     Some(ledger) => ledger.check_ownership(self.sink, expected).await?,
-                    // A successor may keep a ledger although this worker does not.
+                    // Check for a successor even without a ledger: the successor may keep a ledger,
+                    // which late rows from this worker would make wrong.
                     None if is_unchecked => check_checkpoint(self.sink, expected).await?,
                     None => {}
                 }
@@ -383,7 +398,8 @@ impl<'a, S: Sink> Writer<'a, S> {
         Ok(())
     }
 
-    /// Precedes a worker's claim, so that a refused start leaves no checkpoint and displaces nobody.
+    /// Checks the target for other writers' rows. Runs before a worker's claim, so that a refused
+    /// start writes no checkpoint and fences no other worker.
     async fn check_target(&mut self, stored: Option<&str>, claim: &str) -> Result<(), WriteError> {
         let policy = self.policy();
         let was_shared = self.ledger.as_ref().is_some_and(|ledger| ledger.was_shared);
@@ -406,12 +422,13 @@ impl<'a, S: Sink> Writer<'a, S> {
         Ok(())
     }
 
-    /// Updates the state for a checkpoint that is known to be stored. After an unknown outcome, that
-    /// happens before the next write.
+    /// Updates the host's state and the ledger for a checkpoint that is known to be stored. After a
+    /// write with an unknown outcome, this happens before the next write.
     async fn observe(&mut self, stored: Option<&str>) -> Result<(), SessionError> {
         if let (Some(state), Some(Identity { claim, .. })) = (&self.state, &mut self.identity) {
             if !self.has_adopted_state {
-                // A partition can change while the owner stays, so the first call always reserves.
+                // Always reserve on the first call, because the selected state can change even if
+                // the owner is the same.
                 let is_claimed = stored.and_then(Owner::of) == Some(claim.owner);
                 if !(is_claimed && self.has_reserved_state) {
                     blocking(|| state.reserve())?;
@@ -424,7 +441,7 @@ impl<'a, S: Sink> Writer<'a, S> {
             }
             let is_due =
                 claim.needs_snapshot && self.has_adopted_state && self.intent == Intent::Run;
-            if is_due && stored.is_some_and(|it| Claimed::of(it).awaits_snapshot) {
+            if is_due && stored.is_some_and(|stored| Claimed::of(stored).awaits_snapshot) {
                 blocking(|| state.snapshot_requested());
                 claim.needs_snapshot = false;
             }

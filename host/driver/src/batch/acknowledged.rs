@@ -1,4 +1,5 @@
-//! Remembers which rows of the current batch are settled, across the attempts to write it.
+//! Tracks which rows of the current batch are *settled* (acknowledged or rejected by the sink),
+//! across all attempts to write the batch.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,22 +10,27 @@ use mz_sink_core::types::{Guarantee, Timestamp};
 
 #[derive(Default)]
 struct State {
-    /// Identifies the batch.
+    /// The id, earliest timestamp and row count of each segment, which together identify the batch.
     segments: Vec<(SegmentId, Timestamp, usize)>,
-    /// By position.
+    /// Whether each row is settled, indexed by its position in the batch.
     rows: Vec<bool>,
 }
 
-/// Clones share the record.
+/// The set of rows in the current batch that the sink has acknowledged or rejected. Clones share
+/// it.
 #[derive(Clone, Default)]
 pub(crate) struct Acknowledged {
     state: Arc<Mutex<State>>,
-    /// Whether a failed write is rolled back, so that the rows that the sink has acknowledged are lost too.
+    /// Whether a failed write is rolled back, which also loses the rows that the sink has
+    /// acknowledged.
     is_transactional: bool,
 }
 
 fn identify(segments: &[Segment]) -> Vec<(SegmentId, Timestamp, usize)> {
-    segments.iter().map(|it| (it.id, it.min, it.rows)).collect()
+    segments
+        .iter()
+        .map(|segment| (segment.id, segment.min, segment.rows))
+        .collect()
 }
 
 impl Acknowledged {
@@ -46,11 +52,12 @@ impl Acknowledged {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a new record, unless this is another attempt at the same batch, which may have grown.
-    /// `segments` count the rows that the sink gets.
+    /// Starts tracking a batch. A retry of the same batch, which may have grown, keeps the rows
+    /// that are already settled. The row counts in `segments` must be those that the sink sees.
     pub(super) fn begin(&self, write: &Write, segments: &[Segment]) {
         let (mut state, segments) = (self.state(), identify(segments));
-        // A snapshot is never skipped, and netting changes the positions.
+        // Snapshots are not tracked because they are never skipped, and netted batches because
+        // netting changes the row positions.
         if write.net || !write.info.snapshot_of.is_empty() {
             *state = State::default();
         } else if state.segments != segments {
@@ -69,7 +76,8 @@ impl Acknowledged {
         }
     }
 
-    /// Ignores the acknowledgements of this attempt, whose rows have other positions.
+    /// Stops tracking this attempt, because its rows were reordered or filtered and their positions
+    /// no longer match.
     pub(super) fn disable(&self) {
         *self.state() = State::default();
     }
@@ -80,7 +88,8 @@ impl Acknowledged {
         all[rows.start.min(end) as usize..end as usize].fill(true);
     }
 
-    /// Whether each row is settled; empty if these are not the segments of the current batch.
+    /// Returns whether each row is settled, or an empty list if `segments` are not the current
+    /// batch.
     pub(super) fn of(&self, segments: &[Segment]) -> Vec<bool> {
         let state = self.state();
         if state.segments == identify(segments) {

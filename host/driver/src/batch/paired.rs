@@ -1,4 +1,5 @@
-//! The parts of a batch for a sink that asks for previous rows.
+//! Builds the parts of a batch for a sink that asks for previous rows, by pairing each retraction
+//! with the addition of the same key.
 
 use std::sync::Arc;
 
@@ -11,24 +12,27 @@ use super::{Acknowledged, Part, Prepare, load};
 use crate::disk::blocking;
 use crate::ledger::is_spooled;
 
-/// The offsets of a chunk have 32 bits, and a row can be several times larger as JSON.
+/// Limits the size of a paired part: chunk offsets are 32 bits wide, and a row can be several times
+/// larger as JSON.
 const MAX_PART_BYTES: usize = 64 << 20;
 
 impl Prepare {
-    /// Reads the rows as Materialize sent them, which is how the ledger records them.
+    /// Returns a copy that reads rows unpaired, as Materialize sent them and the ledger records
+    /// them.
     pub(crate) fn unpaired(&self) -> Self {
         if !self.pairs_rows {
             return self.clone();
         }
         Self {
             pairs_rows: false,
-            // The sink acknowledges positions among the paired rows.
+            // The sink acknowledges positions of paired rows, which do not apply to unpaired ones.
             acknowledged: Acknowledged::default(),
             ..self.clone()
         }
     }
 
-    /// Returns the parts, and the segments with the number of rows that the sink gets of each.
+    /// Splits `segments` into parts of paired rows. Also returns the segments with their row counts
+    /// after pairing.
     pub(super) fn pair(
         &self,
         views: &[View],
@@ -39,16 +43,18 @@ impl Prepare {
         for (view, index) in views.iter().zip(0..) {
             let of_view = segments.iter().filter(|segment| segment.view == index);
             let (streamed, held): (Vec<_>, Vec<_>) =
-                of_view.cloned().partition(|it| it.id == STREAMED);
-            // These are extended as they arrive, or removed by a resync.
+                of_view.cloned().partition(|segment| segment.id == STREAMED);
+            // Streamed snapshot rows get the pairing columns as they arrive, unless a resync
+            // removes them.
             parts.extend(streamed.iter().map(Part::of));
-            // The deletes that the ledger adds to a snapshot follow it as ordinary changes.
-            let is_snapshot = |it: &Segment| snapshot_of.contains(&index) && !is_spooled(it);
+            // The deletes that the ledger appends to a snapshot are paired like ordinary changes.
+            let is_snapshot =
+                |segment: &Segment| snapshot_of.contains(&index) && !is_spooled(segment);
             let (snapshot, held): (Vec<_>, Vec<_>) = held.into_iter().partition(is_snapshot);
             parts.extend(
                 snapshot
                     .iter()
-                    .map(|it| Part::Snapshot(Box::new(Part::of(it)))),
+                    .map(|segment| Part::Snapshot(Box::new(Part::of(segment)))),
             );
             let load = |segment: &Segment| load(&Part::of(segment), &self.spill);
             let memory = (self.memory / 2).max(CHUNK_BYTES);

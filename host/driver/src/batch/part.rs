@@ -1,4 +1,4 @@
-//! A run of rows in a batch, which is loaded when the sink reaches it.
+//! A range of rows in a batch, which is loaded only when the sink reaches it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(super) enum Part {
         view: u32,
         rows: usize,
     },
-    /// Some rows of a part.
+    /// The rows of `part` for which `is_kept` is true.
     Filtered {
         part: Box<Part>,
         is_kept: Vec<bool>,
@@ -106,7 +106,8 @@ pub(super) fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> 
     }
 }
 
-/// Joins rows of one or more chunks. Text is allocated once, because growing would copy it again.
+/// Concatenates row ranges into one chunk. Text columns are allocated up front to avoid copying
+/// them as they grow.
 pub(super) fn concat(pieces: &[(Arc<Chunk>, Range<usize>)]) -> Arc<Chunk> {
     if let [(chunk, rows)] = pieces
         && rows.len() == chunk.rows()

@@ -8,8 +8,9 @@ use super::part::load;
 use super::{BatchReader, Placed, lost};
 
 impl BatchReader {
-    /// If the target is shared, turns snapshots into ordinary changes, so that the sink never clears it.
-    /// `deliverable` says which rows of a chunk the sink may get.
+    /// If the target is shared with other writers, presents snapshots as ordinary changes, so that
+    /// the sink never clears the target. `deliverable` returns which rows of a chunk the sink may
+    /// get.
     pub(crate) fn for_target(
         mut self,
         deliverable: impl Fn(&Chunk) -> Vec<bool>,
@@ -23,8 +24,9 @@ impl BatchReader {
         Ok(self)
     }
 
-    /// A delete and a put can lead to the same record: if a row moves between two views in one collection,
-    /// or if the target normalises keys. The put has to win.
+    /// Reorders the batch so that deletes precede puts, and a put wins if both address the same
+    /// record. That happens if a row moves between two views in one collection, or if the target
+    /// normalises keys.
     fn move_deletes_first(
         &mut self,
         deliverable: impl Fn(&Chunk) -> Vec<bool>,

@@ -14,7 +14,8 @@ use super::{Part, Prepare, load};
 /// Carries [`Event::RowsWanted`] to the run loop.
 pub(crate) type RowRequests = mpsc::UnboundedSender<(Event, oneshot::Sender<StreamedRows>)>;
 
-/// The last response. Positions count only streamed rows.
+/// Caches the run loop's last response to a request for streamed rows. Row positions here count
+/// only streamed rows.
 #[derive(Default)]
 pub(super) struct Streamed {
     chunks: Vec<(u64, Arc<Chunk>)>,
@@ -23,7 +24,8 @@ pub(super) struct Streamed {
 }
 
 impl Streamed {
-    /// The chunk with `row` and the row's index in it; `None` if it has to be requested.
+    /// Returns the cached chunk that contains `row`, and the row's index in it. Returns `None` if
+    /// the row must be requested first.
     pub(super) fn get(&self, row: u64) -> Option<Result<(Arc<Chunk>, usize), PullError>> {
         let mut chunks = self.chunks.iter();
         match chunks.find(|(first, chunk)| (*first..first + chunk.rows() as u64).contains(&row)) {
@@ -43,7 +45,8 @@ impl Streamed {
             self.chunks.clear();
             let pending = self.pending.get_or_insert_with(|| {
                 let (reply_to, response) = oneshot::channel();
-                // If the run loop has ended, the response says so.
+                // If the run loop has ended, `reply_to` is dropped and the receiver reports the
+                // error.
                 let _ = prepare
                     .requests
                     .send((Event::RowsWanted { row, max_bytes }, reply_to));

@@ -1,4 +1,4 @@
-//! The rows of a batch as a sink pulls them.
+//! Tests how a sink pulls rows from a [`BatchReader`].
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use std::sync::Mutex;
@@ -9,11 +9,11 @@ use mz_sink_core::types::{Column, ColumnType, Op};
 use super::*;
 use crate::spill::SpillFiles;
 
-/// Keeps the first value of each rejected row.
+/// A dead-letter log that records the id of each rejected row.
 #[derive(Default)]
-struct Letters(Mutex<Vec<i64>>);
+struct RejectedIds(Mutex<Vec<i64>>);
 
-impl DeadLetters for Letters {
+impl DeadLetters for RejectedIds {
     fn keep(&self, refused: &Refused<'_>) -> io::Result<u64> {
         let id = id(refused.chunk, refused.row);
         self.0.lock().unwrap().push(id);
@@ -28,9 +28,9 @@ fn id(chunk: &Chunk, row: usize) -> i64 {
     }
 }
 
-/// Parts of two views. Each row has its position in the batch as its value. Every other part is on
-/// the disk.
-fn reader(letters: Arc<Letters>) -> BatchReader {
+/// Builds a batch with six parts in two views, where every second part is spilled to disk. Each
+/// row's id is its position in the batch.
+fn reader(letters: Arc<RejectedIds>) -> BatchReader {
     let spill = Spill::new(Arc::new(SpillFiles::open(std::env::temp_dir()).unwrap()));
     let mut next = 0;
     let mut segments = Vec::new();
@@ -97,7 +97,7 @@ fn reader(letters: Arc<Letters>) -> BatchReader {
     prepare.batch(&write).unwrap()
 }
 
-/// The bytes of a row in these parts.
+/// The size of one test row in bytes: timestamp, operation, ordinal and id.
 const ROW: usize = 8 + 1 + 4 + 8;
 
 /// Reads to the end, and returns the view and the number of rows of each chunk.
@@ -135,7 +135,7 @@ fn a_sink_gets_as_many_rows_of_a_view_as_it_asks_for_whatever_the_parts_are() {
 
 #[test]
 fn a_rejected_row_of_joined_parts_is_found_by_its_position() {
-    let letters = Arc::new(Letters::default());
+    let letters = Arc::new(RejectedIds::default());
     let mut reader = reader(letters.clone());
     reader.next(1 << 20).unwrap();
     for position in [0, 39, 40, 41, 147, 148, 227] {
@@ -160,7 +160,7 @@ fn rows_before_a_part_that_cannot_be_read_arrive_and_then_the_error() {
 #[test]
 fn netting_leaves_a_large_batch_on_the_disk() {
     let spill = Spill::new(Arc::new(SpillFiles::open(std::env::temp_dir()).unwrap()));
-    // One small change, and then a large timestamp that replaces it.
+    // A small timestamp, followed by a large one that overwrites one of its keys.
     let segments = [(4, 150..152), (5, 0..100), (5, 100..151)];
     let segments = segments.into_iter().zip(0..).map(|((time, ids), id)| {
         let rows = ids.clone().count();

@@ -10,7 +10,8 @@ fn reserve(tenant: &BudgetShare, memory: u64) -> impl Future<Output = Reserved> 
     tenant.reserve("a", MemoryBudget::default(), memory, false)
 }
 
-/// Queues large reads that each take some seconds, and returns their names in the order served.
+/// Queues large reads, given as `(tenant, name, seconds, is_continuation)`, and returns their names
+/// in the order in which they were served.
 async fn order(reads: &[(&BudgetShare, char, u32, bool)]) -> String {
     let served = Arc::new(Mutex::new(String::new()));
     let mut tasks = JoinSet::new();

@@ -1,4 +1,4 @@
-//! Appends to a file of dead letters, and removes the lines that no longer count.
+//! Appends to a dead-letter file, and compacts it by removing superseded lines.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Seek as _, SeekFrom, Write as _};
@@ -9,7 +9,8 @@ use mz_sink_core::duplicates::ResolvedViolations;
 
 use super::file::{self, LetterFileError};
 
-/// How many times its limit a file may hold while other workers keep it from being compacted.
+/// The factor by which a file may exceed its size limit while other workers' locks prevent
+/// compaction.
 const MAX_GROWTH: u64 = 4;
 
 #[derive(Debug)]
@@ -17,11 +18,12 @@ pub(super) struct Appender {
     path: PathBuf,
     file: File,
     index: Index,
-    /// The length of the part that `index` covers.
+    /// How many bytes at the start of the file `index` covers.
     indexed: u64,
 }
 
-/// Visits the whole lines from `offset` on, and returns the offset after them.
+/// Calls `visit` with each complete line from `offset` on, and returns the offset after the last
+/// one.
 fn read_lines(
     file: &File,
     mut offset: u64,
@@ -47,9 +49,11 @@ impl Appender {
         })
     }
 
-    /// Makes whole lines durable, unless the listed dead letters would exceed `limit`.
+    /// Durably appends complete lines. Fails if the live dead letters would then exceed `limit`
+    /// bytes.
     pub(super) fn append(&mut self, lines: &[u8], limit: u64) -> io::Result<()> {
-        // Somebody may have moved or removed it: what is written to it would be lost.
+        // If the file was moved or deleted, reopen the path. Lines written to the old file would be
+        // lost.
         if !file::is_at(&self.file, &self.path) {
             tracing::warn!(path = %self.path.display(), "the dead-letter file was moved; starting a new one");
             *self = Self::open(&self.path).map_err(io::Error::other)?;
@@ -70,20 +74,20 @@ impl Appender {
                 self.path.display(),
             )));
         }
-        // One call, so that the lines of several workers do not mix.
+        // Append in a single write, so that the lines of concurrent workers do not interleave.
         self.file.write_all(lines)?;
         self.file.sync_data()?;
         self.catch_up()
     }
 
-    /// Appends a tombstone for each of these dead letters.
+    /// Appends a tombstone for each dead letter whose key violation is in `resolved`.
     pub(super) fn clear_violations(&mut self, resolved: &ResolvedViolations) -> io::Result<()> {
         self.catch_up()?;
         let mut tombstones = String::new();
         read_lines(&self.file, 0, |line| {
             let entry = resolved
                 .select(line)
-                .filter(|it| !self.index.is_superseded(it));
+                .filter(|entry| !self.index.is_superseded(entry));
             tombstones.extend(entry.as_ref().and_then(index::tombstone));
             Ok(())
         })?;
@@ -112,7 +116,7 @@ impl Appender {
         let is_compacted = self.file.try_lock().is_ok()
             && file::is_at(&self.file, &self.path)
             && self.compact().is_ok();
-        // Converting a lock is not atomic, so a command may have replaced the file too.
+        // Downgrading the lock is not atomic, so a command may have replaced the file in between.
         file::share(&self.file, &self.path).map_err(io::Error::other)?;
         if is_compacted || !file::is_at(&self.file, &self.path) {
             *self = Self::open(&self.path).map_err(io::Error::other)?;

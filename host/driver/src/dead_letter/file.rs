@@ -1,9 +1,9 @@
-//! The file of dead letters: appended to by workers, rewritten by an operator.
+//! Locks, reads and rewrites the dead-letter file. Workers append to it, and operators remove
+//! lines.
 //!
 //! A worker holds a shared lock for as long as it runs, so that several can append (one may be
-//! about to fence the other). A command that takes lines out holds an exclusive lock, writes a new
-//! file and renames it over the old one. After a crash, the file is therefore either the old or the
-//! new one.
+//! about to fence the other). A command that removes lines holds an exclusive lock, writes a new
+//! file and renames it over the old one. A crash therefore leaves either the old or the new file.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -14,35 +14,35 @@ use std::time::Duration;
 use mz_sink_core::dead_letter::{Entry, Letters, ReadError};
 use mz_sink_core::message::{Message, command};
 
-/// Why a file of dead letters cannot be used. Never contains values.
+/// Why a dead-letter file cannot be used. Never contains row values.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 #[error("{}", self.message())]
 pub enum LetterFileError {
-    /// The system refused.
+    /// A file operation failed.
     Io {
-        /// The file.
+        /// The path of the dead-letter file.
         path: PathBuf,
-        /// `read`, `written` or `locked`.
+        /// The failed operation, as the message words it: `read`, `written` or `locked`.
         what: &'static str,
-        /// Why.
+        /// The error from the operating system.
         error: io::Error,
     },
-    /// Not regular: a folder, a pipe, a device.
+    /// The path is not a regular file, but for example a directory, a pipe or a device.
     NotAFile(PathBuf),
-    /// A worker appends to it, or somebody takes lines out.
+    /// The file is locked by a running worker, or by a command that removes lines.
     InUse(PathBuf),
-    /// Its content is not that of such a file.
+    /// The file is not a valid dead-letter file.
     Content {
-        /// The file.
+        /// The path of the dead-letter file.
         path: PathBuf,
-        /// What is wrong.
+        /// Why the file could not be parsed.
         error: ReadError,
     },
 }
 
 impl LetterFileError {
-    /// What is wrong, and what to do. Internal.
+    /// Returns the error message with its remedy. Internal.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {
@@ -72,10 +72,10 @@ fn io_error(path: &Path, what: &'static str) -> impl FnOnce(io::Error) -> Letter
     move |error| LetterFileError::Io { path, what, error }
 }
 
-/// Opens for appending under a shared lock.
+/// Opens the file for appending, and takes a shared lock on it.
 pub(super) fn open_to_append(path: &Path) -> Result<File, LetterFileError> {
     loop {
-        // A pipe would wait for somebody to read it.
+        // Opening a named pipe could block until it has a reader.
         if path.exists() && !path.is_file() {
             return Err(LetterFileError::NotAFile(path.into()));
         }
@@ -86,7 +86,7 @@ pub(super) fn open_to_append(path: &Path) -> Result<File, LetterFileError> {
             .mode(0o600)
             .open(path)
             .map_err(io_error(path, "written"))?;
-        // The line that follows must not be glued to the last one.
+        // Repair an unterminated last line, so that the next append starts on a new line.
         if file.try_lock().is_ok() {
             end_last_line(&file).map_err(io_error(path, "written"))?;
         }
@@ -97,12 +97,12 @@ pub(super) fn open_to_append(path: &Path) -> Result<File, LetterFileError> {
     }
 }
 
-/// Takes a shared lock in place of the one that is held, if any. Another worker that starts now
-/// may be alone with the file for a moment; a command of an operator is for longer.
+/// Takes a shared lock, replacing any lock that is held. Retries for half a second, because another
+/// worker holds the exclusive lock only briefly, whereas an operator's command holds it for longer.
 pub(super) fn share(file: &File, path: &Path) -> Result<(), LetterFileError> {
-    const TRIES: u32 = 50;
+    const MAX_ATTEMPTS: u32 = 50;
     const WAIT: Duration = Duration::from_millis(10);
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         match file.try_lock_shared() {
             Ok(()) => return Ok(()),
             Err(TryLockError::WouldBlock) => std::thread::sleep(WAIT),
@@ -112,15 +112,16 @@ pub(super) fn share(file: &File, path: &Path) -> Result<(), LetterFileError> {
     Err(LetterFileError::InUse(path.into()))
 }
 
-/// Whether the path still leads to this file: it may have been replaced before it was locked.
+/// Whether `path` still refers to `file`, which may have been replaced before it was locked.
 pub(super) fn is_at(file: &File, path: &Path) -> bool {
     let identity = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
     let here = file.metadata().map(identity);
     matches!((here, path.metadata().map(identity)), (Ok(a), Ok(b)) if a == b)
 }
 
-/// Removes a last line that a crash has cut short: its row was never given up, and comes again. A
-/// whole line that only lacks its newline gets one.
+/// Makes the file end with a newline. A line that a crash has truncated is removed, which is safe
+/// because its batch was not committed and is delivered again. A complete line gets its missing
+/// newline.
 fn end_last_line(file: &File) -> io::Result<()> {
     const BLOCK: u64 = 64 << 10;
     let length = file.metadata()?.len();
@@ -145,7 +146,7 @@ fn end_last_line(file: &File) -> io::Result<()> {
     }
     let is_cut = match Letters::parse(&String::from_utf8_lossy(line)) {
         Ok(letters) => letters.fragment.is_some(),
-        // Of a newer format, and whole.
+        // The line is complete, but in a newer format.
         Err(_) => false,
     };
     match is_cut {
@@ -162,21 +163,21 @@ fn end_last_line(file: &File) -> io::Result<()> {
     file.sync_data()
 }
 
-/// The file as an operator looks at it and takes lines out.
+/// A parsed dead-letter file, which an operator's command lists or removes lines from.
 #[derive(Debug)]
 pub struct LetterFile {
     path: PathBuf,
-    /// Locked; `None` if it is only looked at.
+    /// The exclusively locked file, or `None` if it was only read.
     file: Option<File>,
-    /// What is in it.
+    /// The dead letters in the file.
     pub letters: Letters,
 }
 
 impl LetterFile {
-    /// Reads the file, whoever uses it.
+    /// Reads the file without locking it, so a worker may be running.
     ///
     /// # Errors
-    /// [`LetterFileError`]; a file that is not there is one.
+    /// Returns an error if the file is missing, unreadable or invalid.
     pub fn read(path: &Path) -> Result<Self, LetterFileError> {
         let file = open(path)?;
         let letters = letters(&file, path)?;
@@ -188,12 +189,13 @@ impl LetterFile {
         })
     }
 
-    /// Reads the file and keeps everybody else from using it until this is dropped.
+    /// Reads the file, and holds an exclusive lock on it until the result is dropped.
     ///
     /// # Errors
-    /// [`LetterFileError::InUse`] while a worker runs on it; as [`Self::read`].
+    /// Returns [`LetterFileError::InUse`] if a worker or another command has locked the file, and
+    /// otherwise the same errors as [`Self::read`].
     pub fn lock(path: &Path) -> Result<Self, LetterFileError> {
-        // What a link leads to is replaced, not the link.
+        // Resolve symlinks, so that a rewrite replaces the file and not the link.
         let path = path.canonicalize().map_err(io_error(path, "read"))?;
         loop {
             let file = open(&path)?;
@@ -213,10 +215,10 @@ impl LetterFile {
         }
     }
 
-    /// Takes lines out: those for which `keeps` is false. All of them or, after a crash, none.
+    /// Atomically removes the entries for which `keeps` returns false.
     ///
     /// # Errors
-    /// When the new file cannot be written; the old one is then untouched.
+    /// Returns an error if the new file cannot be written. The old file is then unchanged.
     pub fn keep_only(&mut self, keeps: impl Fn(&Entry) -> bool) -> Result<(), LetterFileError> {
         let Some(file) = &self.file else {
             return Err(LetterFileError::InUse(self.path.clone()));
@@ -239,7 +241,7 @@ fn letters(file: &File, path: &Path) -> Result<Letters, LetterFileError> {
     let mut file = file;
     file.read_to_end(&mut text)
         .map_err(io_error(path, "read"))?;
-    // A line that is no text is told by its number, like any other damage.
+    // Decode lossily, so that the parser reports a damaged line by its number.
     let text = String::from_utf8_lossy(&text);
     Letters::parse(&text).map_err(|error| LetterFileError::Content {
         path: path.into(),
@@ -259,7 +261,8 @@ pub(super) fn replace(
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
     let new = folder.join(name);
-    // Left by a crash; the lock on the old file says that nobody is writing it.
+    // Remove a temporary file left by a crash. The exclusive lock on the old file ensures that no
+    // other process is writing it.
     match std::fs::remove_file(&new) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

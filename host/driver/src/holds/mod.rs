@@ -1,5 +1,6 @@
-//! Holds history for any number of sinks that connect as one role. [`mz_sink_core::hold`] decides
-//! which read transactions they need, and one task keeps those open.
+//! Keeps the history of views readable for all sinks that connect as one role. A *hold* is an open
+//! read transaction in Materialize. [`mz_sink_core::hold`] decides which holds are needed, and one
+//! task keeps them open.
 
 mod task;
 mod transaction;
@@ -18,7 +19,8 @@ use tokio::task::JoinSet;
 use crate::progress::Progress;
 use crate::source::Source;
 
-/// The holds of one role on one cluster. It connects only while a lease has objects to hold.
+/// Manages the history holds (open read transactions) of one role on one cluster. Connects to
+/// Materialize only while a lease has objects to hold.
 #[derive(Clone)]
 pub struct HistoryHolds {
     registry: Arc<Registry>,
@@ -26,8 +28,8 @@ pub struct HistoryHolds {
     _task: Arc<JoinSet<()>>,
 }
 
-/// One worker's claim on history. After the worker has ended, its last hold stays until the lease is
-/// dropped or the age limit is reached, so that a successor can resume.
+/// One worker's request to keep history readable. After the worker has ended, its last hold stays
+/// open until the lease is dropped or the age limit is reached, so that a successor can resume.
 pub struct HoldLease {
     holds: HistoryHolds,
     id: u64,
@@ -44,12 +46,12 @@ struct LeaseState {
     targets: Vec<HoldTarget>,
     limit: Duration,
     resume: ResumePoint,
-    /// Closed when the worker has ended.
+    /// The channel to the worker, which is closed once the worker has ended.
     events: mpsc::UnboundedSender<Event>,
     progress: Arc<Progress>,
-    /// Whether the task has yet to see this request.
+    /// Whether the hold task has not processed this request yet.
     is_new: bool,
-    /// The last value of [`Event::HistoryHeld`].
+    /// The value of the last [`Event::HistoryHeld`] sent to the worker, or `None` before the first.
     reported: Option<Option<Timestamp>>,
 }
 
@@ -75,7 +77,7 @@ impl HistoryHolds {
         }
     }
 
-    /// A lease for one worker.
+    /// Creates a lease through which one worker requests holds.
     pub fn lease(&self) -> Arc<HoldLease> {
         Arc::new(HoldLease {
             holds: self.clone(),

@@ -17,14 +17,15 @@ use crate::source::Source;
 /// How often frontiers, ages and closed sockets are checked. This sends nothing to the server.
 const TICK: Duration = Duration::from_millis(500);
 
-/// How often a hold's connection is used, to detect a silent loss and to keep proxies from closing it.
+/// How often a hold's connection is pinged, to detect a silent disconnect and to keep proxies from
+/// closing it.
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct HoldTask<S> {
     registry: Arc<Registry>,
     opener: Opener<S>,
     start: Instant,
-    /// Oldest first. `connections` has the same order.
+    /// The open holds, oldest first. `connections[i]` is the connection of `holds[i]`.
     holds: Vec<Hold>,
     connections: Vec<S>,
     ping_at: Instant,
@@ -57,12 +58,13 @@ impl<S: Source> HoldTask<S> {
             }
             self.accept_requests();
             self.release_unusable().await;
-            self.open_if_wanted().await;
+            self.open_if_needed().await;
             self.report();
         }
     }
 
-    /// A session asks again after each reconnect, which suggests that the holds are lost, too.
+    /// Schedules an immediate ping and retry for each new request. A session repeats its request
+    /// after a reconnect, which suggests that the holds' connections were lost too.
     fn accept_requests(&mut self) {
         for lease in self.registry.leases().values_mut() {
             if std::mem::take(&mut lease.is_new) {
@@ -119,8 +121,9 @@ impl<S: Source> HoldTask<S> {
         }
     }
 
-    /// The objects of all running workers, if a new hold would help one of them.
-    fn wanted(&self) -> Option<Vec<HoldTarget>> {
+    /// Returns the objects of all running workers if any of them needs a new hold, and otherwise
+    /// `None`.
+    fn targets_for_new_hold(&self) -> Option<Vec<HoldTarget>> {
         let leases = self.registry.leases();
         let running = leases.values().filter(|lease| !lease.events.is_closed());
         let targets = || running.clone().flat_map(|lease| &lease.targets);
@@ -137,9 +140,11 @@ impl<S: Source> HoldTask<S> {
             .then(|| targets().cloned().collect())
     }
 
-    async fn open_if_wanted(&mut self) {
+    async fn open_if_needed(&mut self) {
         while self.holds.len() < MAX_HOLDS && self.retry_at <= Instant::now() {
-            let Some(targets) = self.wanted() else { return };
+            let Some(targets) = self.targets_for_new_hold() else {
+                return;
+            };
             match self.opener.open(&targets, self.start).await {
                 Ok(Some((hold, connection))) => {
                     tracing::debug!(as_of = hold.time, "opened a history hold");
@@ -179,7 +184,7 @@ impl<S: Source> HoldTask<S> {
                 .set_hold(holds.iter().map(|hold| self.start + hold.opened).min());
             let time = holds.iter().map(|hold| hold.time).max();
             if lease.reported.replace(time) != Some(time) {
-                // The worker may have ended.
+                // A send error only means that the worker has ended.
                 let _ = lease.events.send(Event::HistoryHeld(time));
             }
         }

@@ -23,8 +23,8 @@ pub(super) struct Opener<S> {
     new_source: Box<dyn FnMut() -> S + Send>,
     cluster: Option<String>,
     isolation: Isolation,
-    /// Objects that compute an error, were dropped or may not be read, and since when. One sink's
-    /// object must not cost the others their holds.
+    /// The objects that could not be read (failing, dropped or forbidden), and since when. New
+    /// holds omit them, so that one sink's broken object does not block the holds of other sinks.
     quarantined: BTreeMap<FullName, Instant>,
 }
 
@@ -38,14 +38,15 @@ impl<S: Source> Opener<S> {
         }
     }
 
-    /// Ends the quarantine of objects that were just looked up again.
+    /// Ends the quarantine of `targets`, which a worker has just looked up again, and drops expired
+    /// entries.
     pub(super) fn readmit(&mut self, targets: &[HoldTarget]) {
         self.quarantined.retain(|name, since| {
             since.elapsed() < QUARANTINE && targets.iter().all(|target| target.full_name != *name)
         });
     }
 
-    /// One readable object for each schema, because a transaction holds whole schemas.
+    /// Picks one readable object per schema, because reading one object holds its whole schema.
     pub(super) fn representatives<'a>(
         &self,
         targets: impl IntoIterator<Item = &'a HoldTarget>,
@@ -62,7 +63,8 @@ impl<S: Source> Opener<S> {
             .collect()
     }
 
-    /// Opens a hold. Returns `None` after quarantining an object, so that another attempt may succeed.
+    /// Opens a hold. Returns `None` after quarantining an object, so that another attempt may
+    /// succeed.
     pub(super) async fn open(
         &mut self,
         targets: &[HoldTarget],

@@ -1,4 +1,5 @@
-//! The ledger's side of a resync that reads only the buckets that differ.
+//! Supports a resync that splits a view's keys into buckets, compares a checksum per bucket with
+//! Materialize, and reads only the buckets that differ.
 
 use mz_sink_core::ledger::{
     BucketCodec, BucketSums, Layout, Selection, Sum, SumRequest, Table, Version,
@@ -13,9 +14,12 @@ use super::{Error, Ledger};
 const CHANGED: Error = Error::Outdated("the ledger has changed since its digests were compared");
 
 impl Ledger {
-    /// Adds up a view's entries, or says why the server could not compute the same sums.
+    /// Computes the per-bucket checksums of a view's ledger entries. The error says why they cannot
+    /// be compared with checksums from Materialize.
     pub(crate) async fn sums(&mut self, request: &SumRequest) -> Result<BucketSums, String> {
-        self.try_sums(request).await.map_err(|it| it.to_string())
+        self.try_sums(request)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     async fn try_sums(&mut self, request: &SumRequest) -> Result<BucketSums, Error> {
@@ -42,7 +46,8 @@ impl Ledger {
             .filter(|_| self.compares_keys_by_meaning());
         let mut scan = Scan::open(&mut self.log, &runs, None).await?;
         while scan.advance(&mut self.log).await? {
-            // Its row may be in another bucket now.
+            // Materialize may print this key differently since an upgrade, which would change its
+            // bucket.
             if let Some(respeller) = &respeller
                 && respeller.spelling(&scan.key)? == Some(Spelling::Old)
             {
@@ -56,7 +61,8 @@ impl Ledger {
 }
 
 impl ViewRows<'_> {
-    /// Stages the entries of the selected buckets, and proves that all others match the server's rows.
+    /// Stages the entries of the selected buckets as a table. Fails unless the checksum of all
+    /// other buckets still matches the one from Materialize.
     pub(super) async fn select(
         &mut self,
         table: &Table,

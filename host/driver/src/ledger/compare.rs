@@ -16,22 +16,23 @@ use super::scan::Scan;
 use super::spool::Spool;
 use crate::batch::{BatchReader, lost};
 
-/// The memory of one fingerprint, with its share of the index.
+/// The bytes of memory per fingerprint, including the index overhead.
 const FINGERPRINT_BYTES: u64 = 9;
 
-/// The bytes of a timestamp and an ordinal.
+/// The length of the timestamp and ordinal that prefix a key, so that changes sort by position.
 const POSITION_BYTES: usize = 12;
 
-/// One view of a batch.
+/// The rows of one view in a batch, with the state needed to record them in the ledger.
 pub(super) struct ViewRows<'a> {
     pub(super) log: &'a mut Log,
     pub(super) reader: &'a mut BatchReader,
     pub(super) index: u32,
     pub(super) view: &'a View,
     pub(super) layout: Layout,
-    /// `buffer.memory`.
+    /// The `buffer.memory` setting, in bytes.
     pub(super) memory: usize,
-    /// With their time, if this is the snapshot of a watched view.
+    /// The view's duplicated keys and the snapshot's timestamp. Set only for the snapshot of a view
+    /// that is watched for duplicated keys.
     pub(super) duplicates: Option<(&'a DuplicateKeys, Timestamp)>,
 }
 
@@ -56,14 +57,14 @@ impl ViewRows<'_> {
         if !self.reader.is_in_view(self.index) {
             return Ok(None);
         }
-        // A large view must not keep the thread from other sinks.
+        // Yield now and then, so that a large view does not starve other sinks on this thread.
         tokio::task::consume_budget().await;
         poll_fn(|context| self.reader.poll_ready(context, Access::Next(CHUNK_BYTES))).await;
         let next = self.reader.next(CHUNK_BYTES).map_err(lost)?;
         Ok(next.map(|(_, chunk)| chunk))
     }
 
-    /// Stages an entry for each row.
+    /// Stages a ledger entry for each row of the view, and returns the sorted runs.
     pub(super) async fn record(&mut self) -> Result<Vec<Run>, Error> {
         let (mut codec, mut sorter, mut key) = (self.codec(), self.sorter(), Vec::new());
         self.reader.seek_view(self.index);
@@ -78,8 +79,8 @@ impl ViewRows<'_> {
         sorter.finish(self.log).await
     }
 
-    /// Stages an entry for each row of a snapshot at `time`, and spools a delete for each key of
-    /// `table` that it lacks.
+    /// Stages an entry for each row of a snapshot at `time`, and spools a delete for each key that
+    /// is in `table` but not in the snapshot.
     pub(super) async fn record_with_deletes(
         &mut self,
         table: &Table,
@@ -101,10 +102,11 @@ impl ViewRows<'_> {
         marks.finish(self.log).await
     }
 
-    /// Spools the rows of a snapshot at `time` that differ from `table`, and deletes for the keys that
-    /// it lacks. Returns their entries, and those of all rows if the table's layout is outdated.
+    /// Resyncs a view with the upsert envelope: spools the rows of a snapshot at `time` that differ
+    /// from `table`, and a delete for each key that the snapshot lacks. Returns the entries of
+    /// these changes and, if the table's layout is outdated, the entries of all rows.
     ///
-    /// Unless the view `is_swapped`, its added columns began as NULL, so a value in one is a change.
+    /// Unless `is_swapped`, added columns started as NULL, so any other value in them is a change.
     pub(super) async fn resync_by_key(
         &mut self,
         table: &Table,
@@ -133,9 +135,10 @@ impl ViewRows<'_> {
             while let Some(chunk) = self.next().await? {
                 let mut differing = Vec::with_capacity(chunk.rows());
                 for row in 0..chunk.rows() {
-                    // This marks a duplicated key, whose row the target keeps.
+                    // A delete in a snapshot marks a duplicated key, for which the target keeps its
+                    // row.
                     let is_marked = self.duplicates.is_some() && chunk.op(row) == Op::Delete;
-                    // Otherwise only the comparison needs the key.
+                    // Encode the key only if this loop needs it. `undelivered` encodes its own.
                     if passes > 1 || is_marked || all.is_some() {
                         codec.key(&chunk, row, &mut key);
                     }
@@ -187,19 +190,22 @@ impl ViewRows<'_> {
         Ok((marks.finish(self.log).await?, all))
     }
 
-    /// The ways in which a row that has not changed may be digested in `table`. If a column is gone or has
-    /// another text form, there is none, and every row differs.
+    /// Returns a codec for each layout and spelling with which `table` may have digested an
+    /// unchanged row. The list is empty if a column was removed or changed its text form, so every
+    /// row then differs.
     pub(super) fn codecs_of(&self, table: &Table, needs_all_columns: bool) -> Vec<RowCodec> {
         let layouts = table.layouts().filter(|layout| {
             self.layout.extends(layout)
                 && !(needs_all_columns && self.layout.adds_columns_to(layout))
         });
         let codec = |layout: &Layout| RowCodec::new(self.view, layout, self.log.manifest.seed);
-        let codecs = layouts.flat_map(|it| [Some(codec(it)), codec(it).with_old_spellings()]);
+        let codecs =
+            layouts.flat_map(|layout| [Some(codec(layout)), codec(layout).with_old_spellings()]);
         codecs.flatten().collect()
     }
 
-    /// In how many parts the fingerprints of a table fit into memory.
+    /// Returns the number of passes over `table` that keeps the fingerprints of each pass within
+    /// memory.
     pub(super) fn passes(&self, table: &Table) -> u64 {
         let entries: u64 = table.runs.iter().map(|run| run.entries).sum();
         let passes = (entries * FINGERPRINT_BYTES).div_ceil(2 * self.memory.max(1) as u64);
@@ -214,7 +220,7 @@ impl ViewRows<'_> {
         let mut fingerprints = Vec::new();
         let mut scan = Scan::open(self.log, &table.runs, None).await?;
         while scan.advance(self.log).await? {
-            if let Some(State::Present(digest)) = scan.versions.first().map(|it| it.state)
+            if let Some(State::Present(digest)) = scan.versions.first().map(|version| version.state)
                 && is_wanted(&scan.key)
             {
                 fingerprints.push(Fingerprints::of(&scan.key, digest));
@@ -223,8 +229,8 @@ impl ViewRows<'_> {
         Ok(Fingerprints::new(fingerprints))
     }
 
-    /// Spools and marks a delete for each key that may be in the target, has no entry in `marks` and
-    /// is not kept.
+    /// Spools a delete, and records it in `marks`, for each key that may be in the target, has no
+    /// entry in `marks` yet, and is not exempted by `deletes.is_kept`.
     async fn delete(
         &mut self,
         deletes: Deletes<'_>,
@@ -238,7 +244,10 @@ impl ViewRows<'_> {
         let mut scan = Scan::open(self.log, &deletes.table.runs, None).await?;
         let (codec, mut open) = (self.codec(), self.empty_chunk());
         while scan.advance(self.log).await? {
-            let state = scan.versions.first().map_or(State::Deleted, |it| it.state);
+            let state = scan
+                .versions
+                .first()
+                .map_or(State::Deleted, |version| version.state);
             if state == State::Deleted || (deletes.is_kept)(&scan.key, state) {
                 continue;
             }
@@ -252,7 +261,8 @@ impl ViewRows<'_> {
                 .push_row(&scan.key, (deletes.time, *ordinal, -1), &mut open)
                 .is_err()
             {
-                // Only an operator can accept a narrowed key.
+                // The key does not fit its narrowed type, a schema change that an operator has
+                // accepted.
                 self.warn_of_unfit_key();
                 continue;
             }
@@ -264,9 +274,9 @@ impl ViewRows<'_> {
         spool.take(&mut open)
     }
 
-    /// The resync of the diff envelope. Changes that were in flight are spooled again unchanged, so
-    /// that they keep their idempotency keys and count once. The rest of the difference follows at
-    /// `time`. Returns the entries of that rest.
+    /// Resyncs a view with the diff envelope. Changes that were in flight are spooled again
+    /// unchanged, so that they keep their idempotency keys and count only once. The remaining
+    /// difference is spooled at `time`, and its entries are returned.
     pub(super) async fn resync_by_count(
         &mut self,
         table: &Table,
@@ -325,7 +335,8 @@ impl ViewRows<'_> {
     }
 }
 
-/// Returns those of `rows` that `delivered` lacks under every codec, and marks the others as found.
+/// Returns the `rows` whose fingerprint is not in `delivered` under any codec. Marks the
+/// fingerprints of the other rows as found.
 pub(super) fn undelivered(
     chunk: &Chunk,
     mut rows: Vec<usize>,
@@ -348,7 +359,7 @@ pub(super) fn undelivered(
     rows
 }
 
-/// Which keys of a table get a delete.
+/// Selects the keys of `table` that get a delete at `time`: those for which `is_kept` is false.
 #[derive(Clone, Copy)]
 struct Deletes<'a> {
     table: &'a Table,
@@ -356,7 +367,7 @@ struct Deletes<'a> {
     is_kept: &'a (dyn Fn(&[u8], State) -> bool + Sync),
 }
 
-/// The memory in which entries are sorted, given `buffer.memory`.
+/// Returns the memory limit for sorting ledger entries, given the `buffer.memory` setting.
 pub(super) fn sort_memory(memory: usize) -> usize {
     memory / 4
 }

@@ -1,5 +1,6 @@
-//! Compares a view with a table that holds whole rows, or that was written in another layout. A sink
-//! with previous rows needs this, because its ledger is keyed by row and its receiver by key.
+//! Compares a view with a ledger table that holds whole rows or has another layout. A sink that
+//! gets previous rows needs this, because its ledger is keyed by whole row but its receiver by the
+//! view's key.
 
 use std::ops::Range;
 
@@ -12,11 +13,12 @@ use super::compare::ViewRows;
 use super::scan::Scan;
 use super::spool::Spool;
 
-/// The bytes of a candidate's rank: whether it was retracted, and its time.
+/// The length of the rank in a candidate's sort key: one byte for "retracted", and eight for the
+/// time.
 const RANK_BYTES: usize = 9;
 
 impl ViewRows<'_> {
-    /// Stages `table` in the view's layout, with NULL in added columns.
+    /// Stages a copy of `table` in the view's current layout, with NULL in added columns.
     pub(super) async fn convert(
         &mut self,
         table: &Table,
@@ -28,7 +30,8 @@ impl ViewRows<'_> {
         Ok(Table::new(layout, runs))
     }
 
-    /// Stages the entries of `table` under other keys, except for those at the `dropped` times.
+    /// Stages the entries of `table` with their keys mapped by `convert`. Omits entries whose
+    /// timestamp is in `dropped`.
     pub(super) async fn rewrite(
         &mut self,
         table: &Table,
@@ -41,9 +44,11 @@ impl ViewRows<'_> {
         while scan.advance(self.log).await? {
             key.clear();
             convert(&scan.key, &mut key)?;
-            scan.versions.retain(|it| !dropped.contains(&it.time));
+            scan.versions
+                .retain(|version| !dropped.contains(&version.time));
             for version in &mut scan.versions {
-                // Two rows can become equal, and equal entries would count once.
+                // Renumber the entries: two rows can convert to the same key, and identical entries
+                // would be deduplicated.
                 if let State::Counted { ordinal, .. } = &mut version.state
                     && version.time < committed
                 {
@@ -54,14 +59,18 @@ impl ViewRows<'_> {
             }
         }
         let mut runs = sorter.finish(self.log).await?;
-        // The scan has turned the entries of unconfirmed runs into doubts.
+        // The new runs count as confirmed, because the scan has already marked unconfirmed entries
+        // as in doubt.
         runs.iter_mut().for_each(|run| run.confirmed = true);
         Ok(runs)
     }
 
-    /// Spools a delete for each key that the receiver may have according to `old`, and that a snapshot
-    /// at `time` lacks. Returns entries that replace `old`: those of the snapshot, and doubts about the
-    /// deleted keys in case it is interrupted. `old` counts the deletes among `dead_letters` as delivered.
+    /// Spools a delete for each key that the receiver may have according to `old`, but that the
+    /// snapshot at `time` lacks. Rejected deletes in `dead_letters` are repeated, because `old`
+    /// counts them as delivered.
+    ///
+    /// Returns the runs that replace `old`: the snapshot's entries, and in-doubt entries for the
+    /// deleted keys in case the snapshot is interrupted.
     pub(super) async fn replace_with_deletes(
         &mut self,
         old: &Table,
@@ -87,7 +96,7 @@ impl ViewRows<'_> {
         let (codec, mut open, mut previous) = (self.codec(), self.empty_chunk(), Vec::new());
         while scan.advance(self.log).await? {
             let Some(State::Counted { diff, ordinal: len }) =
-                scan.versions.first().map(|it| it.state)
+                scan.versions.first().map(|version| version.state)
             else {
                 continue;
             };
@@ -104,7 +113,8 @@ impl ViewRows<'_> {
             }
             let (row, whole_rows) = (&rest[RANK_BYTES..], self.layout.has_whole_rows());
             let change = (time, ordinal, if whole_rows { -diff } else { -1 });
-            // Only an operator can accept a narrowed column.
+            // A row may not fit a narrowed column type that an operator has accepted. Fall back to
+            // its key.
             if codec.push_row(row, change, &mut open).is_err()
                 && key_codec.push_row(key, change, &mut open).is_err()
             {
@@ -112,7 +122,8 @@ impl ViewRows<'_> {
                 continue;
             }
             ordinal = ordinal.saturating_add(1);
-            // The counts cancel out once the snapshot is committed.
+            // Record a +n and a -n entry: the row stays in doubt until the snapshot commits, and
+            // then they cancel out.
             let counted =
                 [(diff, 0), (-diff, 1)].map(|(diff, ordinal)| State::Counted { diff, ordinal });
             let states = if whole_rows {
@@ -130,8 +141,9 @@ impl ViewRows<'_> {
         marks.finish(self.log).await
     }
 
-    /// Stages [candidates](Self::candidates) of the lowest rank for the deletes among dead letters. They
-    /// have only their keys, because their other columns may be why they were rejected.
+    /// Stages a lowest-ranked [candidate](Self::candidates) for each delete in `dead_letters`.
+    /// These candidates have only key columns, because another column may have caused the
+    /// rejection.
     async fn rejected_deletes(
         &mut self,
         dead_letters: &[Entry],
@@ -139,11 +151,14 @@ impl ViewRows<'_> {
     ) -> Result<Vec<Run>, Error> {
         let (mut sorter, view) = (self.sorter(), self.view);
         let codec = RowCodec::new(view, identity, self.log.manifest.seed);
-        for entry in dead_letters.iter().filter(|it| it.change.op == "delete") {
+        for entry in dead_letters
+            .iter()
+            .filter(|letter| letter.change.op == "delete")
+        {
             let key = entry
                 .text
                 .as_ref()
-                .and_then(|it| codec.key_of_texts(view, it));
+                .and_then(|texts| codec.key_of_texts(view, texts));
             let Some(key) = key else {
                 continue;
             };
@@ -157,7 +172,7 @@ impl ViewRows<'_> {
         sorter.finish(self.log).await
     }
 
-    /// Stages the keys of the view's entries in `runs`.
+    /// Stages the entries of `runs` reduced to their key columns, which `identity` describes.
     async fn keys_of(&mut self, runs: &[Run], identity: &Layout) -> Result<Vec<Run>, Error> {
         let (mut sorter, mut key) = (self.sorter(), Vec::new());
         let mut scan = Scan::open(self.log, runs, None).await?;
@@ -170,9 +185,9 @@ impl ViewRows<'_> {
         sorter.finish(self.log).await
     }
 
-    /// Stages each row that the receiver may have as its key, its rank and the row in the view's
-    /// layout, so that the row that was sent last comes first for each key. The entry holds its count,
-    /// and the length of its key in place of an ordinal.
+    /// Stages a *candidate* for deletion for each row that the receiver may have. Candidates sort
+    /// by key, rank and row, so the most recently sent row of each key comes first. The entry's
+    /// `diff` is the row's count, and its `ordinal` is the length of the key.
     async fn candidates(
         &mut self,
         old: &Table,

@@ -1,7 +1,8 @@
 //! Records the rows that a command writes below the committed frontier.
 //!
-//! They have no time of their own to be ordered by, so their keys stay in doubt until they change again
-//! or a resync repeats them.
+//! These rows have no timestamp that orders them among the worker's changes, so their keys stay *in
+//! doubt* (the ledger does not know what the target holds) until they change again or a resync
+//! resends them.
 
 use std::sync::Arc;
 
@@ -15,11 +16,13 @@ use super::log::Sorter;
 use super::{Error, Ledger};
 use crate::sink::Sink;
 
-/// A worker updates the ledger until it notices the command.
+/// How often a command tries to take over the ledger. A running worker keeps updating the ledger
+/// until it notices the command.
 const ATTEMPTS: usize = 10;
 
 impl Ledger {
-    /// Durably puts the keys of `chunks` in doubt, if the checkpoint `held` has a ledger.
+    /// Durably marks the keys of `chunks` as in doubt, so that the next resync resends them. Does
+    /// nothing if the checkpoint `held` has no ledger.
     pub(crate) async fn doubt(
         &mut self,
         sink: &mut impl Sink,
@@ -60,15 +63,17 @@ impl Ledger {
         let (mut tables, mut key) = (self.log.manifest.tables.clone(), Vec::new());
         for (view, index) in views.iter().zip(0..) {
             let layout = Layout::of(view, self.envelope);
-            // An event from before a change of the key is about no row of this table.
+            // Skip events from before the view's key changed, because they match no row of this
+            // table.
             let table = tables.get_mut(&view.name);
-            let Some(table) = table.filter(|it| layout.has_key_of(&it.layout)) else {
+            let Some(table) = table.filter(|table| layout.has_key_of(&table.layout)) else {
                 continue;
             };
             let mut codec = RowCodec::new(view, &layout, self.log.manifest.seed);
             let mut doubts = Sorter::new(sort_memory(self.memory));
             for chunk in chunks.iter().filter(|chunk| chunk.view == index) {
-                // A repair also deletes keys that the sink has never put. A resync must not repeat that.
+                // Skip a repair's deletes: they can name keys that the sink never wrote, and a
+                // resync must not delete those again.
                 let is_recorded = |row: &usize| self.sends_events || chunk.op(*row) == Op::Put;
                 for row in (0..chunk.rows()).filter(is_recorded) {
                     codec.key(chunk, row, &mut key);

@@ -1,4 +1,5 @@
-//! Keeps a snapshot or a resync of a watched view from deleting a key that the view still has.
+//! Prevents a snapshot or a resync from deleting a key that has several rows in the view. Applies
+//! to views that are watched for duplicated keys.
 
 use mz_sink_core::ledger::{Layout, Run, State, Version};
 use mz_sink_core::types::Frontier;
@@ -8,11 +9,13 @@ use super::compare::ViewRows;
 use super::log::Sorter;
 use super::scan::Scan;
 
-/// The bytes of a row's rank: whether its count is negative, and whether the view has it.
+/// The length of the rank in a row's sort key: one byte for "count is negative", and one for "still
+/// in the view".
 const RANK_BYTES: usize = 2;
 
 impl ViewRows<'_> {
-    /// Marks the keys that an upsert snapshot omits, because the target keeps whichever row it has.
+    /// Marks duplicated keys as in doubt. An upsert snapshot omits them, but they must not be
+    /// deleted: the target keeps whichever row it has.
     pub(super) async fn doubt_duplicates(&mut self, marks: &mut Sorter) -> Result<(), Error> {
         let Some((keys, time)) = self.duplicates.filter(|_| !self.layout.has_whole_rows()) else {
             return Ok(());
@@ -27,10 +30,12 @@ impl ViewRows<'_> {
         Ok(())
     }
 
-    /// Returns entries that reduce the delivered rows of each key to one. `runs` include the snapshot.
+    /// Returns correcting entries that leave one delivered row per key. `runs` must include the
+    /// snapshot.
     ///
-    /// Several rows of a key may have been sent before it was watched. Retracting one would delete the key
-    /// at the receiver. An outdated row is the one that stays, so that the key gets an update.
+    /// Several rows of a key may have been sent before the view was watched for duplicates.
+    /// Retracting one would delete the key at the receiver. An outdated row is kept by preference,
+    /// so that the key gets an update.
     pub(super) async fn collapse_duplicates(
         &mut self,
         runs: &[Run],
@@ -56,7 +61,8 @@ impl ViewRows<'_> {
             }
             ranked.clear();
             self.layout.convert(&scan.key, &identity, &mut ranked)?;
-            // The length of the key takes the place of an ordinal.
+            // Store the key's length in the `ordinal` field, so that the sort key can be split
+            // again.
             let (diff, ordinal) = (delivered, ranked.len() as u32);
             ranked.extend([u8::from(delivered < 0), u8::from(is_current)]);
             ranked.extend(&scan.key);
@@ -68,7 +74,8 @@ impl ViewRows<'_> {
         let mut scan = Scan::open(self.log, &by_key, None).await?;
         let (mut corrections, mut previous) = (self.sorter(), Vec::new());
         while scan.advance(self.log).await? {
-            let Some(State::Counted { diff, ordinal }) = scan.versions.first().map(|it| it.state)
+            let Some(State::Counted { diff, ordinal }) =
+                scan.versions.first().map(|version| version.state)
             else {
                 continue;
             };
@@ -76,7 +83,8 @@ impl ViewRows<'_> {
             let diff = i64::from(key != previous && diff > 0).saturating_sub(diff);
             key.clone_into(&mut previous);
             if diff != 0 {
-                // An entry at time 0 is never repeated as an event. Equal entries would count once.
+                // Use time 0, so that the entry is never resent as an event. The ordinal keeps it
+                // distinct from earlier corrections, because identical entries are deduplicated.
                 let ordinal = time as u32;
                 let version = Version::new(0, State::Counted { diff, ordinal });
                 corrections

@@ -1,14 +1,15 @@
-//! Keeps a table true to what was delivered when an event sink continues with added columns.
+//! Keeps a ledger table accurate when columns are added to the view of a running event sink.
 //!
-//! The table remembers its [earlier layouts](Table::earlier). Each step here replaces it in the update that
-//! records a batch, and describes the same receiver whether or not that batch commits.
+//! The table remembers its [earlier layouts](Table::earlier). Each step here replaces it in the
+//! update that records a batch, and describes the same receiver whether or not that batch commits.
 //!
 //! | entries | the rows that were delivered without the new columns |
 //! | --- | --- |
 //! | digests | are compared in their own layout |
 //! | whole rows | have NULL in them, and a retraction that matches no row is one of theirs |
 //!
-//! Either way, the next resync sends those that have a value in a new column, and forgets the earlier layouts.
+//! In both cases, the next resync resends the rows that have a value in a new column, and drops the
+//! earlier layouts.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ use super::{Error, Ledger};
 use crate::batch::BatchReader;
 
 impl Ledger {
-    /// The views whose tables lacked columns when the sink was opened. Keyed sinks take a snapshot anyway.
+    /// Returns the views that have gained columns since their ledger tables were written, as of the
+    /// last `open`. Always empty for keyed sinks, which take a new snapshot instead.
     pub(crate) fn views_with_added_columns(&self, views: &[View]) -> BTreeSet<u32> {
         let has_added = |view: &View| {
             let table = self.inspected_tables.get(&view.name);
@@ -36,7 +38,8 @@ impl Ledger {
             .collect()
     }
 
-    /// Whether columns were added in place before a write, and no resync has sent their values yet.
+    /// Whether columns were added to the view before `write`, and no resync has sent their values
+    /// yet.
     pub(super) fn lacks_committed_columns(
         &self,
         table: Option<&Table>,
@@ -47,7 +50,8 @@ impl Ledger {
             .is_some_and(|layout| lacks_columns(table, &layout))
     }
 
-    /// Prepares the stored table of a view for a batch. Returns whether it has rewritten its entries.
+    /// Adapts a view's stored `table` to the columns of this batch. Returns whether any entries
+    /// were rewritten.
     pub(super) async fn evolve(
         &mut self,
         table: &mut Table,
@@ -59,12 +63,14 @@ impl Ledger {
         let view = &write.views[index as usize];
         let layout = Layout::of(view, self.envelope);
         let is_whole = write.info.snapshot_of.contains(&index);
-        // After a swap, the checkpoint keeps the former columns until the view is read whole.
-        // A worker that looked the view up just before the change may still continue with fewer columns.
+        // After a swap, the checkpoint keeps the old columns until the next snapshot of the view.
+        // The layout can also shrink, if a worker looked the view up just before a column was
+        // added.
         let is_narrowed = layout.has_whole_rows() && table.layout.adds_columns_to(&layout);
         let is_altered = (is_narrowed || layout.adds_columns_to(&table.layout))
             && (!is_whole || self.committed_layout(write, view).as_ref() == Some(&layout));
-        // In a ledger that does not match the checkpoint, no change is known to be committed.
+        // If the ledger does not match the checkpoint, none of its changes is known to be
+        // committed.
         let committed = write.info.committed.filter(|_| plan.mode == Mode::Append);
         let (latest, committed) = (self.log.manifest.latest, committed.unwrap_or(0));
         let is_compared = plan.resync_of.contains(&index) || (is_whole && self.sends_events);
@@ -81,13 +87,13 @@ impl Ledger {
         };
         let mut has_rewritten = false;
         if layout.has_whole_rows() {
-            // A change that was in flight comes again with more columns and another ordinal, so its entries
-            // would count twice.
+            // A change that was in flight is delivered again with more columns and another ordinal.
+            // Drop its old entries, which would otherwise count twice.
             let segments = write
                 .segments
                 .iter()
-                .filter(|it| it.view == index && !is_whole);
-            let times = segments.map(|it| it.min..it.max.saturating_add(1));
+                .filter(|segment| segment.view == index && !is_whole);
+            let times = segments.map(|segment| segment.min..segment.max.saturating_add(1));
             let repeated = times
                 .reduce(|all, next| all.start..next.end)
                 .unwrap_or(0..0);
@@ -119,7 +125,8 @@ impl Ledger {
         Some(Layout::recorded(&identity))
     }
 
-    /// Whether a write moves a view to another object.
+    /// Whether `write` switches the view to another object in Materialize, as in a blue/green
+    /// deployment.
     pub(super) fn is_swapped(&self, write: &Write, view: &View) -> bool {
         let shard = |checkpoint: &str| Some(self.identity_in(checkpoint, view)?.shard);
         write.expected.as_deref().and_then(shard) != shard(&write.next)
@@ -127,27 +134,38 @@ impl Ledger {
 
     fn identity_in(&self, checkpoint: &str, view: &View) -> Option<ViewIdentity> {
         let checkpoint = Checkpoint::parse(checkpoint, &self.sink_id).ok()?;
-        checkpoint.views.into_iter().find(|it| it.name == view.name)
+        checkpoint
+            .views
+            .into_iter()
+            .find(|identity| identity.name == view.name)
     }
 }
 
 /// Whether some rows of `table` were delivered with fewer columns than `layout` has.
 fn lacks_columns(table: Option<&Table>, layout: &Layout) -> bool {
-    table.is_some_and(|table| table.layouts().any(|it| layout.adds_columns_to(it)))
+    table.is_some_and(|table| {
+        table
+            .layouts()
+            .any(|recorded| layout.adds_columns_to(recorded))
+    })
 }
 
 impl ViewRows<'_> {
-    /// Moves each retraction that has no row to the same row without the added columns.
+    /// Reassigns each retraction that matches no delivered row to the same row with NULL in the
+    /// added columns, which is how that row was recorded.
     async fn match_retractions(&mut self, table: &mut Table) -> Result<(), Error> {
         let (mut narrow, mut padded, mut ordinal) = (Vec::new(), Vec::new(), 0_u32);
         while let Some(earlier) = table.earlier.pop() {
             let mut corrections = self.sorter();
             let mut scan = Scan::open(self.log, &table.runs, None).await?;
             while scan.advance(self.log).await? {
-                let count = scan.versions.iter().fold(0_i64, |sum, it| match it.state {
-                    State::Counted { diff, .. } => sum.saturating_add(diff),
-                    _ => sum,
-                });
+                let count = scan
+                    .versions
+                    .iter()
+                    .fold(0_i64, |sum, version| match version.state {
+                        State::Counted { diff, .. } => sum.saturating_add(diff),
+                        _ => sum,
+                    });
                 if count >= 0 {
                     continue;
                 }
@@ -156,7 +174,8 @@ impl ViewRows<'_> {
                 table.layout.convert(&scan.key, &earlier, &mut narrow)?;
                 earlier.convert(&narrow, &table.layout, &mut padded)?;
                 for (key, diff) in [(&scan.key, count.saturating_neg()), (&padded, count)] {
-                    // An entry at time 0 is never repeated as an event. Equal entries would count once.
+                    // Use time 0, so that the entry is never resent as an event, and a fresh
+                    // ordinal, because identical entries are deduplicated.
                     ordinal = ordinal.wrapping_add(1);
                     let version = Version::new(0, State::Counted { diff, ordinal });
                     corrections.push(self.log, key, version).await?;

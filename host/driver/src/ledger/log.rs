@@ -1,7 +1,8 @@
 //! One worker's exclusive access to the stored ledger.
 //!
-//! Every update compares the version that this worker wrote last, so a successor's first update fences
-//! it. New pages are *staged*: they count only once the manifest lists their run.
+//! Every update is a compare-and-set on the version that this worker wrote last, so a successor's
+//! first update fences this worker. New pages are *staged*: they take effect only once the manifest
+//! lists their run.
 
 use mz_sink_core::ledger::{Corrupt, Manifest, PageReader, PageWriter, Run, RunBuilder, Version};
 use mz_sink_core::owner::Stamp;
@@ -9,18 +10,19 @@ use mz_sink_core::owner::Stamp;
 use super::Error;
 use super::store::{LedgerStore, StoreError, StoredManifest, Update};
 
-/// Staged pages are sent once there are this many.
+/// Staged pages are sent to the store in groups of this size.
 const PAGES_PER_UPDATE: usize = 32;
 
 pub(super) struct Log {
     pub(super) store: Box<dyn LedgerStore>,
-    /// Changes become visible with [`Self::commit`].
+    /// The in-memory manifest. [`Self::commit`] writes changes to the store.
     pub(super) manifest: Manifest,
-    /// Whose the ledger is from the next update on.
+    /// Identifies the sink that owns the ledger. It is written to the manifest when this worker
+    /// takes over.
     pub(super) stamp: Option<Stamp>,
     /// Whether another sink may be configured with the same store.
     pub(super) may_be_shared: bool,
-    /// The stored version, while this worker is known to hold the fence.
+    /// The stored manifest's version. `None` unless this worker is known to own the ledger.
     version: Option<String>,
     seed: u64,
     updates: u64,
@@ -28,7 +30,8 @@ pub(super) struct Log {
     staged_bytes: u64,
     /// Whether the next update deletes the pages that the manifest does not list.
     collects: bool,
-    /// The removed views whose tables may be evicted: those that the current batch does not add again.
+    /// The views whose tables may be evicted to stay within the quota: those that were removed from
+    /// the sink and are not in the current batch.
     pub(super) evictable: Vec<String>,
     /// Whether the pages of an evicted table are still stored.
     pub(super) has_evicted: bool,
@@ -58,12 +61,13 @@ impl Log {
         self.version.is_some()
     }
 
-    /// Forgets the fence, because the manifest in memory may differ from the stored one.
+    /// Gives up ownership, so that the next write reloads the manifest, which may differ from the
+    /// one in memory.
     pub(super) fn release(&mut self) {
         self.version = None;
     }
 
-    /// Makes the stored ledger readable without taking it.
+    /// Loads the stored manifest for reading, without fencing the worker that owns the ledger.
     pub(super) async fn peek(&mut self, tag: Option<&str>) -> Result<(), Error> {
         if !self.is_fenced_in() {
             let loaded = self.store.load(tag).await?.ok_or(Corrupt)?;
@@ -73,11 +77,12 @@ impl Log {
         Ok(())
     }
 
-    /// Takes the ledger that was loaded. A manifest that cannot be read is replaced.
+    /// Takes ownership of the ledger by rewriting the `loaded` manifest, which fences earlier
+    /// workers. A manifest that cannot be parsed is replaced with an empty one.
     pub(super) async fn fence(&mut self, loaded: Option<StoredManifest>) -> Result<(), Error> {
         let parsed = loaded
             .as_ref()
-            .and_then(|it| Manifest::parse(&it.json).ok());
+            .and_then(|stored| Manifest::parse(&stored.json).ok());
         self.manifest = parsed.unwrap_or_else(|| Manifest::new(self.seed));
         if let Some((own, found)) = self.stamp.as_ref().zip(self.manifest.stamp.as_ref())
             && self.may_be_shared
@@ -86,13 +91,14 @@ impl Log {
             return Err(Error::Outdated("another sink has stamped the ledger"));
         }
         self.manifest.stamp.clone_from(&self.stamp);
-        self.version = loaded.map(|it| it.version);
+        self.version = loaded.map(|stored| stored.version);
         self.discard_staged();
         self.collects = true;
         self.commit(false).await
     }
 
-    /// Empties the ledger except for the tables that it `keeps`, so that it belongs to no checkpoint.
+    /// Removes all tables except those for which `keeps` is true, and detaches the ledger from
+    /// every checkpoint.
     pub(super) async fn clear(&mut self, keeps: impl Fn(&str) -> bool) -> Result<(), Error> {
         self.manifest.tags.clear();
         self.manifest.tables.retain(|name, _| keeps(name));
@@ -104,13 +110,14 @@ impl Log {
         self.commit(true).await
     }
 
-    /// Gives up the pages that are staged and not listed.
+    /// Discards the staged pages that the manifest does not list.
     pub(super) fn discard_staged(&mut self) {
         self.unsent.clear();
         self.collects |= std::mem::take(&mut self.staged_bytes) > 0;
     }
 
-    /// Stores the manifest after runs were listed, and keeps the other staged pages.
+    /// Stores the manifest after `listed` bytes of staged runs were added to it. Other staged pages
+    /// are kept.
     pub(super) async fn publish(&mut self, listed: u64, is_durable: bool) -> Result<(), Error> {
         self.staged_bytes = self.staged_bytes.saturating_sub(listed);
         self.commit(is_durable).await
@@ -148,7 +155,7 @@ impl Log {
         Ok(())
     }
 
-    /// Makes the staged pages readable.
+    /// Sends the staged pages to the store, so that they can be read.
     pub(super) async fn flush(&mut self) -> Result<(), Error> {
         if self.unsent.is_empty() {
             return Ok(());
@@ -156,7 +163,8 @@ impl Log {
         self.commit(false).await
     }
 
-    /// Appends the sealed pages to a run, which must be the last one that was staged.
+    /// Appends the sealed pages to `run`. A run's page ids are consecutive, so `run` must be the
+    /// most recently staged one.
     pub(super) async fn append(
         &mut self,
         run: &mut Run,
@@ -181,7 +189,8 @@ impl Log {
         Ok(())
     }
 
-    /// Stages a run, within the quota.
+    /// Stages `pages` as a new run. If that exceeds the quota, evicts the tables of removed views,
+    /// or fails.
     pub(super) async fn stage(&mut self, mut pages: PageWriter) -> Result<Run, Error> {
         let mut run = Run::default();
         self.append(&mut run, &mut pages).await?;
@@ -193,7 +202,7 @@ impl Log {
         Ok(run)
     }
 
-    /// Whether the quota allows this many more bytes.
+    /// Whether `bytes` more would still fit into the quota.
     pub(super) fn has_room(&self, bytes: u64) -> bool {
         let listed: u64 = self.manifest.runs().map(|run| run.bytes).sum();
         listed + self.staged_bytes + bytes <= self.max_bytes
@@ -209,7 +218,8 @@ impl Log {
     }
 }
 
-/// Stages entries in any order as sorted runs, in bounded memory.
+/// An external sorter: accepts ledger entries in any order, and stages them as sorted runs in
+/// bounded memory.
 pub(super) struct Sorter {
     builder: RunBuilder,
     max_bytes: usize,

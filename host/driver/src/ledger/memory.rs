@@ -12,7 +12,7 @@ struct Content {
     pages: BTreeMap<u64, Vec<u8>>,
 }
 
-/// Clones share one ledger.
+/// An in-memory [`LedgerStore`]. Clones share the same ledger.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryLedger(Arc<Mutex<Content>>);
 
@@ -21,19 +21,19 @@ impl MemoryLedger {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An independent copy.
+    /// Returns an independent copy of the ledger.
     #[must_use]
     pub fn backup(&self) -> Self {
         Self(Arc::new(Mutex::new(self.content().clone())))
     }
 
-    /// Replaces the content with that of a backup.
+    /// Replaces the ledger's content with a copy of `backup`.
     pub fn restore(&self, backup: &Self) {
         let content = backup.content().clone();
         *self.content() = content;
     }
 
-    /// The manifest, if there is one.
+    /// Returns the stored manifest, if there is one.
     pub fn manifest(&self) -> Option<StoredManifest> {
         self.content().manifest.clone()
     }
@@ -50,7 +50,8 @@ impl LedgerStore for MemoryLedger {
 
     fn commit(&mut self, update: Update) -> StoreFuture<'_, bool> {
         let mut content = self.content();
-        let applies = content.manifest.as_ref().map(|it| &it.version) == update.expected.as_ref();
+        let applies =
+            content.manifest.as_ref().map(|stored| &stored.version) == update.expected.as_ref();
         if applies {
             content.manifest = Some(update.manifest);
             let is_deleted = |id: &u64| update.delete.iter().any(|range| range.contains(id));

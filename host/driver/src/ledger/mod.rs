@@ -1,5 +1,5 @@
-//! Keeps the [ledger](mz_sink_core::ledger) around the sink's writes. Internal to the host; not a
-//! stable API.
+//! Updates the [ledger](mz_sink_core::ledger), the record of delivered rows, before and after each
+//! of the sink's writes. Internal to the host; not a stable API.
 //!
 //! ```text
 //!   fence ──> record the batch ──> read the checkpoint again ──> sink.write ──> confirm, merge
@@ -61,7 +61,8 @@ enum Error {
     Displaced,
     #[error("the ledger would exceed ledger.max_size ({0} bytes); raise that setting")]
     Full(u64),
-    /// The session must look at the ledger again.
+    /// The ledger is not in the state that the session assumed, so the session must inspect it
+    /// again.
     #[error("{0}")]
     Outdated(&'static str),
     #[error("cannot resync, because {0}")]
@@ -86,11 +87,12 @@ impl From<Corrupt> for Error {
 
 pub(crate) struct Ledger {
     log: Log,
-    /// Whether the ledger was valid, but not stamped as this sink's at this address.
+    /// Whether the ledger matches the checkpoint, but its stamp does not yet name this sink as the
+    /// owner.
     lacks_stamp: bool,
-    /// The tag of the checkpoint that the sink was last opened with.
+    /// The ledger tag in the checkpoint that the sink returned when it was last opened.
     inspected_tag: Option<String>,
-    /// The tables of the last valid ledger that it was opened with.
+    /// The ledger's tables as of the last inspection that found the ledger valid.
     inspected_tables: BTreeMap<String, Table>,
     dead_letters: ReadDeadLetters,
     sink_id: String,
@@ -98,7 +100,7 @@ pub(crate) struct Ledger {
     sends_events: bool,
     /// Whether other writers have rows in the target.
     shares_target: bool,
-    /// Whether the stored ledger said so when the sink was last opened.
+    /// Whether the stored ledger marked the target as shared when the sink was last opened.
     pub(crate) was_shared: bool,
     /// Identifies the target of a leased sink.
     leased_target: Option<String>,
@@ -108,7 +110,7 @@ pub(crate) struct Ledger {
     spill: u64,
     pending: Option<Pending>,
     rejections: Option<Arc<Rejections>>,
-    /// Why this worker continues without a ledger.
+    /// The reason why the ledger was disabled for this worker, if it was.
     unavailable: Option<String>,
 }
 
@@ -147,8 +149,8 @@ impl Ledger {
         self.log.stamp = Some(stamp);
     }
 
-    /// Stamps an adopted ledger once `stored` is this writer's checkpoint. After a failure, the next
-    /// batch does that.
+    /// Writes this sink's stamp to a ledger that lacks it. `stored` must be this writer's own
+    /// checkpoint. Errors are ignored, because the next batch also writes the stamp.
     pub(crate) async fn restamp(&mut self, sink: &mut impl Sink, stored: &str) {
         if std::mem::take(&mut self.lacks_stamp) {
             let tag = ledger::tag(stored);
@@ -156,8 +158,8 @@ impl Ledger {
         }
     }
 
-    /// Compares the ledger with the checkpoint of a sink that was just opened. This changes nothing, so a
-    /// standby does not disturb the active worker.
+    /// Compares the ledger with the checkpoint of a sink that was just opened. This changes
+    /// nothing, so a standby does not disturb the active worker.
     pub(crate) async fn inspect(
         &mut self,
         sink: &mut impl Sink,
@@ -165,7 +167,7 @@ impl Ledger {
     ) -> Result<Status, SinkError> {
         self.observe(stored.as_deref()).await;
         if self.pending.is_none() {
-            // A command may have written since.
+            // Force a reload, because an operator's command may have updated the ledger meanwhile.
             self.log.release();
         }
         if let Some(why) = &self.unavailable {
@@ -175,7 +177,8 @@ impl Ledger {
         if status != Status::Mismatched || stored.is_some() {
             return Ok(status);
         }
-        // Another worker may have started since the checkpoint was read.
+        // Read the checkpoint again: another worker may have started and written the ledger since
+        // it was read.
         *stored = sink.checkpoint().await?;
         self.compare(stored.as_deref()).await
     }
@@ -184,13 +187,13 @@ impl Ledger {
         let tag = stored.and_then(ledger::tag);
         self.inspected_tag.clone_from(&tag);
         let manifest = match self.log.store.load(tag.as_deref()).await {
-            Ok(loaded) => loaded.and_then(|it| Manifest::parse(&it.json).ok()),
+            Ok(loaded) => loaded.and_then(|loaded| Manifest::parse(&loaded.json).ok()),
             Err(StoreError::Corrupt) => None,
             Err(StoreError::Transient(why)) => return Err(retryable(why)),
             Err(StoreError::Unusable(why)) => return Ok(Status::Unavailable(why)),
         };
         self.was_shared = manifest.as_ref().is_some_and(|manifest| manifest.is_shared);
-        let Some(manifest) = manifest.filter(|it| !it.tables.is_empty()) else {
+        let Some(manifest) = manifest.filter(|manifest| !manifest.tables.is_empty()) else {
             return Ok(Status::Missing);
         };
         if manifest.belongs_to(tag.as_deref()) {
@@ -202,10 +205,11 @@ impl Ledger {
         Ok(Status::Mismatched)
     }
 
-    /// Confirms the pending batch if `stored` is its checkpoint. A failure leaves its keys in doubt.
+    /// Confirms the pending batch in the ledger if the checkpoint `stored` shows that it was
+    /// committed. If that fails, the batch's keys stay in doubt.
     pub(crate) async fn observe(&mut self, stored: Option<&str>) {
         let is_committed =
-            |it: &mut Pending| stored.and_then(ledger::tag).as_ref() == Some(&it.tag);
+            |pending: &mut Pending| stored.and_then(ledger::tag).as_ref() == Some(&pending.tag);
         if let Some(pending) = self.pending.take_if(is_committed)
             && let Err(error) = self.confirm(pending).await
         {
@@ -216,7 +220,8 @@ impl Ledger {
         }
     }
 
-    /// Records and writes a batch. Returns the sink's result, or why it was not called.
+    /// Records a batch in the ledger, and then writes it to the sink. Returns the sink's result, or
+    /// a [`Report`] if a ledger error prevented the write.
     pub(crate) async fn write(
         &mut self,
         sink: &mut impl Sink,
@@ -244,7 +249,10 @@ impl Ledger {
             return Err(Error::Outdated("the ledger is no longer maintained"));
         }
         let expected = write.expected.as_deref();
-        let kept = self.pending.take().filter(|it| it.tag == plan.tag);
+        let kept = self
+            .pending
+            .take()
+            .filter(|pending| pending.tag == plan.tag);
         let pending = match kept {
             Some(pending) => self.extend(pending, prepare, write, plan).await?,
             None => {
@@ -254,9 +262,13 @@ impl Ledger {
                 recorded.instrument(tracing::debug_span!("ledger")).await?
             }
         };
-        let rejections = self.rejections.take().filter(|it| it.tag == plan.tag);
+        let rejections = self
+            .rejections
+            .take()
+            .filter(|rejections| rejections.tag == plan.tag);
         let rejections = self.rejections.insert(rejections.unwrap_or_else(|| {
-            // Under the diff envelope, each dead letter counts.
+            // Dead letters of a resync replace earlier ones only with the upsert envelope. With the
+            // diff envelope, each one is a separate change.
             let is_keyed = self.envelope == Envelope::Upsert;
             Arc::new(Rejections::new(
                 plan.tag.clone(),
@@ -272,7 +284,8 @@ impl Ledger {
         let pending = self.pending.insert(pending);
         let (mut reader, prepared) = pending.batch(&prepare, write, plan)?;
         if self.envelope == Envelope::Diff && !plan.resync_of.is_empty() {
-            // The resync repeats the changes that were in flight, whose idempotency keys must not change.
+            // The resync repeats the changes that were in flight, whose idempotency keys must not
+            // change.
             reader.resync_origin.clone_from(&write.expected);
         }
         let teed = pending.teed.clone();
@@ -309,7 +322,8 @@ impl Ledger {
                     pending.replacements.insert(name, table);
                 }
             }
-            // The ledger does not list this batch's tag, so it is invalid if the batch has committed.
+            // The snapshot was not fully recorded. The ledger does not list this batch's tag, so it
+            // becomes invalid if the batch has committed.
             (staged, _) => {
                 self.pending = None;
                 if let Err(error) = staged {
@@ -321,8 +335,9 @@ impl Ledger {
         Ok(written?)
     }
 
-    /// Precedes every batch with rows, recorded or not. A successor with a ledger of its own relies
-    /// on this: no worker sends rows that it has read after that successor's claim.
+    /// Fails if another worker has replaced the checkpoint. Must precede every batch with rows,
+    /// even one that is not recorded: a successor with its own ledger relies on no older worker
+    /// sending rows that were read after the successor's claim.
     pub(crate) async fn check_ownership(
         &mut self,
         sink: &mut impl Sink,
@@ -336,8 +351,8 @@ impl Ledger {
         check_checkpoint(sink, expected).await
     }
 
-    /// Takes the ledger from any earlier worker. Only the owner of the checkpoint may do that, and a
-    /// later owner's update makes this one fail.
+    /// Takes over the ledger from any earlier worker. Fails unless this worker owns the checkpoint,
+    /// or if a newer worker updates the ledger concurrently.
     async fn fence(
         &mut self,
         sink: &mut impl Sink,
@@ -359,7 +374,8 @@ impl Ledger {
         self.log.fence(loaded?).await
     }
 
-    /// Decides what follows from a ledger error. The sink was not called.
+    /// Maps a ledger error, which occurred before the sink was called, to a retry, a restart or a
+    /// failure.
     async fn recover(
         &mut self,
         sink: &mut impl Sink,
@@ -369,7 +385,8 @@ impl Ledger {
     ) -> Result<Result<(), SinkError>, Report> {
         self.pending = None;
         let message = error.to_string();
-        // Without its ledger, such a sink could not close the next gap.
+        // Sinks with a shared target and event sinks need their ledger to close the next gap in the
+        // history, so they fail instead of dropping it.
         let must_keep = self.shares_target || (self.sends_events && plan.mode == Mode::Append);
         let (clears, report) = match error {
             Error::Displaced => {
@@ -404,8 +421,8 @@ impl Ledger {
         Err(report)
     }
 
-    /// Empties the ledger, unless a successor has taken it: pages also vanish when that one merges
-    /// them. After a failure, the same error comes again.
+    /// Empties the ledger, unless a successor has taken it over: pages that look lost may only have
+    /// been merged by the successor. Errors are ignored, because the original error then recurs.
     async fn clear(&mut self, sink: &mut impl Sink, expected: Option<&str>) {
         let tag = expected.and_then(ledger::tag);
         if self.fence(sink, expected, tag.as_deref()).await.is_ok()
@@ -416,8 +433,8 @@ impl Ledger {
     }
 }
 
-/// Fails if another checkpoint is stored. A missing one is left for `write` to report: it shows no
-/// successor, and a sink that never stores one must keep working.
+/// Fails with a conflict if a checkpoint other than `expected` is stored. A missing checkpoint
+/// passes: it does not indicate a successor, and a sink that never stores one must keep working.
 pub(crate) async fn check_checkpoint(
     sink: &mut impl Sink,
     expected: Option<&str>,

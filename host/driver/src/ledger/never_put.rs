@@ -1,5 +1,5 @@
-//! Remembers the keys for which a shared target has rejected every put. A record with such a key belongs to
-//! another writer, so it gets no delete when the row leaves the view.
+//! Tracks the keys for which a shared target has rejected every put. The target's record with that
+//! key belongs to another writer, so no delete is sent when the row leaves the view.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use super::scan::Scan;
 use super::{Error, Ledger};
 
 impl Ledger {
-    /// For each row of a chunk, whether the sink may get it.
+    /// Returns whether each row of `chunk` may be sent. A delete is withheld if the target has
+    /// never accepted its key.
     pub(crate) fn deliverable(&self, views: &[View], chunk: &Chunk) -> Vec<bool> {
         let (view, mut is_deliverable) = (&views[chunk.view as usize], vec![true; chunk.rows()]);
         let Some(never_put) = self.log.manifest.never_put.get(&view.name) else {
@@ -34,7 +35,8 @@ impl Ledger {
         is_deliverable
     }
 
-    /// Updates the keys of a view after a batch, whose runs are `marks`, has committed.
+    /// Updates a view's set of never-accepted keys after a batch has committed. `marks` are the
+    /// batch's runs, and `rejected` the keys that the sink rejected.
     pub(super) async fn track_puts(
         &mut self,
         name: &str,
@@ -64,7 +66,8 @@ impl Ledger {
                 never_put.remove(&scan.key);
             }
         }
-        // The ledger has no index, so it is read only for keys that are rejected for the first time.
+        // The ledger has no index and must be scanned, so check only keys that are rejected for the
+        // first time.
         rejected.retain(|key| !never_put.contains(key));
         let mut scan = Scan::open(&mut self.log, &earlier, None).await?;
         while !rejected.is_empty() && scan.advance(&mut self.log).await? {
@@ -88,7 +91,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// The same after a command has written `chunks`. `rejected` has the positions of the rejected rows.
+    /// Updates the sets of never-accepted keys after a command has written `chunks`. `rejected` has
+    /// the positions of the rejected rows.
     pub(crate) async fn track_replayed_puts(
         &mut self,
         views: &[View],

@@ -7,26 +7,27 @@ use super::store::LedgerStore;
 /// Reads the sink's dead letters. May block.
 pub type ReadDeadLetters = Box<dyn Fn() -> Result<Vec<Entry>, String> + Send + Sync>;
 
-/// The ledger of a run.
+/// Configures the ledger of a run.
 #[non_exhaustive]
 pub struct LedgerOptions {
-    /// Where it is kept.
+    /// The store that holds the ledger.
     pub store: Box<dyn LedgerStore>,
-    /// The quota. A merge needs as much again while it runs.
+    /// The ledger's size quota in bytes. A merge temporarily needs up to twice this space.
     pub max_bytes: u64,
-    /// A rebuild puts these keys in doubt, and a snapshot with previous rows repeats their deletes.
+    /// Reads the sink's dead letters. Rebuilding the ledger marks their keys as in doubt, and a
+    /// snapshot with previous rows resends the rejected deletes.
     pub dead_letters: ReadDeadLetters,
     /// Whether another sink may be configured with the same store.
     pub may_be_shared: bool,
 }
 
 impl LedgerOptions {
-    /// A ledger without a quota, for a sink that keeps no dead letters.
+    /// Creates options without a quota, for a sink that stores no dead letters.
     pub fn new(store: impl LedgerStore) -> Self {
         Self::boxed(Box::new(store))
     }
 
-    /// The same for a store that is chosen at run time.
+    /// Like [`Self::new`], for a store whose type is chosen at run time.
     pub fn boxed(store: Box<dyn LedgerStore>) -> Self {
         Self {
             store,

@@ -1,5 +1,5 @@
-//! Limits the ledger of a leased sink to the keys that the sink has put to its current target, because
-//! every key in the ledger can lead to a delete.
+//! Limits the ledger of a leased sink to the keys that the sink has put to its current target,
+//! because every key in the ledger can lead to a delete.
 
 use std::collections::HashSet;
 
@@ -21,7 +21,8 @@ impl Ledger {
         self
     }
 
-    /// Prepares the tables for a batch. Returns whether it has rewritten any.
+    /// Removes from the tables the keys that this sink may not have written to its current target.
+    /// Returns whether any table was rewritten.
     pub(super) async fn retain_own_keys(
         &mut self,
         write: &Write,
@@ -63,13 +64,15 @@ impl Ledger {
         if !self.shares_target {
             self.log.manifest.never_put.clear();
         }
-        // The manifest now lists the new pages, so a failed batch must not discard them.
+        // Store the new pages immediately: the manifest already lists them, so a failed batch must
+        // not discard them.
         self.log.flush().await?;
         Ok(has_rewritten)
     }
 
-    /// Leaves the keys that a snapshot must delete unless it has them. They are put in doubt at time 0,
-    /// so that the snapshot's entries win even if the view's frontier has moved back.
+    /// Reduces `table` to the keys that the sink may have written, which a snapshot deletes unless
+    /// it contains them. They are marked as in doubt at time 0, so that the snapshot's entries win
+    /// even if the view's frontier has moved back.
     async fn prepare_snapshot(&mut self, view: &View, table: &mut Table) -> Result<(), Error> {
         let runs = std::mem::take(&mut table.runs);
         if self.log.manifest.targets.get(&view.name) != self.leased_target.as_ref() {
@@ -89,8 +92,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// Removes the keys that only a repair of release 0.1.5 or earlier has recorded. If the view has such a
-    /// key, the next resync puts it again.
+    /// Removes the keys that were recorded only by a repair in release 0.1.5 or earlier, because
+    /// they may belong to another writer. If the view has one of these keys, the next resync puts
+    /// it again.
     async fn remove_foreign_keys(&mut self, view: &View, table: &mut Table) -> Result<(), Error> {
         let mut unproved = HashSet::new();
         let mut scan = Scan::open(&mut self.log, &table.runs, None).await?;
@@ -124,7 +128,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Reports the snapshots of a batch that reaches a shared target without the ledger.
+    /// Warns that deleted rows may remain in a shared target, for each snapshot that is written
+    /// without the ledger.
     pub(crate) fn warn_of_unrecorded_snapshots(&self, write: &Write) {
         for index in write.info.snapshot_of.iter().filter(|_| self.shares_target) {
             self.warn_of_leftovers(&write.views[*index as usize], NO_LEDGER);
@@ -141,9 +146,10 @@ impl Ledger {
     }
 }
 
-/// Whether a key is in doubt as after a repair, and none of its stored entries shows that it was put.
+/// Whether a key may belong to another writer: it has a `Rejected` entry, as a repair records, and
+/// its last known change is not a put.
 fn may_be_foreign(stored: &[(Version, bool)]) -> bool {
-    // An unconfirmed delete can come from a resync that has already tried to delete the key.
+    // Ignore unconfirmed deletes, which can come from a resync that failed to delete the key.
     let changes = stored
         .iter()
         .filter(|(version, is_confirmed)| match version.state {

@@ -1,4 +1,5 @@
-//! The two steps around a write: record the batch before its effects, and confirm it after its commit.
+//! The two ledger steps around a write: record the batch before the sink gets it, and confirm it
+//! after the commit.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,25 +20,28 @@ use super::{Error, Ledger};
 use crate::batch::{Acknowledged, BatchReader, Prepare};
 use crate::disk::blocking;
 
-/// A batch that is recorded, and not known to be committed.
+/// A batch that is recorded in the ledger, but not yet known to be committed.
 pub(super) struct Pending {
     pub(super) tag: String,
     upper: Frontier,
-    /// Its listed runs, which are unconfirmed.
+    /// The runs that the batch has added to the manifest. They are unconfirmed until it commits.
     marks: Vec<Run>,
-    /// Staged tables that replace those of the same names once it is committed.
+    /// Staged tables, by view name, that replace the current ones once the batch commits.
     pub(super) replacements: BTreeMap<String, Table>,
-    /// Snapshots that are recorded while the sink pulls them.
+    /// The views whose snapshots are recorded while the sink pulls them, instead of before the
+    /// write.
     pub(super) teed: Vec<u32>,
     spool: Spool,
-    /// Whether the entries of some buckets are staged, which no run will list.
+    /// Whether a resync has staged a temporary copy of some buckets, which is deleted after the
+    /// commit.
     has_selections: bool,
     /// Whether a table was rewritten, so that its former pages are unused.
     has_rewritten: bool,
 }
 
 impl Pending {
-    /// The batch as the sink gets it.
+    /// Builds the batch for the sink, with resynced snapshots replaced by their differences, and a
+    /// report of its size.
     pub(super) fn batch(
         &self,
         prepare: &Prepare,
@@ -47,13 +51,14 @@ impl Pending {
         let is_rebuild = plan.mode == Mode::Rebuild;
         let is_replaced = |view: &u32| is_rebuild || plan.resync_of.contains(view);
         let mut segments = write.segments.clone();
-        // The placeholders of streamed views determine the positions of those that follow them.
+        // Keep the placeholder segments of streamed snapshots for now, because the positions of
+        // later streamed rows depend on them.
         segments.retain(|segment| segment.id == STREAMED || !is_replaced(&segment.view));
         segments.extend(self.spool.segments.iter().cloned());
         segments.sort_by_key(|segment| segment.view);
         let sent = || {
             let segments = segments.iter();
-            segments.filter(|it| it.id != STREAMED || !is_replaced(&it.view))
+            segments.filter(|segment| segment.id != STREAMED || !is_replaced(&segment.view))
         };
         let (rows, bytes) = (
             sent().map(|segment| segment.rows as u64).sum(),
@@ -88,7 +93,7 @@ impl Pending {
     }
 }
 
-/// Every row of a write, without its checkpoints.
+/// Copies `write` without netting and without its checkpoints, so that the ledger reads every row.
 fn rows_of(write: &Write) -> Write {
     Write {
         info: write.info.clone(),
@@ -101,9 +106,10 @@ fn rows_of(write: &Write) -> Write {
 }
 
 impl Ledger {
-    /// Durably puts the keys of a batch in doubt. `committed` is the tag of the stored checkpoint.
+    /// Durably marks the keys of a batch as in doubt until its commit is confirmed. `committed` is
+    /// the ledger tag of the stored checkpoint.
     ///
-    /// Boxed, because an `async fn` is compiled again in each crate that awaits it.
+    /// The future is boxed, because an `async fn` is compiled again in each crate that awaits it.
     pub(super) fn record<'a>(
         &'a mut self,
         prepare: &'a Prepare,
@@ -150,7 +156,8 @@ impl Ledger {
         manifest.tables.retain(|name, _| removed.contains(name));
         manifest.tables.extend(tables);
         for (view, index) in write.views.iter().zip(0..) {
-            // Until a teed snapshot commits, the table has the keys of the former target.
+            // A snapshot that is recorded during the write replaces its table only at the commit.
+            // Until then, the table still describes the previous target.
             if let Some(target) = self
                 .leased_target
                 .as_ref()
@@ -163,7 +170,8 @@ impl Ledger {
             .filter(|_| plan.mode == Mode::Append)
             .into_iter()
             .collect();
-        // Entries that are staged during the write could be lost although it commits.
+        // Omit the new tag if entries are staged during the write, because they could be lost even
+        // though the batch commits.
         manifest
             .tags
             .extend(pending.teed.is_empty().then(|| plan.tag.clone()));
@@ -175,7 +183,7 @@ impl Ledger {
         Ok(pending)
     }
 
-    /// Records the rows by which a deferred batch has grown since its last attempt, if any.
+    /// Records the rows that were added to a deferred batch since its last attempt, if any.
     pub(super) async fn extend(
         &mut self,
         earlier: Pending,
@@ -187,8 +195,11 @@ impl Ledger {
             return Ok(earlier);
         }
         let mut added = rows_of(write);
-        added.segments.retain(|it| it.min >= earlier.upper);
-        // The sink's acknowledgements belong to the whole batch.
+        added
+            .segments
+            .retain(|segment| segment.min >= earlier.upper);
+        // Use a separate tracker, so that reading only the added rows does not reset the sink's
+        // acknowledgements of the whole batch.
         let prepare = Prepare {
             acknowledged: Acknowledged::default(),
             ..prepare.clone()
@@ -199,7 +210,8 @@ impl Ledger {
         Ok(pending)
     }
 
-    /// Checks that the ledger is what the session takes it for.
+    /// Checks that the ledger is in the state that `plan` assumes, and resets it if the plan says
+    /// so.
     async fn begin(&mut self, write: &Write, plan: &Plan, tag: Option<&str>) -> Result<(), Error> {
         let is_versioned = !plan.resync_of.is_empty()
             || (self.sends_events
@@ -217,12 +229,13 @@ impl Ledger {
                 ))
             }
             Mode::Append => Ok(()),
-            // `retain_own_keys` moves the entries of every view back in time.
+            // Keep the tables: `retain_own_keys` moves the entries of every view to time 0.
             Mode::Reset if self.shares_target => {
                 manifest.latest = 0;
                 Ok(())
             }
-            // An event sink gets deletes for whatever it may have sent.
+            // Keep the entries as unconfirmed, so that an event sink gets deletes for every row
+            // that it may have sent.
             Mode::Reset if is_versioned => {
                 let tables = manifest.tables.values_mut();
                 for run in tables.flat_map(|table| &mut table.runs) {
@@ -231,7 +244,8 @@ impl Ledger {
                 manifest.tags.clear();
                 Ok(())
             }
-            // A removed view cannot be read again.
+            // Clear the ledger, but keep the tables of removed views if needed, because no snapshot
+            // can rebuild them.
             _ => {
                 let is_removed = |name: &str| write.views.iter().all(|view| view.name != name);
                 let keeps = |name: &str| keeps_removed && is_removed(name);
@@ -240,13 +254,15 @@ impl Ledger {
         }
     }
 
-    /// A receiver of plain diff events counts rows, and starts again with each snapshot.
+    /// Whether a snapshot must include deletes for the rows that have left the view. A receiver of
+    /// plain diff events needs none, because it resets its counts with each snapshot.
     fn deletes_in_snapshots(&self) -> bool {
         self.shares_target
             || (self.sends_events && (self.envelope == Envelope::Upsert || self.pairs_rows))
     }
 
-    /// Returns the view's table with the new entries; `None` if it has none yet.
+    /// Records one view of the batch, and returns its table with the new entries. Returns `None` if
+    /// the view has no table until its snapshot commits.
     async fn record_view(
         &mut self,
         reader: &mut BatchReader,
@@ -261,10 +277,13 @@ impl Ledger {
         if let Some(table) = &mut stored {
             pending.has_rewritten |= self.evolve(table, reader, write, plan, index).await?;
         }
-        let comparable = stored.clone().filter(|it| layout.has_key_of(&it.layout));
+        let comparable = stored
+            .clone()
+            .filter(|table| layout.has_key_of(&table.layout));
         if let Some(table) = &comparable {
-            // Only a read of all rows can replace the digests of an earlier release. A resync stages a
-            // copy of the table for that, besides its marks, which must not stop a sink at its quota.
+            // Keep the digest format of an earlier release unless this batch has all rows.
+            // Upgrading it in a resync also stages a copy of the table, so skip the upgrade if that
+            // could exceed the quota.
             let bytes: u64 = table.runs.iter().map(|run| run.bytes).sum();
             let lacks_room = plan.resync_of.contains(&index) && !self.log.has_room(2 * bytes);
             if lacks_room || !write.info.snapshot_of.contains(&index) {
@@ -273,7 +292,7 @@ impl Ledger {
         }
         let convertible = stored
             .clone()
-            .filter(|it| it.layout.identifies_rows_of(view));
+            .filter(|table| table.layout.identifies_rows_of(view));
         let deletes_in_snapshots = self.deletes_in_snapshots();
         let has_stale_doubts = self.was_removed_in_flight(write, &view.name);
         let is_swapped = plan.resync_of.contains(&index)
@@ -298,13 +317,16 @@ impl Ledger {
             if self.envelope == Envelope::Upsert {
                 let letters = blocking(|| (self.dead_letters)()).map_err(Error::DeadLetters)?;
                 let of_view = letters.iter().filter(|letter| letter.view == view.name);
-                for key in of_view.filter_map(|it| codec.key_of_texts(view, it.text.as_ref()?)) {
+                for key in
+                    of_view.filter_map(|letter| codec.key_of_texts(view, letter.text.as_ref()?))
+                {
                     let version = Version::new(time, State::Rejected);
                     doubts.push(&mut self.log, &key, version).await?;
                 }
             }
             runs.extend(doubts.finish(&mut self.log).await?);
-            // The target already holds these rows.
+            // A rebuild records rows that the target already holds, so they need no later
+            // confirmation.
             runs.iter_mut().for_each(|run| run.confirmed = true);
             (Table::new(layout, Vec::new()), runs)
         } else if plan.resync_of.contains(&index) {
@@ -343,24 +365,26 @@ impl Ledger {
             };
             (table, marks)
         } else if !write.info.snapshot_of.contains(&index) {
-            // Digests of other columns match no row any more, so they count as doubts.
+            // If the columns have changed, the old digests match no row, so a later resync resends
+            // those keys.
             let mut table = comparable.ok_or(Corrupt)?;
             table.layout = layout;
             (table, rows.record().await?)
         } else if deletes_in_snapshots {
             let marks;
             let mut table = Table::new(layout, Vec::new());
-            if let Some(comparable) = comparable.filter(|it| !it.layout.has_whole_rows()) {
+            if let Some(comparable) = comparable.filter(|table| !table.layout.has_whole_rows()) {
                 table.runs = comparable.runs;
                 marks = rows.record_with_deletes(&table, time, spool).await?;
             } else {
-                // In a ledger that does not match the checkpoint, no change is known to be committed.
+                // If the ledger does not match the checkpoint, none of its changes is known to be
+                // committed.
                 let is_current = plan.mode == Mode::Append && !has_stale_doubts;
                 let committed = write.info.committed.filter(|_| is_current);
                 let mut letters = Vec::new();
                 if convertible.is_some() {
                     letters = blocking(|| (self.dead_letters)()).map_err(Error::DeadLetters)?;
-                    letters.retain(|it| it.view == view.name);
+                    letters.retain(|letter| letter.view == view.name);
                 }
                 let old = convertible.unwrap_or_default();
                 marks = rows
@@ -407,7 +431,8 @@ impl Ledger {
             tables.insert(name, table);
         }
         let mut listed = 0;
-        // Under the diff envelope a dead letter counts as delivered, because a replay adds it.
+        // Mark rejected keys as in doubt. With the diff envelope, a dead letter counts as delivered
+        // instead, because its replay adds the row.
         if let Some(rejections) = self.rejections.take()
             && self.envelope == Envelope::Upsert
         {
@@ -429,7 +454,8 @@ impl Ledger {
         }
         self.log.manifest.tables = tables;
         self.log.manifest.tags = vec![pending.tag];
-        // Losing a confirmation only leaves keys in doubt, but losing a table would need a rebuild.
+        // New tables need a durable update: losing one would force a rebuild, whereas losing a
+        // confirmation only leaves keys in doubt.
         if collects {
             self.log.publish_and_collect(true).await?;
         } else {

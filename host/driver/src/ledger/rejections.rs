@@ -1,4 +1,4 @@
-//! Collects the keys that a sink rejects, because they stay in doubt.
+//! Collects the keys that a sink rejects, so that the ledger keeps them in doubt after the commit.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,13 +10,13 @@ use mz_sink_core::types::{Envelope, Timestamp};
 
 use crate::dead_letter::DeadLetters;
 
-/// The rejections of one batch. They accumulate across attempts, because a sink may report each only
-/// once.
+/// A dead-letter log that also collects the rejected keys of one batch. The keys accumulate across
+/// attempts, because a sink may reject each row only once.
 pub(super) struct Rejections {
     pub(super) tag: String,
     resync_of: Vec<u32>,
-    /// Whether rejected rows come again with each resync. Then their dead letters replace each other,
-    /// like those of snapshots.
+    /// Whether every resync resends the rejected rows. If so, a row's new dead letter replaces its
+    /// previous one, as in snapshots.
     are_repeated: bool,
     log: Arc<dyn DeadLetters>,
     keys: Mutex<BTreeSet<(String, Vec<u8>, Timestamp)>>,
@@ -38,7 +38,7 @@ impl Rejections {
         }
     }
 
-    /// Removes the keys of a view, each with the time of its change.
+    /// Removes and returns the rejected keys of `view`, each with the timestamp of its change.
     pub(super) fn take(&self, view: &str) -> Vec<(Vec<u8>, Timestamp)> {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         let of_view = keys.extract_if(.., |(name, ..)| name == view);

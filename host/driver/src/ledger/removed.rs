@@ -1,5 +1,6 @@
-//! Keeps the tables of removed views, for an event sink or a shared target. If such a view returns, as after a rollback, its
-//! snapshot then has deletes for the rows that it has lost meanwhile.
+//! Keeps the ledger tables of views that were removed from an event sink or a shared target. If a
+//! view is added again, as in a rollback, its snapshot can then delete the rows that it has lost
+//! meanwhile.
 
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::ledger::{Layout, Table};
@@ -9,11 +10,13 @@ use super::Ledger;
 use super::log::Log;
 
 impl Ledger {
-    /// Notes the views that a batch no longer has, and warns of the deletes that cannot be sent.
+    /// Marks the views that are missing from `write` as removed, and warns about deletes that
+    /// cannot be sent.
     pub(super) fn track_removed_views(&mut self, write: &Write) {
         let (sink_id, manifest) = (&self.sink_id, &mut self.log.manifest);
         let configured = |name: &str| write.views.iter().find(|view| view.name == name);
-        // Whole rows get NULL in an added column, and keep their deletes.
+        // Whole-row entries can be converted by putting NULL in an added column, so their deletes
+        // can still be sent.
         let converts = self.pairs_rows || write.info.snapshot_of.is_empty();
         let envelope = self.envelope;
         let place = if self.shares_target {
@@ -25,7 +28,8 @@ impl Ledger {
             converts && Layout::of(view, envelope).adds_columns_to(&table.layout)
         };
         for (name, table) in &manifest.tables {
-            // A delete has to name the view and the key under which its row was sent.
+            // A delete needs the view name and the key with which its row was sent, so none can be
+            // sent once either has changed.
             let cause = match configured(name) {
                 None if manifest.removed.insert(name.clone()) => {
                     "the view was removed or renamed, so unless it is added again"
@@ -60,8 +64,8 @@ impl Ledger {
         self.log.evictable = evictable;
     }
 
-    /// Whether a view returns with changes that may not have been delivered, although the committed
-    /// frontier has passed them since.
+    /// Whether `view` is being added again after it was removed with unconfirmed changes. These may
+    /// never have been delivered, although the committed frontier has since passed them.
     pub(super) fn was_removed_in_flight(&self, write: &Write, view: &str) -> bool {
         let manifest = &self.log.manifest;
         let is_added = |stored: &str| Checkpoint::origin(stored, view).is_none();
@@ -69,7 +73,7 @@ impl Ledger {
             .tables
             .get(view)
             .into_iter()
-            .flat_map(|it| &it.runs);
+            .flat_map(|table| &table.runs);
         runs.any(|run| !run.confirmed)
             && (manifest.removed.contains(view) || write.expected.as_deref().is_some_and(is_added))
     }

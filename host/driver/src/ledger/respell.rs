@@ -1,7 +1,9 @@
-//! Keeps a resync from deleting a live row under the old [spelling](mz_sink_core::spelling) of its key.
+//! Prevents a resync from deleting a live row because a Materialize upgrade has changed how its key
+//! is printed (its [spelling](mz_sink_core::spelling)).
 //!
-//! A table or a receiver may take both spellings for one key. Convergent targets derive their ids from the
-//! text instead, so a resync has to move such a row to its new id.
+//! A database table or an event receiver may treat both spellings as the same key. Convergent
+//! targets derive their ids from the printed key instead, so there a resync must move the row to
+//! its new id.
 
 use mz_sink_core::ledger::{KeyRespeller, Table};
 use mz_sink_core::spelling::Spelling;
@@ -18,8 +20,8 @@ impl Ledger {
 }
 
 impl ViewRows<'_> {
-    /// Gives the keys of `table` the new spelling if the server has been upgraded, so that they can be
-    /// compared with the whole view. Returns whether it has rewritten them.
+    /// Rewrites the keys of `table` in the new spelling if Materialize has been upgraded, so that
+    /// they can be compared with a snapshot. Returns whether they were rewritten.
     pub(super) async fn respell(
         &mut self,
         table: &mut Table,
@@ -36,8 +38,9 @@ impl ViewRows<'_> {
         Ok(true)
     }
 
-    /// Whether the table has old spellings, and it or the view shows that the server prints new ones. If
-    /// neither does, no live row can have a new one.
+    /// Whether `table` has keys in the old spelling while Materialize prints the new one. The
+    /// evidence is a new spelling in the table or the snapshot. Without any, no live row can be
+    /// affected.
     async fn is_outdated(
         &mut self,
         table: &Table,

@@ -10,10 +10,10 @@ use super::Error;
 use super::log::Log;
 
 struct Cursor {
-    /// Its pages are those that were not read yet.
+    /// The run being read. `run.pages` shrinks to the pages that have not been loaded yet.
     run: Run,
     page: PageReader,
-    /// The entry whose key is in the heap.
+    /// The cursor's current entry. Its key is stored in the scan's heap.
     version: Option<Version>,
 }
 
@@ -23,14 +23,15 @@ pub(super) struct Scan {
     committed: Option<Frontier>,
     /// The current key.
     pub(super) key: Vec<u8>,
-    /// Its entries after [`reduce`], which may be none.
+    /// The current key's entries after [`reduce`]. May be empty.
     pub(super) versions: Vec<Version>,
     /// The current key's entries as they are stored, each with whether its run is confirmed.
     pub(super) stored: Vec<(Version, bool)>,
 }
 
 impl Scan {
-    /// `committed` is passed to [`reduce`].
+    /// Starts a scan of `runs`. Pass the `committed` frontier only if `runs` are a whole table,
+    /// because it lets [`reduce`] drop deletes and sum counts.
     pub(super) async fn open(
         log: &mut Log,
         runs: &[Run],
@@ -44,7 +45,8 @@ impl Scan {
         };
         Ok(Self {
             cursors: runs.iter().map(cursor).collect(),
-            // No key is empty, so the first step fills the cursors.
+            // Seed the heap with empty keys, which sort before all real ones, so that the first
+            // `advance` loads every cursor.
             heap: (0..runs.len())
                 .map(|at| Reverse((Vec::new(), at)))
                 .collect(),
@@ -95,8 +97,8 @@ impl Scan {
 }
 
 impl Log {
-    /// Stages the wanted keys of `runs` as one run, which does not count towards the quota. `is_wanted` may
-    /// change the entries of a key.
+    /// Merges `runs` into one staged run, which does not count towards the quota. Keeps only the
+    /// keys for which `is_wanted` returns true. The callback may also modify a key's entries.
     pub(super) async fn merge(
         &mut self,
         runs: &[Run],
@@ -116,15 +118,18 @@ impl Log {
         pages.seal();
         self.append(&mut merged, &mut pages).await?;
         self.exempt_from_quota(&merged);
-        // The scan has turned the entries of unconfirmed runs into doubts.
+        // The merged run counts as confirmed, because the scan has already marked unconfirmed
+        // entries as in doubt.
         merged.confirmed = true;
         Ok(merged)
     }
 
-    /// Merges runs until none is due. Nothing else may be staged.
+    /// Merges runs until no table needs a merge. No other pages may be staged, because they would
+    /// be deleted.
     pub(super) async fn compact(&mut self, committed: Frontier) -> Result<(), Error> {
         loop {
-            // The frontier says nothing about the changes that were in flight when a view was removed.
+            // Skip removed views: changes that were in flight at the removal may be undelivered,
+            // even if they are below `committed`.
             let tables = self.manifest.tables.iter();
             let mut tables = tables.filter(|(name, _)| !self.manifest.removed.contains(*name));
             let due = tables.find_map(|(name, table)| {

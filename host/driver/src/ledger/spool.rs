@@ -9,10 +9,11 @@ use super::Error;
 use crate::disk::blocking;
 use crate::spill::Spill;
 
-/// Apart from the ids of held segments and of loads. There is one spool at a time.
+/// The first segment id of spooled rows, chosen not to collide with the ids of buffered segments or
+/// streamed snapshots. Ids can be reused, because only one spool exists at a time.
 const FIRST_ID: SegmentId = 1 << 62;
 
-/// Whether the ledger has added these rows to the batch.
+/// Whether `segment` holds rows that the ledger has added to the batch, such as a resync's deletes.
 pub(crate) fn is_spooled(segment: &Segment) -> bool {
     (FIRST_ID..2 * FIRST_ID).contains(&segment.id)
 }
@@ -36,7 +37,7 @@ impl Spool {
         }
     }
 
-    /// Takes the rows of `open` once they fill a segment.
+    /// Moves the rows of `open` into a new segment if the chunk has reached the segment size.
     pub(super) fn take_if_full(&mut self, open: &mut Chunk) -> Result<(), Error> {
         if open.byte_len() >= CHUNK_BYTES {
             self.take(open)?;
@@ -80,7 +81,10 @@ impl Spool {
 
 impl Drop for Spool {
     fn drop(&mut self) {
-        let spilled = self.segments.iter().filter(|it| it.chunk.is_none());
+        let spilled = self
+            .segments
+            .iter()
+            .filter(|segment| segment.chunk.is_none());
         let ids: Vec<_> = spilled.map(|segment| segment.id).collect();
         if !ids.is_empty() {
             self.spill.forget(&ids);

@@ -10,7 +10,7 @@ pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>>
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// A retry may succeed. An update may have been applied.
+    /// A temporary failure, which can be retried. A failed update may still have been applied.
     #[error("{0}")]
     Transient(String),
     /// The store's content is damaged. [`LedgerStore::remove`] makes it usable again.
@@ -21,21 +21,21 @@ pub enum StoreError {
     Unusable(String),
 }
 
-/// A manifest, with a version that is never used again.
+/// A serialized manifest with its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredManifest {
-    /// Compared by [`LedgerStore::commit`].
+    /// A unique version, never reused, which [`LedgerStore::commit`] uses for compare-and-set.
     pub version: String,
-    /// The content.
+    /// The manifest as JSON.
     pub json: String,
 }
 
-/// One atomic change.
+/// One atomic change to a stored ledger.
 #[derive(Clone, Debug)]
 pub struct Update {
     /// The version that must be stored; `None` if there must be no ledger.
     pub expected: Option<String>,
-    /// Replaces the stored manifest.
+    /// The manifest that replaces the stored one.
     pub manifest: StoredManifest,
     /// Page ids to delete, before `pages` are added.
     pub delete: Vec<Range<u64>>,
@@ -47,11 +47,11 @@ pub struct Update {
 
 /// Holds the ledger of one sink. Several workers may use it at the same time.
 pub trait LedgerStore: Send + 'static {
-    /// Reads the latest manifest, and creates nothing. A store that has several ledgers for the sink
-    /// selects the one that lists `tag`.
+    /// Reads the latest manifest, and creates nothing. A store that has several ledgers for the
+    /// sink selects the one that lists `tag`.
     fn load<'a>(&'a mut self, tag: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>>;
 
-    /// Reads a page.
+    /// Reads the page with this id, or returns `None` if it does not exist.
     fn page(&mut self, id: u64) -> StoreFuture<'_, Option<Vec<u8>>>;
 
     /// Applies an update. Returns false, and changes nothing, if another version is stored.

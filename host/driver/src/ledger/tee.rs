@@ -1,7 +1,7 @@
 //! Records a snapshot while the sink pulls it, so that Materialize sends it only once.
 //!
-//! A snapshot replaces the view's rows and is repeated until it commits, so its entries need not be
-//! stored before its effects.
+//! A snapshot replaces all of the view's rows and is repeated until it commits. Unlike other
+//! batches, it therefore need not be recorded before the sink writes it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -16,17 +16,18 @@ use super::Error;
 use super::log::Log;
 use crate::batch::BatchReader;
 
-/// The sink's pulls wait while this many runs are not staged.
+/// The sink's pulls wait while this many sorted runs are queued for the ledger store
+/// (backpressure).
 const MAX_BACKLOG: usize = 2;
 
 struct State {
     codecs: BTreeMap<u32, RowCodec>,
     builder: RunBuilder,
-    /// The view of the entries in the builder.
+    /// The view to which the entries in `builder` belong.
     view: u32,
     seed: u64,
     max_bytes: usize,
-    /// Rows before this position are recorded.
+    /// The batch position up to which rows have been recorded.
     position: u64,
     backlog: VecDeque<(u32, PageWriter)>,
     is_finished: bool,
@@ -44,7 +45,7 @@ impl State {
     }
 
     fn record(&mut self, first: u64, chunk: &Chunk) {
-        // After a rewind, rows come again.
+        // Skip rows that are already recorded, which the sink pulls again after a rewind.
         let new = self.position.saturating_sub(first) as usize..chunk.rows();
         self.position = self.position.max(first + chunk.rows() as u64);
         if new.is_empty() {
@@ -64,12 +65,12 @@ impl State {
     }
 }
 
-/// Clones share the recording.
+/// Turns the rows that a sink pulls into ledger runs. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Tee(Arc<Mutex<State>>);
 
 impl Tee {
-    /// Records the views that have a codec.
+    /// Creates a tee that records only the views in `codecs`.
     pub(super) fn new(codecs: BTreeMap<u32, RowCodec>, seed: u64, max_bytes: usize) -> Self {
         Self(Arc::new(Mutex::new(State {
             codecs,
@@ -107,7 +108,7 @@ impl Tee {
     /// Stages runs until the recording has ended, and returns them by view.
     pub(super) async fn stage(&self, log: &mut Log) -> Result<BTreeMap<u32, Vec<Run>>, Error> {
         let mut staged = Ok(BTreeMap::<_, Vec<_>>::new());
-        // After an error the backlog is still drained, because the sink waits for that.
+        // Keep draining the backlog after an error, because a full backlog would block the sink.
         while let Some((view, pages)) = poll_fn(|context| self.poll_backlog(context)).await {
             if let Ok(runs) = &mut staged {
                 match log.stage(pages).await {

@@ -1,4 +1,4 @@
-//! What a sink does at present, as the notices of its session tell it.
+//! Tracks a sink's current activity, failures and history margin from the notices of its session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,18 +12,19 @@ use mz_sink_core::types::CLOSED;
 use mz_sink_health::Activity;
 use tokio::time::Instant;
 
-/// The last thing that went wrong.
+/// The most recent error of a sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastError {
-    /// Its stable code.
+    /// The stable error code, such as `history-lost`.
     pub code: String,
-    /// What happened, without row values.
+    /// The error message, without row values.
     pub text: String,
-    /// How long ago.
+    /// The time since the error occurred.
     pub ago: Duration,
 }
 
-/// How far the history of an object reached back before the last commit when it was checked.
+/// A measurement of an object's *history margin*: how far its readable history extends before the
+/// committed frontier.
 #[derive(Debug)]
 struct Margin {
     ms: i64,
@@ -39,27 +40,28 @@ struct Failed {
     at: Instant,
 }
 
-/// What changes rarely, and is behind a lock for that reason.
+/// The part of [`Progress`](super::Progress) that changes rarely enough to be kept behind a lock.
 #[derive(Debug)]
-pub(super) struct Course {
+pub(super) struct ProgressState {
     pub(super) activity: Activity,
-    /// Since when.
+    /// When the current activity began.
     pub(super) since: Instant,
     pub(super) epoch: Option<u64>,
-    /// How many reads wait for the memory budget, and since when the sink counts as queued.
+    /// The number of reads that are waiting for the memory budget.
     pub(super) queued_reads: usize,
     pub(super) queued_since: Option<Instant>,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     pub(super) failures: u32,
-    /// The first of them.
+    /// When the first of the consecutive failures occurred.
     pub(super) failing_since: Option<Instant>,
-    /// Since when the names of the views cannot be watched. Commits do not end that.
+    /// When the watch for swapped views started failing. A commit does not reset this.
     pub(super) names_unchecked_since: Option<Instant>,
     /// Whether a worker was restarted after a failure, and has not recovered yet.
     pub(super) is_crash_looping: bool,
-    /// Whether the last worker stopped for lack of history, and no later one has got past that.
+    /// Whether the last worker stopped because history was lost, and no later worker has recovered
+    /// yet.
     pub(super) is_history_lost: bool,
-    /// Whether the sink continues after lost history without an operator.
+    /// Whether the sink recovers from lost history automatically, with a snapshot or a resync.
     pub(super) closes_gaps: bool,
     pub(super) last_gap: Option<Gap>,
     pub(super) gaps: u64,
@@ -68,7 +70,7 @@ pub(super) struct Course {
     margins: BTreeMap<String, Margin>,
 }
 
-impl Course {
+impl ProgressState {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             activity: Activity::Starting,
@@ -90,16 +92,16 @@ impl Course {
         }
     }
 
-    pub(super) fn is(&mut self, activity: Activity, now: Instant) {
+    pub(super) fn set_activity(&mut self, activity: Activity, now: Instant) {
         if self.activity != activity {
             self.activity = activity;
             self.since = now;
         }
     }
 
-    /// After a commit, all is well.
+    /// Records a commit, which marks the sink as running and clears all failure state.
     pub(super) fn committed(&mut self, now: Instant) {
-        self.is(Activity::Running, now);
+        self.set_activity(Activity::Running, now);
         self.forget_failures();
         self.caught_up();
     }
@@ -110,7 +112,8 @@ impl Course {
         self.is_crash_looping = false;
     }
 
-    /// Whatever stopped the previous worker does not stop this one.
+    /// Clears the crash-loop and lost-history flags, once this worker is past what stopped the
+    /// previous one.
     pub(super) fn caught_up(&mut self) {
         self.is_crash_looping = false;
         self.is_history_lost = false;
@@ -118,13 +121,13 @@ impl Course {
 
     pub(super) fn failed(&mut self, code: &str, message: Message, now: Instant) {
         self.failing_since.get_or_insert(now);
-        // A wait must not hide a failing target.
+        // Stop showing the sink as queued, which would hide the failure.
         self.queued_since = None;
-        self.tell(code, message, now);
+        self.set_last_error(code, message, now);
     }
 
-    /// Notes something that went wrong beside the worker.
-    pub(super) fn tell(&mut self, code: &str, message: Message, now: Instant) {
+    /// Sets the last error, without marking the worker as failing.
+    pub(super) fn set_last_error(&mut self, code: &str, message: Message, now: Instant) {
         self.last_error = Some(Failed {
             code: code.to_owned(),
             message: message.bounded(MAX_MESSAGE),
@@ -142,24 +145,24 @@ impl Course {
         Some((error, failed.message.clone()))
     }
 
-    /// Takes a notice, when `committed` is the committed frontier.
-    pub(super) fn told(&mut self, notice: &Notice, committed: u64, now: Instant) {
+    /// Updates the state for a session notice. `committed` is the current committed frontier.
+    pub(super) fn handle_notice(&mut self, notice: &Notice, committed: u64, now: Instant) {
         match notice {
             Notice::StandingBy { .. } => {
-                self.is(Activity::StandingBy, now);
+                self.set_activity(Activity::StandingBy, now);
                 self.forget_failures();
                 self.caught_up();
             }
             Notice::Claimed { epoch, .. } => {
-                self.is(Activity::Starting, now);
+                self.set_activity(Activity::Starting, now);
                 self.epoch = Some(*epoch);
             }
             Notice::Subscribing {
                 start: Start::Resume(_),
                 ..
-            } if self.activity != Activity::Snapshot => self.is(Activity::Running, now),
+            } if self.activity != Activity::Snapshot => self.set_activity(Activity::Running, now),
             Notice::Subscribing { .. } => {
-                self.is(Activity::Snapshot, now);
+                self.set_activity(Activity::Snapshot, now);
                 self.is_history_lost = false;
             }
             Notice::Retrying {
@@ -191,13 +194,14 @@ impl Course {
         }
     }
 
-    /// How far the history reaches back before the last commit now, and whether that is short. It
-    /// shrinks as time passes, and grows with each commit. With several objects, it is the smallest.
+    /// Estimates the smallest history margin of all objects in milliseconds, and returns whether
+    /// any margin is low. A margin shrinks as time passes, and grows with each commit.
     pub(super) fn margin(&self, committed: u64, now: Instant) -> (Option<i64>, bool) {
         let of = |margin: &Margin| {
             let since = now.saturating_duration_since(margin.at).as_millis() as i64;
             let ahead = committed.saturating_sub(margin.committed);
-            // Before the first commit and at the end of a stream, the committed frontier is no time.
+            // Before the first commit and after the stream has ended, the frontier is not a real
+            // timestamp, so assume that the margin has not changed.
             let ahead = match (margin.committed, committed) {
                 (0, _) | (_, CLOSED) => since,
                 _ => i64::try_from(ahead).unwrap_or(since),
@@ -226,34 +230,34 @@ mod tests {
     #[test]
     fn the_history_shrinks_while_nothing_is_committed() {
         let now = Instant::now();
-        let mut course = Course::new(now);
-        assert_eq!(course.margin(1000, now), (None, false));
-        course.told(&margin("a", 10_000, false), 1000, now);
-        course.told(&margin("b", 60_000, false), 1000, now);
+        let mut state = ProgressState::new(now);
+        assert_eq!(state.margin(1000, now), (None, false));
+        state.handle_notice(&margin("a", 10_000, false), 1000, now);
+        state.handle_notice(&margin("b", 60_000, false), 1000, now);
         let later = now + Duration::from_secs(4);
-        assert_eq!(course.margin(1000, later), (Some(6000), false));
-        assert_eq!(course.margin(4000, later), (Some(9000), false));
-        assert_eq!(course.margin(CLOSED, later), (Some(10_000), false));
-        course.told(&margin("b", 5000, true), 4000, later);
-        assert_eq!(course.margin(4000, later), (Some(5000), true));
-        course.told(&margin("b", 9000, false), 4000, later);
-        assert!(!course.margin(4000, later).1);
+        assert_eq!(state.margin(1000, later), (Some(6000), false));
+        assert_eq!(state.margin(4000, later), (Some(9000), false));
+        assert_eq!(state.margin(CLOSED, later), (Some(10_000), false));
+        state.handle_notice(&margin("b", 5000, true), 4000, later);
+        assert_eq!(state.margin(4000, later), (Some(5000), true));
+        state.handle_notice(&margin("b", 9000, false), 4000, later);
+        assert!(!state.margin(4000, later).1);
     }
 
     #[test]
-    fn the_notices_say_what_a_sink_does() {
+    fn notices_determine_the_activity() {
         let now = Instant::now();
-        let mut course = Course::new(now);
+        let mut state = ProgressState::new(now);
         let subscribing = |start| Notice::Subscribing {
             object: "a".into(),
             start,
         };
         let mut after = |notice: Option<Notice>| {
             match notice {
-                Some(notice) => course.told(&notice, 0, now),
-                None => course.committed(now),
+                Some(notice) => state.handle_notice(&notice, 0, now),
+                None => state.committed(now),
             }
-            course.activity
+            state.activity
         };
         let claimed = || Notice::Claimed {
             epoch: 1,
@@ -264,7 +268,7 @@ mod tests {
             after(Some(subscribing(Start::Snapshot))),
             Activity::Snapshot
         );
-        // Another object that resumes does not end the snapshot of the first.
+        // The sink stays in the snapshot state when a second object resumes.
         let resumes = || subscribing(Start::Resume(5));
         assert_eq!(after(Some(resumes())), Activity::Snapshot);
         assert_eq!(after(None), Activity::Running);

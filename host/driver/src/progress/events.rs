@@ -17,20 +17,21 @@ use super::{Progress, lock};
 const MAX_EVENTS: usize = 20;
 const MAX_MESSAGE_BYTES: usize = 160;
 
-/// Something that happened to a sink.
+/// An entry in a sink's list of recent events, such as a start, a snapshot or a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct SinkEvent {
-    /// When it last happened, in milliseconds since the Unix epoch.
+    /// When the event last occurred, in milliseconds since the Unix epoch.
     pub time: u64,
     pub kind: &'static str,
     pub is_warning: bool,
     pub message: Cow<'static, str>,
-    /// How often it happened.
+    /// How many times the event has occurred.
     pub count: u32,
 }
 
-/// Oldest first. A repeated event moves to the end, so that a crash loop does not push out the rest.
+/// A bounded list of events, oldest first. A repeated event is counted and moved to the end, so
+/// that a crash loop does not evict the other events.
 #[derive(Debug, Default)]
 pub(super) struct EventLog(VecDeque<SinkEvent>);
 
@@ -40,7 +41,7 @@ impl EventLog {
             let end = message.floor_char_boundary(MAX_MESSAGE_BYTES);
             message = format!("{}…", &message[..end]).into();
         }
-        let repeated = self.0.iter().rposition(|it| it.message == message);
+        let repeated = self.0.iter().rposition(|event| event.message == message);
         let repeated = repeated.and_then(|index| self.0.remove(index));
         if self.0.len() == MAX_EVENTS {
             self.0.pop_front();
@@ -50,13 +51,13 @@ impl EventLog {
             kind,
             is_warning,
             message,
-            count: repeated.map_or(1, |it| it.count.saturating_add(1)),
+            count: repeated.map_or(1, |event| event.count.saturating_add(1)),
         });
     }
 }
 
 impl Progress {
-    /// The recent events, oldest first.
+    /// Returns the recent events, oldest first.
     #[doc(hidden)]
     pub fn events(&self) -> Vec<SinkEvent> {
         lock(&self.events).0.iter().cloned().collect()
@@ -74,7 +75,7 @@ impl Progress {
         lock(&self.events).add(kind, true, message.into());
     }
 
-    /// Adds the event for a state without a worker.
+    /// Adds an event for an activity in which no worker runs, such as paused or failed.
     #[doc(hidden)]
     pub fn record_activity(&self, activity: Activity) {
         let kind = activity.name();
@@ -90,7 +91,8 @@ impl Progress {
         }
     }
 
-    /// Must be called before the notice changes the state.
+    /// Adds the event for a notice, if it has one. Must be called before the notice is applied,
+    /// because the event depends on the previous state.
     pub(super) fn record_notice(&self, notice: &Notice) {
         let rows = |rows: u64| counted(rows, "row", "rows");
         match notice {
@@ -100,9 +102,9 @@ impl Progress {
                 start: Start::Snapshot | Start::SnapshotAt(_),
             } => self.record_event("snapshot", format!("Began a snapshot of {object}")),
             Notice::Committed { rows: count, .. } => {
-                let course = lock(&self.course);
-                let (activity, was_failing) = (course.activity, course.failing_since.is_some());
-                drop(course);
+                let state = lock(&self.state);
+                let (activity, was_failing) = (state.activity, state.failing_since.is_some());
+                drop(state);
                 if activity == Activity::Snapshot {
                     let message = format!("Committed the snapshot, with {}", rows(*count));
                     self.record_event("snapshot", message);
@@ -125,14 +127,14 @@ impl Progress {
                 self.record_warning("view-error", format!("{object} produced an error"));
             }
             Notice::ObjectChanged { object, change } => {
-                let what = match change {
+                let action = match change {
                     Change::SnapshotAsked => "Was asked for a new snapshot of",
                     Change::Added => "Added",
                     Change::Removed => "Removed",
                     Change::NewColumns { .. } => "Ignored new columns of",
                     _ => "Followed a change of",
                 };
-                self.record_event("source-changed", format!("{what} {object}"));
+                self.record_event("source-changed", format!("{action} {object}"));
             }
             Notice::ComponentChanged { .. } => {
                 self.record_event("component-changed", "Switched to another component");
@@ -165,7 +167,10 @@ mod tests {
             progress.record_activity(Activity::Restarting);
         }
         let events = progress.events();
-        let events: Vec<_> = events.iter().map(|it| (&*it.message, it.count)).collect();
+        let events: Vec<_> = events
+            .iter()
+            .map(|event| (&*event.message, event.count))
+            .collect();
         let restarts = ("Stopped to restart (connection)", 100);
         assert_eq!(events, [("Paused", 1), ("Started", 100), restarts]);
     }

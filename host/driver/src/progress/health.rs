@@ -1,35 +1,35 @@
-//! Decides whether a sink is stuck, with what is known about its earlier workers.
+//! Decides whether a sink is stuck, taking the failures of its earlier workers into account.
 
 use mz_sink_health::{FAILING, Observation, StuckReason, stuck};
 
 use super::{Progress, lock};
 
 impl Progress {
-    /// Why the sink is stuck, if it is. Unlike [`stuck`], this does not change from one failed start
-    /// to the next, which would reset the timers of alerts.
+    /// Returns why the sink is stuck, if it is. Unlike [`stuck`], the result is stable across
+    /// failed restarts, so that the timers of alerts are not reset.
     #[doc(hidden)]
     pub fn stuck(&self, seen: &Observation) -> Option<StuckReason> {
-        let course = lock(&self.course);
-        if course.is_history_lost {
+        let state = lock(&self.state);
+        if state.is_history_lost {
             return Some(StuckReason::HistoryLost);
         }
         stuck(&Observation {
-            failing: seen.failing.max(course.is_crash_looping.then_some(FAILING)),
-            margin_ms: seen.margin_ms.filter(|_| !course.closes_gaps),
+            failing: seen.failing.max(state.is_crash_looping.then_some(FAILING)),
+            margin_ms: seen.margin_ms.filter(|_| !state.closes_gaps),
             ..*seen
         })
     }
 
-    /// Call this when an operator starts a failed sink. The time that it was stopped would otherwise
-    /// make the new worker count as failing until its first commit, which a snapshot can delay.
+    /// Clears the failure state when an operator restarts a failed sink. Otherwise the new worker
+    /// would count as failing until its first commit, which a snapshot can delay.
     #[doc(hidden)]
     pub fn forget_failures(&self) {
-        lock(&self.course).forget_failures();
+        lock(&self.state).forget_failures();
     }
 
-    /// Sets whether the sink continues after lost history without an operator.
+    /// Sets whether the sink recovers from lost history automatically.
     #[doc(hidden)]
     pub fn set_closes_gaps(&self, closes_gaps: bool) {
-        lock(&self.course).closes_gaps = closes_gaps;
+        lock(&self.state).closes_gaps = closes_gaps;
     }
 }

@@ -1,5 +1,5 @@
-//! What can be seen of a sink: counters and its present state. They can be read at any time and from
-//! any thread, and outlast the workers of the sink.
+//! The metrics and current status of a sink. They can be read at any time from any thread, and
+//! outlive the sink's workers.
 
 mod course;
 mod events;
@@ -33,15 +33,15 @@ pub use loading::SnapshotProgress;
 pub use staleness::{Staleness, StoppedSource};
 pub use times::Distribution;
 
-use course::Course;
+use course::ProgressState;
 use events::EventLog;
-use times::Times;
+use times::Histogram;
 use verification::VerificationState;
 
 /// How many categories of rejected rows are counted separately.
 const CATEGORIES: usize = 64;
 
-/// What can be seen of a sink.
+/// The live metrics and status of a sink, which its successive workers update.
 #[derive(Debug)]
 pub struct Progress {
     began: Instant,
@@ -51,63 +51,65 @@ pub struct Progress {
     bytes_committed: AtomicU64,
     committed: AtomicU64,
     read: AtomicU64,
-    /// The last read frontier at which no change was waiting.
+    /// The latest frontier up to which all changes were read and none was waiting to be written.
     drained: AtomicU64,
     memory: AtomicU64,
     spilled: AtomicU64,
     connects: AtomicU64,
-    commits: Times,
-    /// Moments as milliseconds since `began`, and 1 more; 0 for never.
+    commits: Histogram,
+    /// When the last commit happened. Like the other atomic instants here, it is stored as
+    /// milliseconds since `began` plus 1, so that 0 means never.
     last_commit: AtomicU64,
     last_news: AtomicU64,
     pub(crate) restart: RestartGuard,
     verification: VerificationState,
     unwritten_since: AtomicU64,
     hold_opened: AtomicU64,
-    course: Mutex<Course>,
+    state: Mutex<ProgressState>,
     events: Mutex<EventLog>,
-    /// The position and size of a streamed snapshot, and when it was last at its first row.
+    /// The rows pulled and the total rows of a streamed snapshot, and when its current attempt
+    /// began.
     loading: Mutex<Option<(u64, u64, Instant)>>,
     retries: Mutex<BTreeMap<&'static str, u64>>,
     dead_letters: Mutex<BTreeMap<String, u64>>,
 }
 
-/// What can be seen at one moment. Numbers count from the first worker on.
+/// A point-in-time copy of a sink's metrics. Counters accumulate over all of its workers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Changes received, progress rows left out.
+    /// The number of changes received from Materialize, excluding progress rows.
     pub rows_read: u64,
-    /// Changes committed.
+    /// The number of changes committed to the target.
     pub rows_committed: u64,
-    /// Commits, also of empty batches.
+    /// The number of commits, including those of empty batches.
     pub batches: u64,
-    /// Bytes committed, by their size in memory.
+    /// The in-memory size of all committed changes, in bytes.
     pub bytes_committed: u64,
     /// The committed frontier; 0 before the first commit.
     pub committed: u64,
-    /// The frontier up to which everything has been read; 0 before.
+    /// The frontier up to which all changes have been read; 0 until one is known.
     pub read: u64,
-    /// Bytes of changes in memory.
+    /// The bytes of changes that are buffered in memory.
     pub memory: u64,
-    /// Bytes of changes on disk.
+    /// The bytes of changes that are spilled to disk.
     pub spilled: u64,
-    /// Connections that were opened to Materialize, or tried.
+    /// The number of attempts to connect to Materialize.
     pub connects: u64,
-    /// Number of retries.
+    /// The number of retries, for all error codes together.
     pub retries: u64,
-    /// Rejected rows. A row that was rejected several times counts several times.
+    /// The number of rejected rows. A row counts each time it is rejected.
     pub dead_letters: u64,
     /// How often Materialize ended a stream because this program read too slowly.
     pub fell_behind: u64,
-    /// The epoch of the last worker.
+    /// The epoch of the most recent worker that claimed the sink.
     pub epoch: Option<u64>,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     pub failures: u32,
     /// How long ago the last commit was.
     pub since_commit: Option<Duration>,
-    /// Whether the history is so short that a longer failure would end in a new snapshot.
+    /// Whether so little history is retained that a longer outage would force a new snapshot.
     pub is_margin_low: bool,
-    /// What the health of the sink depends on. The activity is that of the worker.
+    /// The inputs of the health check. Its activity is the worker's, not the supervisor's.
     pub seen: Observation,
 }
 
@@ -126,14 +128,14 @@ impl Default for Progress {
             memory: AtomicU64::new(0),
             spilled: AtomicU64::new(0),
             connects: AtomicU64::new(0),
-            commits: Times::default(),
+            commits: Histogram::default(),
             last_commit: AtomicU64::new(0),
             last_news: AtomicU64::new(0),
             restart: RestartGuard::default(),
             verification: VerificationState::default(),
             unwritten_since: AtomicU64::new(0),
             hold_opened: AtomicU64::new(0),
-            course: Mutex::new(Course::new(now)),
+            state: Mutex::new(ProgressState::new(now)),
             events: Mutex::default(),
             loading: Mutex::default(),
             retries: Mutex::default(),
@@ -143,21 +145,22 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Everything that is a number, now.
+    /// Returns the current values of all metrics.
     pub fn snapshot(&self) -> Snapshot {
         let now = Instant::now();
         let committed = self.committed.load(Relaxed);
-        let course = lock(&self.course);
-        let (margin_ms, is_margin_low) = course.margin(committed, now);
-        // The last measurement may be older than the loss, and held history is not measured.
-        let margin_ms = if course.is_history_lost {
+        let state = lock(&self.state);
+        let (margin_ms, is_margin_low) = state.margin(committed, now);
+        // Report a negative margin once history is lost. The last measurement may predate the loss,
+        // and there is none while holds keep the history.
+        let margin_ms = if state.is_history_lost {
             Some(margin_ms.unwrap_or(-1).min(-1))
         } else {
             margin_ms
         };
         let since = |then: Instant| now.saturating_duration_since(then);
         let retries = lock(&self.retries);
-        let (activity, activity_since) = course.shown_activity();
+        let (activity, activity_since) = state.shown_activity();
         Snapshot {
             rows_read: self.rows_read.load(Relaxed),
             rows_committed: self.rows_committed.load(Relaxed),
@@ -171,17 +174,17 @@ impl Progress {
             retries: retries.values().sum(),
             dead_letters: lock(&self.dead_letters).values().sum(),
             fell_behind: retries.get("fell-behind").copied().unwrap_or(0),
-            epoch: course.epoch,
-            failures: course.failures,
+            epoch: state.epoch,
+            failures: state.failures,
             since_commit: self.ago(&self.last_commit, now),
             is_margin_low,
             seen: Observation {
                 activity,
                 since: since(activity_since),
-                failing: course
+                failing: state
                     .failing_since
                     .map(since)
-                    .max(course.names_unchecked_since.map(since)),
+                    .max(state.names_unchecked_since.map(since)),
                 silent: match self.committed.load(Relaxed) {
                     CLOSED => Duration::ZERO,
                     _ => self.ago(&self.last_news, now).unwrap_or(since(self.began)),
@@ -192,13 +195,15 @@ impl Progress {
         }
     }
 
-    /// The target has every change before this time; 0 before the first commit. While nothing changes,
-    /// it is ahead of the committed frontier, which then only advances every `commit.idle_interval`.
+    /// Returns the frontier below which the target has every change; 0 before the first commit.
+    /// While the views are idle, it runs ahead of the committed frontier, which then advances only
+    /// every `commit.idle_interval`.
     pub fn current_frontier(&self) -> u64 {
         self.committed.load(Relaxed).max(self.drained.load(Relaxed))
     }
 
-    /// How long the commits took, from the call of the sink to its answer.
+    /// Returns a histogram of commit durations, each measured from the call to the sink until its
+    /// response.
     pub fn commits(&self) -> Distribution {
         self.commits.distribution()
     }
@@ -215,27 +220,29 @@ impl Progress {
         }
     }
 
-    /// Sets since when and why the names cannot be watched. Returns whether they could be before.
+    /// Sets or clears the failure of the watch for swapped views, given as its start and its
+    /// message. Returns whether the watch was healthy before.
     pub(crate) fn set_names_unchecked(&self, failure: Option<(Instant, &Message)>) -> bool {
-        let mut course = lock(&self.course);
-        // An error of the worker itself says more.
-        if let Some((_, message)) = failure.filter(|_| course.failing_since.is_none()) {
-            course.tell("names-unchecked", message.clone(), Instant::now());
+        let mut state = lock(&self.state);
+        // Do not overwrite the error of a failing worker, which is more informative.
+        if let Some((_, message)) = failure.filter(|_| state.failing_since.is_none()) {
+            state.set_last_error("names-unchecked", message.clone(), Instant::now());
         }
         let since = failure.map(|(since, _)| since);
-        std::mem::replace(&mut course.names_unchecked_since, since).is_none()
+        std::mem::replace(&mut state.names_unchecked_since, since).is_none()
     }
 
-    /// The last gap in the changes that the sink got. Internal.
+    /// Returns the most recent gap in the history that was closed with a snapshot or a resync.
+    /// Internal.
     #[doc(hidden)]
     pub fn last_gap(&self) -> Option<Gap> {
-        lock(&self.course).last_gap.clone()
+        lock(&self.state).last_gap.clone()
     }
 
-    /// How many gaps were closed. Internal.
+    /// Returns the number of history gaps that were closed with a snapshot or a resync. Internal.
     #[doc(hidden)]
     pub fn gaps(&self) -> u64 {
-        lock(&self.course).gaps
+        lock(&self.state).gaps
     }
 
     /// The progress of a streamed snapshot, while there is one.
@@ -254,8 +261,8 @@ impl Progress {
         *loading = now.map(|(rows, total)| match before {
             Some((earlier, _, since)) if rows > 0 => {
                 if rows > earlier {
-                    // The next commit, which would show the recovery, may be hours away.
-                    lock(&self.course).forget_failures();
+                    // Count progress as recovery, because the snapshot's commit may be hours away.
+                    lock(&self.state).forget_failures();
                 }
                 (rows, total, since)
             }
@@ -263,30 +270,31 @@ impl Progress {
         });
     }
 
-    /// The retries by the code of the error.
+    /// Returns the number of retries for each error code.
     pub fn retries(&self) -> BTreeMap<&'static str, u64> {
         lock(&self.retries).clone()
     }
 
-    /// The rejected rows by category. The sink chooses the categories, so those beyond the first 64
-    /// are counted together as `other`.
+    /// Returns the number of rejected rows per category. The sink chooses the categories, so any
+    /// beyond the first 64 are counted together as `other`.
     pub fn dead_letters(&self) -> BTreeMap<String, u64> {
         lock(&self.dead_letters).clone()
     }
 
-    /// The last thing that went wrong. It may be over.
+    /// Returns the most recent error, even if the sink has recovered since.
     pub fn last_error(&self) -> Option<LastError> {
         Some(self.last_message()?.0)
     }
 
-    /// [`Self::last_error`] with its remedy as data. Internal.
+    /// Like [`Self::last_error`], but also returns the structured message with its remedy.
+    /// Internal.
     #[doc(hidden)]
     pub fn last_message(&self) -> Option<(LastError, Message)> {
-        lock(&self.course).last_error(Instant::now())
+        lock(&self.state).last_error(Instant::now())
     }
 
-    /// Notes something that went wrong outside of a worker, such as a change of a file that cannot be
-    /// used. A worker that goes on does not count as failing.
+    /// Records an error that occurred outside of a worker, such as an invalid edit to a file. It
+    /// becomes the last error, but a running worker does not count as failing.
     #[allow(clippy::disallowed_methods, reason = "a released adapter")]
     pub fn mention(&self, code: &str, text: &str) {
         self.mention_message(
@@ -295,23 +303,23 @@ impl Progress {
         );
     }
 
-    /// [`Self::mention`] with a typed remedy. Internal.
+    /// Like [`Self::mention`], but takes a structured message. Internal.
     #[doc(hidden)]
     pub fn mention_message(&self, code: &str, message: Message) {
-        lock(&self.course).tell(code, message, Instant::now());
+        lock(&self.state).set_last_error(code, message, Instant::now());
     }
 
-    /// A worker begins.
+    /// Records that a new worker is starting.
     #[doc(hidden)]
     pub fn begin(&self) {
         let now = Instant::now();
         self.note(&self.last_news, now);
-        let mut course = lock(&self.course);
-        course.activity = Activity::Starting;
-        course.since = now;
+        let mut state = lock(&self.state);
+        state.activity = Activity::Starting;
+        state.since = now;
     }
 
-    /// A worker has ended.
+    /// Records that the worker has ended with `outcome`, and resets its gauges.
     #[doc(hidden)]
     pub fn end(&self, outcome: &Outcome) {
         self.memory.store(0, Relaxed);
@@ -320,9 +328,9 @@ impl Progress {
         self.set_names_unchecked(None);
         self.set_loading(None);
         if let Outcome::Failed(error) = outcome {
-            let mut course = lock(&self.course);
-            course.failed(error.code(), error.message(), Instant::now());
-            course.is_history_lost = error.code() == "history-lost";
+            let mut state = lock(&self.state);
+            state.failed(error.code(), error.message(), Instant::now());
+            state.is_history_lost = error.code() == "history-lost";
         }
     }
 
@@ -351,7 +359,7 @@ impl Progress {
         self.record_warning("dead-letter", format!("Rejected a row ({category})"));
     }
 
-    /// Takes a notice of the session.
+    /// Updates the counters, the status and the event list for a notice from the session.
     #[doc(hidden)]
     pub fn told(&self, notice: &Notice) {
         let now = Instant::now();
@@ -365,39 +373,42 @@ impl Progress {
                 if self.unwritten_since.load(Relaxed) != 0 {
                     self.note(&self.unwritten_since, now);
                 }
-                lock(&self.course).committed(now);
+                lock(&self.state).committed(now);
             }
             Notice::AwaitingRefresh { frontier } => {
-                // Once the refresh is overdue, silence counts again.
+                // The view is expected to be silent until its next refresh. Once that is overdue,
+                // the silence counts against its health.
                 let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
                 if clock < Duration::from_millis(*frontier) {
                     self.note(&self.last_news, now);
                 }
-                // No commit will show that the sink has recovered from a reconnect.
+                // Nothing will be committed before the refresh, so treat a caught-up sink as
+                // recovered from any reconnect.
                 if self.committed.load(Relaxed) >= *frontier
                     && self.unwritten_since.load(Relaxed) == 0
                 {
-                    lock(&self.course).committed(now);
+                    lock(&self.state).committed(now);
                 }
             }
-            Notice::AwaitingReplacement => lock(&self.course).committed(now),
+            Notice::AwaitingReplacement => lock(&self.state).committed(now),
             notice => {
                 if let Notice::Retrying { error, .. } = notice {
                     *lock(&self.retries).entry(error.code()).or_insert(0) += 1;
                 }
                 let committed = self.committed.load(Relaxed);
-                lock(&self.course).told(notice, committed, now);
+                lock(&self.state).handle_notice(notice, committed, now);
             }
         }
     }
 
     #[doc(hidden)]
     pub fn set(&self, committed: Option<u64>, read: Option<u64>, memory: u64, spilled: u64) {
-        // A worker that has just started knows less than the one before it.
+        // Keep the previous worker's frontier until a new worker has read the checkpoint.
         if let Some(committed) = committed
             && self.committed.swap(committed, Relaxed) > committed
         {
-            // The target was restored, or an operator has moved the checkpoint back.
+            // The frontier went backwards: the target was restored, or an operator has rewound the
+            // checkpoint.
             self.drained.store(0, Relaxed);
         }
         let read = read.unwrap_or(0);
@@ -414,12 +425,13 @@ impl Progress {
         }
     }
 
-    /// Notes that the target has every change before `frontier`, although it is not committed yet.
+    /// Records that the target has every change before `frontier`, although the checkpoint does not
+    /// say so yet.
     pub(crate) fn set_delivered(&self, frontier: u64) {
-        let mut course = lock(&self.course);
-        if course.activity == Activity::Running && frontier > self.current_frontier() {
+        let mut state = lock(&self.state);
+        if state.activity == Activity::Running && frontier > self.current_frontier() {
             self.drained.store(frontier, Relaxed);
-            course.caught_up();
+            state.caught_up();
         }
     }
 
@@ -428,7 +440,7 @@ impl Progress {
         moment.store(millis + 1, Relaxed);
     }
 
-    /// How long ago a moment was, if it was noted.
+    /// Returns the time since the instant stored in `moment`, or `None` if it is unset.
     fn ago(&self, moment: &AtomicU64, now: Instant) -> Option<Duration> {
         let millis = moment.load(Relaxed).checked_sub(1)?;
         let elapsed = now.saturating_duration_since(self.began);
@@ -436,7 +448,7 @@ impl Progress {
     }
 }
 
-/// A panic cannot leave the content half changed, so a poisoned lock can still be used.
+/// Locks a mutex and ignores poisoning, because no critical section here can leave partial changes.
 fn lock<T>(content: &Mutex<T>) -> MutexGuard<'_, T> {
     content.lock().unwrap_or_else(PoisonError::into_inner)
 }

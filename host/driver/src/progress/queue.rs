@@ -5,15 +5,15 @@ use std::sync::Arc;
 use mz_sink_health::Activity;
 use tokio::time::Instant;
 
-use super::course::Course;
+use super::course::ProgressState;
 use super::{Progress, lock};
 
-/// A waiting read. Dropping it ends the wait.
+/// A guard that marks one read as waiting for the memory budget until it is dropped.
 #[doc(hidden)]
 pub struct QueuedRead(Arc<Progress>);
 
-impl Course {
-    /// The activity that operators see, and since when.
+impl ProgressState {
+    /// Returns the activity that operators see, and when it began.
     pub(super) fn shown_activity(&self) -> (Activity, Instant) {
         match self.queued_since {
             Some(since) => (Activity::Queued, since),
@@ -25,28 +25,29 @@ impl Course {
 impl Progress {
     #[doc(hidden)]
     pub fn queue(self: &Arc<Self>) -> QueuedRead {
-        let mut course = lock(&self.course);
-        course.queued_reads += 1;
-        course.queued_since.get_or_insert_with(Instant::now);
+        let mut state = lock(&self.state);
+        state.queued_reads += 1;
+        state.queued_since.get_or_insert_with(Instant::now);
         QueuedRead(self.clone())
     }
 }
 
 impl Drop for QueuedRead {
-    /// The time in the queue does not count towards any of the limits after which a sink is stuck.
+    /// Ends the wait, and shifts the health timers by its duration, so that time spent queued does
+    /// not make the sink count as stuck.
     fn drop(&mut self) {
         let progress = &self.0;
-        let mut course = lock(&progress.course);
-        course.queued_reads -= 1;
-        if course.queued_reads > 0 {
+        let mut state = lock(&progress.state);
+        state.queued_reads -= 1;
+        if state.queued_reads > 0 {
             return;
         }
-        let Some(since) = course.queued_since.take() else {
+        let Some(since) = state.queued_since.take() else {
             return;
         };
         let now = Instant::now();
         let postponed = |moment: Instant| now.min(moment + (now - since));
-        course.failing_since = course.failing_since.map(postponed);
+        state.failing_since = state.failing_since.map(postponed);
         for moment in [&progress.last_news, &progress.unwritten_since] {
             if let Some(ago) = progress.ago(moment, now) {
                 progress.note(moment, postponed(now - ago));
@@ -66,8 +67,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_long_wait_after_a_lost_connection_is_not_stuck_but_hides_no_later_failure() {
         let progress = Arc::new(Progress::default());
-        let fail =
-            || lock(&progress.course).failed("transient", Default::default(), Instant::now());
+        let fail = || lock(&progress.state).failed("transient", Default::default(), Instant::now());
         let state = || {
             let seen = progress.snapshot().seen;
             (seen.activity.name(), stuck(&seen))

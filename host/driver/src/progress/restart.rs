@@ -1,4 +1,4 @@
-//! Keeps an automatic restart from bringing back a sink that was retired meanwhile.
+//! Prevents an automatic restart from recreating a sink that was retired meanwhile.
 
 use std::sync::Mutex;
 
@@ -7,7 +7,8 @@ use super::{Progress, lock};
 #[derive(Debug, Default)]
 struct State {
     has_checkpoint: bool,
-    /// Set before an automatic restart: whether the sink has called its failure permanent.
+    /// Whether the failure before an automatic restart was permanent. `None` if the next start is
+    /// not an automatic restart.
     follows_permanent_error: Option<bool>,
 }
 
@@ -19,8 +20,9 @@ impl RestartGuard {
         lock(&self.0).has_checkpoint = has_checkpoint;
     }
 
-    /// Whether the worker that starts now must find a checkpoint. A volatile target can lose it in an
-    /// outage, and reports a retirement as a permanent error.
+    /// Whether the starting worker must find a checkpoint, because a missing one means that the
+    /// sink was retired. A volatile target can also lose its checkpoint in an outage, so it must
+    /// have one only after a permanent error, which is how it reports a retirement.
     pub(crate) fn expects_checkpoint(&self, is_volatile: bool) -> bool {
         let mut state = lock(&self.0);
         let restart = state.follows_permanent_error.take();
@@ -29,10 +31,11 @@ impl RestartGuard {
 }
 
 impl Progress {
-    /// Announces that the next worker starts without an operator's request. Internal.
+    /// Records that the next worker is an automatic restart, not one that an operator requested.
+    /// Internal.
     #[doc(hidden)]
     pub fn restarts_automatically(&self, follows_permanent_error: bool) {
         lock(&self.restart.0).follows_permanent_error = Some(follows_permanent_error);
-        lock(&self.course).is_crash_looping = true;
+        lock(&self.state).is_crash_looping = true;
     }
 }

@@ -1,4 +1,4 @@
-//! Why the data of a sink is old although the sink has caught up.
+//! Explains why a sink's data is stale although the sink has caught up with Materialize.
 
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,26 +9,27 @@ use super::{Progress, lock};
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoppedSource {
-    /// Its full name; `None` if the tenant may not see it.
+    /// The source's full name, or `None` if the tenant may not see it.
     pub name: Option<String>,
-    /// Such as `paused` or `stalled`.
+    /// The source's status in Materialize, such as `paused` or `stalled`.
     pub status: String,
 }
 
-/// An object whose frontier stands still. Everybody who can see the sink can read this.
+/// Describes an object whose frontier has stopped advancing. Visible to everyone who can see the
+/// sink.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Staleness {
     /// The object's name.
     pub object: String,
-    /// Its write frontier.
+    /// The object's write frontier, in milliseconds since the Unix epoch.
     pub frontier: u64,
-    /// Empty if Materialize names none.
+    /// The stopped sources that the object depends on. Empty if Materialize reports none.
     pub sources: Vec<StoppedSource>,
 }
 
 impl Staleness {
-    /// How old the data is now.
+    /// Returns how far the object's frontier is behind the wall clock.
     pub fn age(&self) -> Duration {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         now.saturating_sub(Duration::from_millis(self.frontier))
@@ -58,15 +59,15 @@ impl fmt::Display for Staleness {
 }
 
 impl Progress {
-    /// Why the sink's data is old, if the cause is in Materialize.
+    /// Returns why the sink's data is stale, if the cause is in Materialize.
     #[doc(hidden)]
     pub fn staleness(&self) -> Option<Staleness> {
-        lock(&self.course).staleness.clone()
+        lock(&self.state).staleness.clone()
     }
 
     /// Replaces [`Self::staleness`], and returns the previous value.
     #[doc(hidden)]
     pub fn set_staleness(&self, staleness: Option<Staleness>) -> Option<Staleness> {
-        std::mem::replace(&mut lock(&self.course).staleness, staleness)
+        std::mem::replace(&mut lock(&self.state).staleness, staleness)
     }
 }

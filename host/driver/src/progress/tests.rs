@@ -48,7 +48,7 @@ fn a_running_sink_is_current_as_long_as_no_change_waits() {
         progress.current_frontier()
     };
     assert_eq!(after(10, 20, true), 10, "not running yet");
-    lock(&progress.course).committed(Instant::now());
+    lock(&progress.state).committed(Instant::now());
     assert_eq!(after(10, 20, true), 20);
     assert_eq!(after(10, 15, true), 20, "a new worker reads it again");
     assert_eq!(after(10, 30, false), 20);
@@ -57,7 +57,7 @@ fn a_running_sink_is_current_as_long_as_no_change_waits() {
 }
 
 #[test]
-fn what_was_committed_outlasts_the_worker() {
+fn the_committed_frontier_outlives_the_worker() {
     let progress = Progress::default();
     progress.set(Some(7), Some(9), 10, 10);
     progress.end(&Outcome::ShutDown);

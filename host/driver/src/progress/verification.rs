@@ -1,4 +1,4 @@
-//! What a worker shares with the task that verifies its target.
+//! The state that a worker shares with the task that verifies its target.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -15,15 +15,15 @@ pub(super) struct VerificationState {
     last: Mutex<Option<Arc<Verification>>>,
     is_disabled: AtomicBool,
     objects: Mutex<Vec<ResolvedObject>>,
-    /// Shared by the worker's writes, and exclusive during its repair. It only orders them: the
-    /// checkpoint fences both.
+    /// Serializes repairs with batch writes: a write takes the read lock, and a repair the write
+    /// lock. Safety does not depend on this lock, because the checkpoint fences both.
     writes: RwLock<()>,
 }
 
-/// Internal.
+/// Coordination between a worker and its verification task. Internal.
 #[doc(hidden)]
 impl Progress {
-    /// The result of the worker's last comparison, if it makes any.
+    /// Returns the result of the last comparison of the target with its views, if there is one.
     pub fn verification(&self) -> Option<Arc<Verification>> {
         lock(&self.verification.last).clone()
     }
@@ -32,7 +32,8 @@ impl Progress {
         *lock(&self.verification.last) = last.map(Arc::new);
     }
 
-    /// Takes the result of a predecessor, unless there is one already or comparisons are off.
+    /// Adopts a previous worker's comparison result, unless a result exists already or verification
+    /// is disabled.
     pub fn inherit_verification(&self, earlier: Verification) {
         let mut last = lock(&self.verification.last);
         if !self.verification.is_disabled.load(Relaxed) {
@@ -40,7 +41,8 @@ impl Progress {
         }
     }
 
-    /// Sets whether the worker makes comparisons. If not, no later one would replace the last result.
+    /// Enables or disables verification. Disabling it clears the last result, which would never be
+    /// refreshed.
     pub fn enable_verification(&self, is_enabled: bool) {
         let mut last = lock(&self.verification.last);
         self.verification.is_disabled.store(!is_enabled, Relaxed);
@@ -48,7 +50,7 @@ impl Progress {
         lock(&self.verification.objects).clear();
     }
 
-    /// The objects to which the worker has last subscribed, if it makes comparisons.
+    /// Returns the objects that the worker last subscribed to. Empty if verification is disabled.
     pub fn subscribed_objects(&self) -> Vec<ResolvedObject> {
         lock(&self.verification.objects).clone()
     }
@@ -61,8 +63,8 @@ impl Progress {
 
     /// Whether the worker owns the sink and follows its stream, without a snapshot or an error.
     pub fn is_running(&self) -> bool {
-        let course = lock(&self.course);
-        course.activity == Activity::Running && course.failures == 0
+        let state = lock(&self.state);
+        state.activity == Activity::Running && state.failures == 0
     }
 
     /// Waits for the batch in flight, and delays the next one until the guard is dropped.

@@ -1,4 +1,4 @@
-//! Reads what a replay writes: the original events, or what the views have now.
+//! Determines the rows that a replay writes: the original events, or the views' current rows.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -27,10 +27,11 @@ use crate::source::Source;
 use crate::verify::estimate;
 use crate::writer::Writer;
 
-/// How far [`present`] is ahead of the server's clock.
+/// How far the timestamp that [`present`] returns is ahead of the server's clock, in milliseconds.
 const LEAD_MS: u64 = 2000;
 
-/// Reads the target back; `None` if the sink cannot.
+/// Reads pages of rows back from the target. `page` returns `None` if the sink does not support
+/// that.
 pub(super) trait PageReader<S> {
     fn page(
         sink: &mut Writer<'_, S>,
@@ -70,9 +71,14 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             continue;
         }
         let config = &for_current_rows(config, options, &entries);
-        // The checkpoint may already record settings that only the snapshot makes true of the target.
-        let mut pending = opened.found.views.iter().filter(|it| it.needs_snapshot);
-        if !sends_events && pending.any(|it| it.name == view.name) {
+        // Refuse to replay while a snapshot is pending: the checkpoint may record settings that the
+        // target does not reflect yet.
+        let mut pending = opened
+            .found
+            .views
+            .iter()
+            .filter(|recorded| recorded.needs_snapshot);
+        if !sends_events && pending.any(|recorded| recorded.name == view.name) {
             return Err(
                 SessionError::from(CatalogError::SnapshotPending(view.name.clone())).into(),
             );
@@ -83,7 +89,8 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         } else {
             CLOSED
         };
-        // Nothing keeps the present readable from one piece to the next.
+        // A read at the present cannot be split to fit the budget, because no hold keeps its
+        // timestamp readable between the pieces.
         let budget = source.memory_budget().filter(|_| latest == CLOSED);
         let end = Some(frontier).filter(|end| *end != CLOSED);
         let scan_with = |config: &SessionConfig, as_of: Timestamp, slices: u64| {
@@ -98,7 +105,9 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         if config.envelope == Envelope::Diff && !sends_events {
             let slices = count_slices(source, found, budget).await;
             let scan = |as_of| scan_with(config, as_of, slices);
-            let page = R::page(sink, index as u32, None).await.map_err(unread)?;
+            let page = R::page(sink, index as u32, None)
+                .await
+                .map_err(read_back_error)?;
             let first = page.as_ref().map(|page| page.rows.as_str());
             let mut replay = CountedReplay::new(&opened.found, index as u32, view, first, entries)?;
             let last = resume_as_of(frontier).min(latest);
@@ -119,8 +128,8 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             }
             replayed.push(replay.finish()?);
         } else {
-            // Not every target can store the last timestamp there is, and a receiver would ignore
-            // the events that follow one from the future.
+            // Cap the timestamp at the present. Not every target can store `u64::MAX`, and after an
+            // event from the future, a receiver would ignore later events.
             let has_receiver = config.guarantee == Guarantee::AtLeastOnce;
             let upper = if frontier == CLOSED || has_receiver {
                 latest.min(frontier)
@@ -133,7 +142,8 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             let (sink_id, envelope) = (&config.sink_id, config.envelope);
             let new_replay =
                 |entries| ViewReplay::new(sink_id, index as u32, view, envelope, upper, entries);
-            // The present would not stay readable for a second attempt.
+            // Do not try a filtered read at the present: its timestamp might not be readable any
+            // more for the fallback to a full read.
             if options.selects_keys && latest == CLOSED {
                 let relation = Relation::new(&found.object, view, config);
                 let replay = new_replay(entries.clone())?;
@@ -164,14 +174,15 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
     Ok(replayed)
 }
 
-/// The number of slices in which a whole view fits the budget.
+/// Returns how many slices a view's snapshot needs to fit the memory budget, or 0 without a budget.
 async fn count_slices(
     source: &mut impl Source,
     found: &ResolvedObject,
     budget: Option<MemoryBudget>,
 ) -> u64 {
     match budget {
-        // The subscription works without an estimate, or reports the cause itself.
+        // Ignore a failed estimate: the subscription either works without it, or reports the same
+        // error.
         Some(_) => estimate(source, &found.object).await.unwrap_or_default().1,
         None => 0,
     }
@@ -188,7 +199,8 @@ async fn read_keys(
         return Ok(None);
     };
     let scan = Scan::new(relation, Start::SnapshotAt(as_of), end);
-    // An extra row's key may be an invalid literal. The error could quote it, so it is not reported.
+    // Fall back to a full read on any error. The key of an extra row in the target may be an
+    // invalid SQL literal, and the error is not reported because it could quote that key.
     if read_view(source, scan, view, Envelope::Upsert, &mut replay)
         .await
         .is_err()
@@ -199,20 +211,25 @@ async fn read_keys(
     Ok((replay.has_found_all_puts() && replay.duplicates().is_none()).then_some(replay))
 }
 
-/// A key violation stands for its key's current row, which only the upsert envelope finds.
+/// Returns the configuration for reading current rows. With previous rows, a key violation switches
+/// it to the upsert envelope, because only that envelope finds the key's current row.
 pub(super) fn for_current_rows<'a>(
     config: &SessionConfig,
     options: ReplayOptions,
     entries: impl IntoIterator<Item = &'a Entry>,
 ) -> SessionConfig {
     let mut config = config.clone();
-    if options.pairs_rows && entries.into_iter().any(|it| it.category == KEY_VIOLATION) {
+    if options.pairs_rows
+        && entries
+            .into_iter()
+            .any(|entry| entry.category == KEY_VIOLATION)
+    {
         config.envelope = Envelope::Upsert;
     }
     config
 }
 
-fn unread(error: SinkError) -> SessionError {
+fn read_back_error(error: SinkError) -> SessionError {
     SessionError::of_sink("read-back", error)
 }
 
@@ -222,15 +239,17 @@ async fn read_target<S, R: PageReader<S>>(
     mut page: Option<Page>,
     replay: &mut CountedReplay,
 ) -> Result<(), ReplayFailure> {
-    let mut begun = HashSet::new();
+    let mut seen_tokens = HashSet::new();
     while let Some(Page { rows, next }) = page {
         replay.accept_page(&rows).map_err(ReplayError::from)?;
         let Some(next) = next else { break };
-        // The sink goes in circles.
-        if !begun.insert(next.clone()) {
+        // A repeated page token means that the sink's pagination would never end.
+        if !seen_tokens.insert(next.clone()) {
             return Err(ReplayError::from(PageError::NoRows).into());
         }
-        page = R::page(sink, view, Some(next)).await.map_err(unread)?;
+        page = R::page(sink, view, Some(next))
+            .await
+            .map_err(read_back_error)?;
     }
     Ok(())
 }
@@ -253,7 +272,8 @@ async fn read_view(
     Ok(())
 }
 
-/// A time at which an object is still readable for the next statement, and soon complete.
+/// Returns a timestamp slightly in the future, which is still readable for the next statement and
+/// soon complete.
 async fn present(
     source: &mut impl Source,
     found: &ResolvedObject,
@@ -267,7 +287,8 @@ async fn present(
     Ok(now.saturating_add(LEAD_MS))
 }
 
-/// The entries of each view that has some.
+/// Groups `entries` by view index, and omits views without entries. Fails if an entry belongs to
+/// another sink or an unknown view.
 fn by_view(
     views: &[View],
     config: &SessionConfig,

@@ -1,4 +1,4 @@
-//! Publishes what a session does: its counters, its notices and the span of a snapshot.
+//! Publishes a session's metrics and notices, and the tracing span of its snapshot.
 
 use std::sync::Arc;
 
@@ -8,36 +8,43 @@ use tokio::time::Instant;
 
 use crate::progress::Progress;
 
-type Tell = Box<dyn FnMut(&Notice) + Send>;
+type NoticeCallback = Box<dyn FnMut(&Notice) + Send>;
 
 pub(super) struct Reporter {
     pub(super) progress: Arc<Progress>,
     pub(super) writing_since: Instant,
-    tell: Tell,
+    on_notice: NoticeCallback,
     sink_id: String,
-    /// From the subscription to the first commit.
+    /// The tracing span of a snapshot, open from the subscription until the next commit.
     snapshot: Option<tracing::Span>,
 }
 
 impl Reporter {
-    pub(super) fn begin(progress: Arc<Progress>, tell: Tell, spec: &SinkSpec, id: String) -> Self {
+    pub(super) fn begin(
+        progress: Arc<Progress>,
+        on_notice: NoticeCallback,
+        spec: &SinkSpec,
+        id: String,
+    ) -> Self {
         let recovery = spec.preferred(Cause::HistoryLost(History::Retained));
         progress.set_closes_gaps(recovery != Recovery::Stop);
         progress.begin();
         Self {
             progress,
             writing_since: Instant::now(),
-            tell,
+            on_notice,
             sink_id: id,
             snapshot: None,
         }
     }
 
-    /// `waiting` is the bytes that are on their way to the disk.
+    /// Copies the session's current gauges to `progress`. `waiting` is the bytes queued for the
+    /// disk.
     pub(super) fn show(&self, session: &Session, waiting: usize) {
         self.progress.set_loading(session.snapshot_progress());
         self.progress.set(
-            // A worker that cannot claim the sink has still read its checkpoint.
+            // Fall back to the checkpoint's frontier, which even a worker that cannot claim the
+            // sink has read.
             session.committed().or(session.resume_point().committed),
             session.read_frontier(),
             (session.memory_bytes() + waiting) as u64,
@@ -58,6 +65,6 @@ impl Reporter {
             Notice::Committed { .. } => self.snapshot = None,
             _ => {}
         }
-        (self.tell)(notice);
+        (self.on_notice)(notice);
     }
 }

@@ -1,4 +1,5 @@
-//! A run's use of what outlives it: holds, the catalog, its names and the memory budget.
+//! Connects a run to the services that outlive it: history holds, the shared catalog, the name
+//! watch and the memory budget.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,24 +18,24 @@ use crate::names::NameWatch;
 use crate::progress::Progress;
 use crate::shared_catalog::SharedCatalog;
 
-/// What the process provides to a run. Internal.
+/// The shared services and start-up context that the process provides to a run. Internal.
 #[derive(Default)]
 pub struct Services {
-    /// Required if the sink has a hold limit.
+    /// Keeps the views' history readable. Required if the sink has a hold limit.
     pub lease: Option<Arc<HoldLease>>,
-    /// Without it, the run reads the catalog over its own connections.
+    /// The shared catalog reader. If `None`, the run reads the catalog over its own connections.
     pub catalog: Option<SharedCatalog>,
-    /// Notices swaps at once. Without it, the catalog poll does so within a minute.
+    /// Detects swapped views immediately. If `None`, the catalog poll detects them within a minute.
     pub names: Option<NameWatch>,
-    /// Used if the sink keeps a ledger.
+    /// The ledger's store and quota. Ignored unless the sink keeps a ledger.
     pub ledger: Option<LedgerOptions>,
     /// The tenant's share of the memory budget.
     pub budget: BudgetShare,
     /// Whether the run ends once it has caught up.
     pub is_once: bool,
-    /// Whether history stays held after such an end, for as long as the lease exists.
+    /// Whether history stays held after the run has finished, until the lease is dropped.
     pub keeps_hold: bool,
-    /// How far earlier workers got.
+    /// How far earlier workers of this sink got, such as connecting or storing a checkpoint.
     pub prior: Option<PriorRun>,
     /// The objects of the views, if the process has just looked them up.
     pub prefetched: Vec<ResolvedObject>,
@@ -53,7 +54,8 @@ impl Services {
     }
 }
 
-/// Sends requests to the services. `None` means that the service has ended.
+/// Sends a run's requests to the shared services. A method returns `None` if its service is missing
+/// or has ended.
 pub(super) struct Shared {
     pub(super) services: Services,
     pub(super) reservations: Reservations,

@@ -1,5 +1,5 @@
-//! Finds out which columns a target returns. A column may be absent from most rows, as in a document store
-//! that omits NULL.
+//! Finds out which columns a target returns. A column may be absent from most rows, as in a
+//! document store that omits NULL.
 
 use std::io;
 
@@ -11,9 +11,10 @@ use super::parts::Parts;
 /// The columns of a view that occur in the rows of its target.
 pub(super) struct ListedColumns {
     names: Vec<String>,
-    /// For each column. All are false until a row is seen.
+    /// Whether each column has occurred in a row of the target.
     is_listed: Vec<bool>,
-    /// The columns of each row by its key, if the target may have rows that the sink has not written.
+    /// Which columns each target row has, by key. Set only if the target may have other writers'
+    /// rows, whose columns must not count.
     by_key: Option<Parts>,
 }
 
@@ -51,7 +52,8 @@ impl ListedColumns {
         Ok(())
     }
 
-    /// The columns that none of the sink's rows has; `None` if the target has no such rows.
+    /// Returns the columns that occur in none of the sink's rows, or `None` if the target has no
+    /// rows from the sink.
     pub(super) fn absent(mut self, of_view: &mut Parts) -> io::Result<Option<Vec<String>>> {
         if let Some(by_key) = self.by_key {
             by_key.semi_join(of_view, |flags| {

@@ -8,35 +8,38 @@ use mz_sink_core::session::SessionError;
 use mz_sink_core::types::Frontier;
 use mz_sink_core::verify::PageError;
 
-/// Why a target could not be compared. Contains no values.
+/// Why a target could not be compared with its views. Never contains row values.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum VerifyFailure {
-    /// Materialize, the object or the sink.
+    /// The connection to Materialize, the object lookup or a call to the sink failed.
     Session(#[from] SessionError),
-    /// The stream of the view broke a rule.
+    /// The view's change stream violated the protocol.
     Stream(#[from] StreamError),
-    /// There is nothing to compare.
+    /// The sink has not committed anything yet, so there is nothing to compare.
     NothingCommitted,
-    /// Not one of the configuration.
+    /// The requested view is not configured. Holds the requested name and the list of configured
+    /// names.
     NoView(String, String),
     /// The component does not export `read-back`.
     NotReadable,
-    /// The target is not read back as the contract says.
+    /// The sink returned an invalid page of rows.
     Page(#[from] PageError),
-    /// The pages would never end.
+    /// The sink repeats a page or returns far more rows than the view has, so reading would never
+    /// end.
     Endless,
-    /// There is no time that both sides have.
+    /// The view is no longer readable at this committed frontier, so it cannot be compared with the
+    /// target.
     HistoryLost(Frontier),
-    /// See [`super::VerifyLimits::max_view_bytes`]. Internal.
+    /// The views or a shared target exceed [`super::VerifyLimits::max_view_bytes`]. Internal.
     #[doc(hidden)]
     TooLarge,
-    /// The disk.
+    /// Rows could not be written to or read from temporary files.
     Disk(#[from] io::Error),
 }
 
 impl VerifyFailure {
-    /// The problem and the remedy as data. Internal.
+    /// Returns the error message with its remedy. Internal.
     #[doc(hidden)]
     pub fn message(&self) -> Message {
         match self {

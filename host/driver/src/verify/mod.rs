@@ -1,4 +1,4 @@
-//! Reads a target and its views, and compares them, while a worker may go on writing.
+//! Compares a target with its views, while a worker may continue to write.
 //!
 //! ```text
 //!   Materialize ──view, and its changes──> Parts ──┐
@@ -29,7 +29,7 @@ use mz_sink_core::verify::{Counts, Difference, Form, PageError, Rejections};
 use tokio::sync::watch;
 
 use crate::budget::BudgetShare;
-use crate::open::{Opened, open, see};
+use crate::open::{Opened, inspect, open};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
 use crate::writer::Writer;
@@ -42,91 +42,96 @@ pub(crate) use view::estimate;
 pub use view::plan_ranges;
 use view::{End, Reading, ViewRows};
 
-/// How often the checkpoint is looked at while the worker has to commit more.
-const LOOK: Duration = Duration::from_millis(200);
+/// How often the checkpoint is polled while waiting for the worker's next commit.
+const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The longest wait for a worker to reach the time at which the view can be read.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MAX_COMMIT_WAIT: Duration = Duration::from_secs(60);
 
 /// How much longer than the commit interval a running worker may take for its next commit.
 const COMMIT_MARGIN: Duration = Duration::from_secs(3);
 
-/// Views that take longer than this to measure count as too large for [`VerifyLimits::max_view_bytes`].
+/// Views that take longer than this to measure count as too large for
+/// [`VerifyLimits::max_view_bytes`].
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Rows of the first page, which has the sink's declarations and usually all of its columns.
+/// The size of the first page read from the target, which has the sink's declarations and usually
+/// shows all columns.
 const FIRST_ROWS: u32 = 100;
 
-/// What is compared, and with what.
+/// The options of a comparison between a target and its views.
 pub struct VerifyOptions<'a> {
-    /// Only the view with this name.
+    /// The name of the only view to compare, or `None` for all views.
     pub view: Option<String>,
-    /// The share of the keys that are compared, from 0 to 1.
+    /// The fraction of keys to compare, from 0 to 1.
     pub sample: f64,
-    /// Bytes of rows in memory, about.
+    /// The approximate limit for rows held in memory, in bytes.
     pub memory: usize,
-    /// Where the other rows are meanwhile, in files without a name.
+    /// The directory for the unlinked temporary files that hold rows beyond `memory`.
     pub folder: PathBuf,
-    /// The most differences that are returned for each view.
+    /// The maximum number of differences to return for each view.
     pub differences: usize,
-    /// Whether the target has nothing that is not committed. Then the comparison is exact, unless a
-    /// worker commits meanwhile.
+    /// Whether the target shows only committed rows. If so, the comparison is exact unless a worker
+    /// commits meanwhile.
     pub is_transactional: bool,
-    /// Reads the dead letters of the sink. This is called after the target was read, because a running
-    /// worker can write more.
+    /// Reads the dead letters of the sink. This is called after the target was read, because a
+    /// running worker can write more.
     pub rejected: &'a (dyn Fn() -> Vec<Entry> + Send + Sync),
 }
 
-/// What a worker's own comparison needs besides [`VerifyOptions`]. Internal.
+/// Additional options for the comparisons that a worker runs itself. Internal.
 #[doc(hidden)]
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct VerifyLimits {
-    /// Views with more bytes in all end it with [`VerifyFailure::TooLarge`].
+    /// The comparison fails with [`VerifyFailure::TooLarge`] if the views' total size exceeds this
+    /// many bytes.
     pub max_view_bytes: Option<u64>,
-    /// Makes the snapshots of views queue with those of workers.
+    /// The memory budget in which the comparison's snapshots queue together with those of workers.
     pub budget: Option<BudgetShare>,
-    /// Whether differences have hashes in place of their values.
+    /// Whether the returned differences contain hashes instead of row values.
     pub omits_values: bool,
-    /// Whether the worker is known to commit no more, so that waiting for it is useless.
+    /// Whether the worker has stopped, so that waiting for its next commit is pointless.
     pub is_worker_stopped: bool,
     /// Whether the worker keeps one row of a duplicated key in the target.
     pub keeps_duplicated_keys: bool,
-    /// Whether the sink is leased, so that its target may have rows of any shape.
+    /// Whether the sink is leased, so that its target may also hold rows of other writers, with any
+    /// columns.
     pub is_leased: bool,
-    /// Whether the rows of other writers are only counted.
+    /// Whether the target is shared, so that other writers' rows are counted but not reported as
+    /// differences.
     pub shares_target: bool,
 }
 
-/// How far the pass is. Rows that are not in the sample count, too.
+/// The number of rows that a comparison has read so far, including rows outside the sample.
 #[derive(Debug, Default)]
 pub struct VerifyProgress {
-    /// Rows of all views so far.
+    /// The number of rows read from all views.
     pub of_views: AtomicU64,
-    /// Rows of the targets so far.
+    /// The number of rows read from the target.
     pub of_targets: AtomicU64,
 }
 
-/// The result for one view.
+/// The result of comparing one view with the target.
 #[derive(Debug)]
 pub struct Verified {
-    /// The view.
+    /// The view that was compared.
     pub view: View,
-    /// Every change below it was in the target before the pass.
+    /// The committed frontier before the comparison. The target had every change below it.
     pub frontier: Frontier,
-    /// The number of rows.
+    /// How many rows were equal, and how many differed in each way.
     pub counts: Counts,
-    /// The first differences, in no order.
+    /// Up to [`VerifyOptions::differences`] differences, in no particular order.
     pub differences: Vec<Difference>,
-    /// Reads them, and has the columns that were left out.
+    /// Decodes the rows in `differences`, and lists the columns that were not compared.
     pub form: Form,
 }
 
-/// Compares the target with its views. `source` and `side` are two connections to the same
-/// Materialize.
+/// Compares the target with its views. `source` and `side` must be two connections to the same
+/// Materialize: `source` streams the rows, while `side` holds history and reads frontiers.
 ///
 /// # Errors
-/// [`VerifyFailure`], when the comparison could not be made. Differences are no error.
+/// Returns an error if the comparison could not be made. Differences are not an error.
 pub async fn verify<S: Source>(
     source: &mut S,
     side: &mut S,
@@ -139,7 +144,7 @@ pub async fn verify<S: Source>(
     verify_within(source, side, sink, config, options, &limits, progress).await
 }
 
-/// [`verify`] for a worker. Internal.
+/// Like [`verify`], with the additional `limits` of a comparison that a worker runs. Internal.
 #[doc(hidden)]
 pub async fn verify_within<S: Source>(
     source: &mut S,
@@ -157,10 +162,10 @@ pub async fn verify_within<S: Source>(
     verified
 }
 
-/// Counts the rows that the target has of each view, by its name.
+/// Counts the target's rows for each view, and returns the counts with the view names.
 ///
 /// # Errors
-/// [`VerifyFailure`].
+/// Returns an error if the sink cannot be opened, or its target cannot be read back.
 pub async fn count_rows(
     source: &mut impl Source,
     sink: &mut impl ReadBack,
@@ -177,9 +182,9 @@ async fn count_all(
     sink: &mut impl ReadBack,
     config: &SessionConfig,
 ) -> Result<Vec<(String, u64)>, VerifyFailure> {
-    let seen = see(source, &mut Writer::new(sink, None), config).await?;
+    let inspection = inspect(source, &mut Writer::new(sink, None), config).await?;
     let mut counts = Vec::new();
-    for (index, view) in seen.views.into_iter().enumerate() {
+    for (index, view) in inspection.views.into_iter().enumerate() {
         counts.push((view.name, target::count(sink, index as u32).await?));
     }
     Ok(counts)
@@ -214,13 +219,13 @@ async fn attempt<S: Source>(
         if options.view.as_ref().is_some_and(|name| *name != view.name) {
             continue;
         }
-        // Such an object's key is not watched.
+        // Objects with their own timeline are not watched for duplicated keys.
         let has_own_timeline = opened.objects[index].object.has_own_timeline;
         let mut envelope = config.envelope;
         let mut left_out: Option<Vec<String>> = None;
         for is_last_attempt in [false, true] {
-            let mut compare = async |is_worker_still: bool, envelope: Envelope| {
-                one(
+            let mut compare = async |is_worker_idle: bool, envelope: Envelope| {
+                compare_view(
                     source,
                     side,
                     sink,
@@ -230,7 +235,7 @@ async fn attempt<S: Source>(
                     progress,
                     &opened,
                     index,
-                    is_worker_still,
+                    is_worker_idle,
                     envelope,
                     left_out.as_deref(),
                 )
@@ -239,14 +244,16 @@ async fn attempt<S: Source>(
             let pass = loop {
                 let is_stopped = limits.is_worker_stopped;
                 let pass = match compare(is_stopped, envelope).await {
-                    // The worker has not committed for a while. If it is paused, its hold stays where it is.
+                    // Retry on the assumption that the worker is idle (or, if it was assumed idle,
+                    // running). A paused worker's hold keeps the committed frontier readable.
                     Err(VerifyFailure::HistoryLost(_)) => compare(!is_stopped, envelope).await?,
                     result => result?,
                 };
                 if !pass.has_duplicates || !limits.keeps_duplicated_keys || has_own_timeline {
                     break pass;
                 }
-                // Only this envelope shows the rows of a duplicated key.
+                // Repeat with the diff envelope, because the upsert envelope hides the rows of a
+                // duplicated key.
                 envelope = Envelope::Diff;
             };
             if !is_last_attempt && pass.has_wrong_columns() {
@@ -272,14 +279,15 @@ async fn total_bytes(source: &mut impl Source, opened: &Opened) -> Result<u64, S
 /// The result of reading a view and its target once.
 struct Pass {
     verified: Verified,
-    /// Whether the envelope has hidden the rows of a duplicated key.
+    /// Whether the view has a duplicated key, whose rows the upsert envelope has hidden.
     has_duplicates: bool,
-    /// See [`ListedColumns::absent`].
+    /// The columns that the target never returned, from [`ListedColumns::absent`].
     absent: Option<Vec<String>>,
 }
 
 impl Pass {
-    /// Whether it has left out a column that the target returns, or differs in one that it does not return.
+    /// Whether the pass compared the wrong columns: it skipped a column that the target returns, or
+    /// it found differences while comparing a column that the target never returns.
     fn has_wrong_columns(&self) -> bool {
         let left_out = self.verified.form.left_out();
         self.absent.as_ref().is_some_and(|absent| {
@@ -289,13 +297,13 @@ impl Pass {
     }
 }
 
-/// Compares one view, which is read with `envelope`. Without `left_out`, the first page decides which
-/// columns are compared.
+/// Compares one view, read with `envelope`, with the target. `left_out` names the columns to skip.
+/// If it is `None`, the target's first page decides which columns are compared.
 #[allow(
     clippy::too_many_arguments,
     reason = "they are those of `attempt`, and the view"
 )]
-async fn one<S: Source>(
+async fn compare_view<S: Source>(
     source: &mut S,
     side: &mut S,
     sink: &mut impl ReadBack,
@@ -305,7 +313,7 @@ async fn one<S: Source>(
     progress: &VerifyProgress,
     opened: &Opened,
     index: usize,
-    is_worker_still: bool,
+    is_worker_idle: bool,
     envelope: Envelope,
     left_out: Option<&[String]>,
 ) -> Result<Pass, VerifyFailure> {
@@ -320,7 +328,8 @@ async fn one<S: Source>(
     let mut form = match left_out {
         Some(left_out) => without(left_out)?,
         None => match Form::with_values(view, config.envelope, values, &first.rows) {
-            // The first rows are those of another writer.
+            // The first page lacks the key columns, so its rows belong to another writer. Compare
+            // all columns.
             Err(PageError::NoKey(_)) if limits.shares_target => without(&[])?,
             form => form?,
         },
@@ -341,20 +350,22 @@ async fn one<S: Source>(
         rows,
         &stream_config,
         frontier,
-        is_worker_still,
+        is_worker_idle,
         budget,
     )
     .await?;
-    // The history may begin later than the committed frontier. A running worker soon gets there.
+    // If the view could only be read at a time after the committed frontier, wait for a running
+    // worker to commit past that time.
     let starts_at = reading.starts_at();
-    if is_worker_still && frontier <= starts_at {
+    if is_worker_idle && frontier <= starts_at {
         return Err(VerifyFailure::HistoryLost(frontier));
     }
     let interval = config.idle_interval();
     let started = tokio::time::Instant::now();
-    let mut timeout = interval.saturating_add(COMMIT_MARGIN).min(PATIENCE);
+    let mut timeout = interval.saturating_add(COMMIT_MARGIN).min(MAX_COMMIT_WAIT);
     if opened.found.frontier == Some(frontier) {
-        // The time spent on earlier views counts.
+        // No commit has happened since the sink was opened, so deduct the time that has already
+        // passed.
         timeout = timeout.saturating_sub(opened.at.elapsed());
     }
     if frontier <= starts_at && !timeout.is_zero() {
@@ -364,10 +375,10 @@ async fn one<S: Source>(
         );
     }
     while frontier <= starts_at && started.elapsed() < timeout {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECKPOINT_POLL_INTERVAL).await;
         let latest = committed(sink, config).await?;
         if std::mem::replace(&mut frontier, latest) != latest {
-            timeout = PATIENCE;
+            timeout = MAX_COMMIT_WAIT;
         }
     }
     let (caught_up, mut has_caught_up) = watch::channel(false);
@@ -384,12 +395,13 @@ async fn one<S: Source>(
             progress,
         )
         .await?;
-        // Nothing that the worker has written until now is later than this.
+        // Find a frontier that is above every change that the worker can have written so far.
         let end = match options.is_transactional {
             true => committed(sink, config).await?,
             false => {
                 if is_held {
-                    // The hold's transaction cannot read the catalog. A stream that has ended needs it no more.
+                    // `side` cannot query the catalog inside its hold transaction, so end the hold
+                    // once the stream has caught up or ended.
                     until.send_replace(End::Present);
                     let _ = has_caught_up.wait_for(|caught_up| *caught_up).await;
                     crate::look_up::run(side, "ROLLBACK").await?;
@@ -425,7 +437,7 @@ async fn one<S: Source>(
     let other_rows = AtomicU64::new(0);
     let listing = Listing {
         other_rows: limits.shares_target.then_some(&other_rows),
-        most: options.differences,
+        max_differences: options.differences,
         omits_values: limits.omits_values,
         merges_duplicates: envelope != config.envelope,
     };
@@ -462,7 +474,7 @@ async fn one<S: Source>(
     Ok(pass)
 }
 
-/// The frontier that is committed now.
+/// Reads the current committed frontier from the sink's checkpoint.
 async fn committed(
     sink: &mut impl Sink,
     config: &SessionConfig,
@@ -484,7 +496,7 @@ impl VerifyProgress {
     }
 }
 
-/// The time at which the view is compared first, for a committed frontier.
+/// Returns the timestamp at which the view matches a target that has committed `frontier`.
 fn before(frontier: Frontier) -> u64 {
     resume_as_of(frontier)
 }

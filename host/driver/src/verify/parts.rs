@@ -1,4 +1,5 @@
-//! Rows of one side, split into parts by their keys, so that one part of both sides fits into memory.
+//! Hash-partitions the rows of each side (the view and the target) by key, so that one pair of
+//! parts fits into memory and can be compared on its own.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
@@ -14,20 +15,22 @@ use tempfile::SpooledTempFile;
 use super::record::{self, Kind, Record};
 use crate::spill_total::{Charge, SpillTotal};
 
-/// Parts of each side. Each has a buffer of [`BUFFER`] bytes.
+/// The number of parts per side. Each part has a write buffer of [`BUFFER`] bytes.
 const PARTS: usize = 64;
 const BUFFER: usize = 16 << 10;
 
-/// A row in memory takes about so many times its bytes on disk.
+/// The approximate ratio of a row's size in memory to its size on disk.
 const OVERHEAD: u64 = 4;
 
-/// The bytes of a row in the index of [`remove_equal`], with the free slots of the hash table.
+/// The bytes per row in the hash table of [`remove_equal`], including its free slots.
 const INDEX_ENTRY: u64 = 96;
 
-/// Parts that are too large are split again, at most so often. Then they are of one key.
-const DEEPEST: u64 = 4;
+/// How many times an oversized part is split again. A part that is still too large then probably
+/// has a single key.
+const MAX_DEPTH: u64 = 4;
 
-/// Decides for both sides which keys are compared, and in which part.
+/// Decides which keys are sampled, and which part each key goes to. Both sides must share one
+/// `Sample`.
 #[derive(Clone)]
 pub(super) struct Sample {
     share: f64,
@@ -46,13 +49,13 @@ impl Sample {
         if self.share >= 1.0 {
             return true;
         }
-        // 53 bits make a number in [0, 1).
+        // Map the top 53 bits of the hash to a float in [0, 1).
         let place = (self.hash.hash_one(("sample", key)) >> 11) as f64 / (1_u64 << 53) as f64;
         place < self.share
     }
 }
 
-/// The rows of one side.
+/// The rows of one side of a comparison (the view or the target), partitioned by key.
 pub(super) struct Parts {
     files: Vec<BufWriter<PartFile>>,
     memory: usize,
@@ -61,7 +64,8 @@ pub(super) struct Parts {
     depth: u64,
 }
 
-/// The rows of one part. Those still in memory count too, because they may move to disk at any time.
+/// The temporary file of one part. Bytes that are still in memory count towards the spill limit
+/// too, because they may move to disk at any time.
 struct PartFile {
     file: SpooledTempFile,
     charge: Charge,
@@ -81,28 +85,32 @@ impl Write for PartFile {
     }
 }
 
-/// The rows that have expired in the target.
+/// Tracks the rows that may be missing from the target because they have expired there.
 pub(super) struct Expired {
-    /// The target's time at the end of the pass.
+    /// The target's clock at the end of the pass, in Unix milliseconds. 0 if its rows do not
+    /// expire.
     pub(super) by_ms: u64,
-    /// How many are missing.
+    /// The number of missing rows that may have expired.
     pub(super) rows: AtomicU64,
 }
 
-/// Which differences a comparison returns.
+/// Controls which differences a comparison returns, and in what form.
 #[derive(Clone, Copy)]
 pub(super) struct Listing<'a> {
-    pub(super) most: usize,
-    /// Whether they have hashes in place of their values, so that wide rows take no memory.
+    pub(super) max_differences: usize,
+    /// Whether differences hold hashes instead of values, so that wide rows use little memory.
     pub(super) omits_values: bool,
-    /// Whether the target has any one of a key's rows, instead of all.
+    /// Whether the target is expected to hold any one of a duplicated key's rows, instead of all of
+    /// them.
     pub(super) merges_duplicates: bool,
-    /// If the target is shared, counts the rows of other writers, which are no differences.
+    /// If the target is shared, counts the rows of other writers, which are not reported as
+    /// differences.
     pub(super) other_rows: Option<&'a AtomicU64>,
 }
 
 impl Parts {
-    /// Keeps so many bytes in memory, and the others in `folder`.
+    /// Creates empty parts that keep up to `memory` bytes in memory, and spill the rest to
+    /// `folder`.
     pub(super) fn new(memory: usize, folder: &Path, sample: &Sample) -> Self {
         Self::at_depth(0, PARTS, memory, folder, sample)
     }
@@ -130,7 +138,7 @@ impl Parts {
         }
     }
 
-    /// Takes half of the parts. No rows may be added afterwards.
+    /// Splits off the second half of the parts. No rows may be added to either half afterwards.
     fn split_off(&mut self) -> Self {
         Self {
             files: self.files.split_off(self.files.len() / 2),
@@ -140,12 +148,12 @@ impl Parts {
         }
     }
 
-    /// Keeps a row of the view.
+    /// Adds a change from the view's stream.
     pub(super) fn change(&mut self, row: &Row, change: Change, time: Timestamp) -> io::Result<()> {
         self.put(Record::new(row, Kind::Change(change, time)))
     }
 
-    /// Keeps the time at which a row of the view expires.
+    /// Records that a row of the view expires in the target at `time_ms`.
     pub(super) fn expires(&mut self, row: &Row, time_ms: u64, time: Timestamp) -> io::Result<()> {
         self.put(Record {
             key: &row.key,
@@ -154,12 +162,12 @@ impl Parts {
         })
     }
 
-    /// Keeps a row of the target.
+    /// Adds a row that was read from the target.
     pub(super) fn found(&mut self, row: &Row) -> io::Result<()> {
         self.put(Record::new(row, Kind::Found))
     }
 
-    /// Calls `each` with the values of the rows whose keys `other` has too.
+    /// Calls `each` with the non-key values of every row whose key also occurs in `other`.
     pub(super) fn semi_join(self, other: &mut Self, mut each: impl FnMut(&[u8])) -> io::Result<()> {
         for (part, other) in self.files.into_iter().zip(&mut other.files) {
             other.flush()?;
@@ -195,7 +203,8 @@ fn read(mut part: PartFile, each: impl FnMut(Record<'_>) -> io::Result<()>) -> i
     record::read_all(&mut part.file, each)
 }
 
-/// What [`remove_equal`] knows about a key, with the other values of the view's only row.
+/// The state of one key in [`remove_equal`]. The slice holds the non-key values of the view's only
+/// row for that key.
 #[derive(Clone, Copy)]
 enum Match<'a> {
     Expected(&'a [u8]),
@@ -203,8 +212,9 @@ enum Match<'a> {
     Undecided,
 }
 
-/// Counts the keys that have one unchanged row in the view, and only that row in the target. Nearly all do, and
-/// this needs no allocation for them. The rows of other keys go to `of_view` and `of_target`.
+/// Counts and drops the keys that have one unchanged row in the view and exactly that row in the
+/// target. This fast path covers nearly all keys without allocating per row. The rows of all other
+/// keys go to `of_view` and `of_target`.
 fn remove_equal(
     (mut view, target): (PartFile, PartFile),
     end: Frontier,
@@ -251,7 +261,8 @@ fn remove_equal(
     Ok(equal as u64)
 }
 
-/// Compares both sides on two threads. The target has no change of `end` or later.
+/// Compares the view's rows with the target's, on two threads. Ignores changes at or after `end`,
+/// which the target cannot have.
 pub(super) fn compare(
     mut of_view: Parts,
     mut of_target: Parts,
@@ -271,7 +282,7 @@ pub(super) fn compare(
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         counts.add(other.0);
         differences.extend(other.1);
-        differences.truncate(listing.most);
+        differences.truncate(listing.max_differences);
         Ok((counts, differences))
     })
 }
@@ -304,12 +315,12 @@ fn compare_serially(
             target = finished(of_target.files.remove(0))?;
         }
         let left = Listing {
-            most: listing.most - differences.len(),
+            max_differences: listing.max_differences - differences.len(),
             ..listing
         };
 
         let size = (view.bytes + target.bytes) * OVERHEAD;
-        let (these, mut found) = if size > memory as u64 && depth < DEEPEST {
+        let (part_counts, mut found) = if size > memory as u64 && depth < MAX_DEPTH {
             let parts = (2 * size).div_ceil(memory.max(1) as u64).min(PARTS as u64) as usize;
             let deeper = || Parts::at_depth(depth + 1, parts, memory, &folder, &sample);
             let (mut of_view, mut of_target) = (deeper(), deeper());
@@ -345,7 +356,7 @@ fn compare_serially(
             if expired.by_ms > 0 {
                 expired.rows.fetch_add(comparison.expired(), Relaxed);
             }
-            comparison.finish_with(rejected, left.most)
+            comparison.finish_with(rejected, left.max_differences)
         };
         if listing.omits_values {
             for difference in &mut found {
@@ -357,13 +368,13 @@ fn compare_serially(
                 }
             }
         }
-        counts.add(these);
+        counts.add(part_counts);
         differences.extend(found);
     }
     Ok((counts, differences))
 }
 
-/// A part from its beginning.
+/// Flushes a part, and rewinds it for reading.
 fn finished(part: BufWriter<PartFile>) -> io::Result<PartFile> {
     let mut part = part.into_inner().map_err(io::IntoInnerError::into_error)?;
     part.file.rewind()?;
@@ -377,7 +388,7 @@ mod tests {
 
     use super::*;
 
-    /// Every sequence of up to two items.
+    /// Returns every sequence of up to two of `items`.
     fn sequences<T: Copy>(items: &[T]) -> Vec<Vec<T>> {
         let optional = || items.iter().copied().map(Some).chain([None]);
         let pairs = optional().flat_map(|a| optional().map(move |b| [a, b]));
@@ -423,7 +434,7 @@ mod tests {
                 rows: AtomicU64::new(0),
             };
             let all = Listing {
-                most: usize::MAX,
+                max_differences: usize::MAX,
                 omits_values: false,
                 merges_duplicates: false,
                 other_rows: None,

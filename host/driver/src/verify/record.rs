@@ -7,12 +7,13 @@ use mz_sink_core::verify::{Change, Row};
 
 const READ_BYTES: u64 = 64 << 10;
 
-/// What a record says about its row.
+/// Whether a record is a change of the view, a row found in the target, or an expiry time.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Change(Change, Timestamp),
     Found,
-    /// The row of the change at the timestamp may be missing from this Unix time in milliseconds on.
+    /// The row that changed at the `Timestamp` expires in the target at this Unix time in
+    /// milliseconds.
     Expires(u64, Timestamp),
 }
 
@@ -49,7 +50,8 @@ impl<'a> Record<'a> {
         Ok(())
     }
 
-    /// Takes the first record from `bytes`, if it is complete.
+    /// Parses the first record and advances `bytes` past it. Returns `None` if the record is
+    /// incomplete.
     fn parse(bytes: &mut &'a [u8]) -> Option<Self> {
         let field = |bytes: &'a [u8]| {
             let (len, after) = bytes.split_first_chunk()?;

@@ -1,4 +1,5 @@
-//! The retries of a page that cannot be read. There are few, because somebody waits for the command.
+//! Retries failed reads of a target's pages. There are few attempts, because an operator is waiting
+//! for the command.
 
 use std::time::Duration;
 
@@ -8,32 +9,32 @@ use mz_sink_core::retry::RetryPolicy;
 const POLICY: RetryPolicy = RetryPolicy {
     attempts: 5,
     min_backoff: Duration::from_millis(100),
-    max_backoff: MAX_ASKED,
+    max_backoff: MAX_RETRY_AFTER,
     reset_after: Duration::MAX,
 };
 
-/// The longest wait that a sink may ask for.
-const MAX_ASKED: Duration = Duration::from_secs(10);
+/// The longest `retry_after_ms` that is honoured. If a sink asks for more, the read fails.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// Decides whether a call is repeated.
+/// The retry state for reading one page.
 #[derive(Default)]
 pub(super) struct PageRetries {
     failures: u32,
 }
 
 impl PageRetries {
-    /// Returns whether to call again, after a wait.
+    /// Returns whether to retry after `error`, and if so, first sleeps for the backoff.
     pub(super) async fn allows(&mut self, error: &SinkError) -> bool {
         let SinkError::Retryable(failure) = error else {
             return false;
         };
-        let asked = failure.retry_after_ms.map(u64::from);
-        let asked = asked.map_or(Duration::ZERO, Duration::from_millis);
-        if self.failures == POLICY.attempts || asked > MAX_ASKED {
+        let retry_after = failure.retry_after_ms.map(u64::from);
+        let retry_after = retry_after.map_or(Duration::ZERO, Duration::from_millis);
+        if self.failures == POLICY.attempts || retry_after > MAX_RETRY_AFTER {
             return false;
         }
         tracing::warn!(code = %failure.code, "trying again: {}", failure.message);
-        tokio::time::sleep(asked.max(POLICY.backoff(self.failures, 1.0))).await;
+        tokio::time::sleep(retry_after.max(POLICY.backoff(self.failures, 1.0))).await;
         self.failures += 1;
         true
     }

@@ -12,13 +12,14 @@ use super::retry::PageRetries;
 use super::{Page, ReadBack, VerifyFailure, VerifyLimits, VerifyProgress};
 use crate::disk::blocking;
 
-/// Rows that are asked for at once.
+/// The number of rows requested per page.
 const ROWS: u32 = 5000;
 
-/// More rows than the view has by this factor, and this number beside, cannot be right.
-const FAR_MORE: (u64, u64) = (4, 1_000_000);
+/// `(factor, slack)`: a target with more than `factor * view rows + slack` rows is assumed to page
+/// endlessly.
+const MAX_EXCESS: (u64, u64) = (4, 1_000_000);
 
-/// Reads one page.
+/// Reads one page of the target, and retries transient errors.
 pub(super) async fn page(
     sink: &mut impl ReadBack,
     view: u32,
@@ -36,27 +37,27 @@ pub(super) async fn page(
     page.ok_or(VerifyFailure::NotReadable)
 }
 
-/// Calls `each` with the pages of a view.
+/// Calls `each` with every page that the target has for `view`.
 pub(super) async fn for_each_page(
     sink: &mut impl ReadBack,
     view: u32,
     mut each: impl FnMut(&str) -> Result<(), PageError>,
 ) -> Result<(), VerifyFailure> {
-    let (mut begun, mut after) = (HashSet::new(), None);
+    let (mut seen_tokens, mut after) = (HashSet::new(), None);
     loop {
         let page = page(sink, view, after, ROWS).await?;
         each(&page.rows)?;
         let Some(next) = page.next else {
             return Ok(());
         };
-        if !begun.insert(next.clone()) {
+        if !seen_tokens.insert(next.clone()) {
             return Err(VerifyFailure::Endless);
         }
         after = Some(next);
     }
 }
 
-/// Counts the rows of a view.
+/// Counts the rows that the target has for `view`.
 pub(super) async fn count(sink: &mut impl ReadBack, view: u32) -> Result<u64, VerifyFailure> {
     let mut rows = 0;
     for_each_page(sink, view, |page| {
@@ -76,16 +77,16 @@ pub(super) async fn read(
     limits: &VerifyLimits,
     progress: &VerifyProgress,
 ) -> Result<(Parts, ListedColumns), VerifyFailure> {
-    // Where pages began. This also finds a sink that goes in circles.
-    let mut begun = HashSet::new();
+    // The page tokens seen so far. A repeated token means that the pagination would never end.
+    let mut seen_tokens = HashSet::new();
     let mut next_page = Some(page(sink, view, None, ROWS).await?);
     let earlier = progress.of_targets.load(Relaxed);
-    // The size of the view says nothing about that of a shared target.
+    // Apply a size limit to a shared target, which can be much larger than the view.
     let max_bytes = limits.max_view_bytes.filter(|_| limits.shares_target);
     let mut bytes = 0;
     while let Some(Page { rows, next }) = next_page.take() {
         bytes += rows.len() as u64;
-        if max_bytes.is_some_and(|max| bytes / FAR_MORE.0 > max) {
+        if max_bytes.is_some_and(|max| bytes / MAX_EXCESS.0 > max) {
             return Err(VerifyFailure::TooLarge);
         }
         let form = form.clone();
@@ -103,17 +104,17 @@ pub(super) async fn read(
         let stored = tokio::spawn(async move { blocking(store) });
         let is_repeat = next
             .as_ref()
-            .is_some_and(|next| !begun.insert(next.clone()));
+            .is_some_and(|next| !seen_tokens.insert(next.clone()));
         if next.is_some() && !is_repeat {
             next_page = Some(page(sink, view, next, ROWS).await?);
         }
         let count;
         (parts, columns, count) = stored.await.map_err(std::io::Error::other)??;
         let so_far = progress.add_target(count) - earlier;
-        let (factor, beside) = FAR_MORE;
-        let is_far_more = so_far > progress.of_views.load(Relaxed).max(view_rows) * factor + beside
-            && begun.len() > 1000;
-        if is_repeat || (is_far_more && !limits.shares_target) {
+        let (factor, slack) = MAX_EXCESS;
+        let is_excessive = so_far > progress.of_views.load(Relaxed).max(view_rows) * factor + slack
+            && seen_tokens.len() > 1000;
+        if is_repeat || (is_excessive && !limits.shares_target) {
             return Err(VerifyFailure::Endless);
         }
     }

@@ -24,11 +24,11 @@ use crate::cursor::{Consumer, Cursor, SnapshotCost};
 use crate::look_up::{connect, run, server_error};
 use crate::source::{BlockEnd, RowBlock, Source};
 
-/// The stream of a view, after its first row.
+/// An open subscription to a view, whose first row has arrived.
 pub(super) struct Reading<'a, S: Source> {
     cursor: Cursor<'a, S>,
     rows: ViewRows<'a>,
-    /// Whether the side connection holds the snapshot's time readable.
+    /// Whether a transaction on the side connection keeps the snapshot's timestamp readable.
     pub(super) is_held: bool,
     pub(super) estimated_rows: u64,
 }
@@ -36,23 +36,24 @@ pub(super) struct Reading<'a, S: Source> {
 /// The frontier up to which a view must be read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
-    /// The target is still being read.
+    /// The end is not known yet, because the target is still being read.
     Unknown,
-    /// The object's current write frontier, which has yet to be looked up.
+    /// The end is the object's current write frontier, which has not been looked up yet.
     Present,
     At(Frontier),
 }
 
-/// Stores the rows of a view's stream.
+/// Decodes the rows of a view's stream, and stores them in [`Parts`].
 pub(super) struct ViewRows<'a> {
     view: &'a View,
     envelope: Envelope,
     form: &'a Form,
     parts: &'a mut Parts,
     decoder: Option<Decoder>,
-    /// Rows up to this time were there before the pass.
+    /// The snapshot's timestamp, from the first progress row. Later rows are changes during the
+    /// comparison.
     starts_at: Option<Timestamp>,
-    /// Everything below it has come.
+    /// The stream's frontier: all changes below it have arrived.
     closed: Frontier,
     /// The changes of the current block.
     chunk: Chunk,
@@ -61,8 +62,8 @@ pub(super) struct ViewRows<'a> {
 }
 
 impl<'a, S: Source> Reading<'a, S> {
-    /// Opens the stream just before the committed frontier, or else at the present. `is_worker_still` says that
-    /// no worker is committing.
+    /// Subscribes to the view just before the `committed` frontier or, if that is not possible, at
+    /// the present. `is_worker_idle` means that no worker is committing.
     #[allow(
         clippy::too_many_arguments,
         reason = "they are those of its only caller"
@@ -74,19 +75,21 @@ impl<'a, S: Source> Reading<'a, S> {
         rows: ViewRows<'a>,
         config: &SessionConfig,
         committed: Frontier,
-        is_worker_still: bool,
+        is_worker_idle: bool,
         share: Option<&BudgetShare>,
     ) -> Result<Self, VerifyFailure> {
-        // This also ends what an earlier view has left.
+        // Reconnecting also ends any subscription left over from the previous view.
         connect(source, config.cluster.as_deref()).await?;
-        // The subscription works without an estimate, or reports the cause itself.
+        // Ignore a failed estimate: the subscription either works without it, or reports the same
+        // error.
         let (size, slices) = estimate(source, &found.object).await.unwrap_or_default();
         let relation = Relation::new(&found.object, rows.view, config);
         let is_sliced = slices > 1;
         let ranges =
             match plan_ranges(source, RangePlanner::new(&relation, size, slices, None)).await {
                 Ok(ranges) => ranges,
-                // Ranges only save work. The error may quote their bounds.
+                // Key ranges are only an optimisation, so continue without them. The error is not
+                // reported, because it may quote keys.
                 Err(_) => connect(source, config.cluster.as_deref())
                     .await
                     .map(|_| None)?,
@@ -98,7 +101,8 @@ impl<'a, S: Source> Reading<'a, S> {
             budget,
             memory: memory_of(size.bytes / slices.max(1)),
         });
-        // Windows need history between them, which is arranged for slices anyway.
+        // Reading in time windows to fit the budget needs the history between the windows. A sliced
+        // read holds that history anyway.
         let has_history = is_sliced || found.resumable_for() >= config.commit_lag();
         let budget = source.memory_budget().filter(|_| has_history);
         let scan = |start| {
@@ -113,11 +117,13 @@ impl<'a, S: Source> Reading<'a, S> {
             scan
         };
 
-        // Nothing changes before such a frontier, so any time will do.
+        // If the view has ended or awaits its next refresh, its present rows are also those at the
+        // committed frontier.
         let is_ahead = committed == CLOSED || found.awaits_refresh_at(committed);
-        // A worker's hold would move on between two slices.
+        // Without enough retention, a running worker's hold would advance between two slices and
+        // release the committed frontier.
         let is_fleeting =
-            is_sliced && !is_worker_still && found.resumable_for() < config.commit_lag();
+            is_sliced && !is_worker_idle && found.resumable_for() < config.commit_lag();
         let reads_present = is_ahead || is_fleeting;
         let start = if reads_present {
             present(side, found, is_sliced).await?
@@ -147,7 +153,7 @@ impl<'a, S: Source> Reading<'a, S> {
         Ok(reading)
     }
 
-    /// The time at which the snapshot was taken.
+    /// Returns the timestamp of the snapshot.
     pub(super) fn starts_at(&self) -> Timestamp {
         self.rows.starts_at.unwrap_or_default()
     }
@@ -161,8 +167,9 @@ impl<'a, S: Source> Reading<'a, S> {
         Ok(())
     }
 
-    /// Reads until everything below `end` has come, once that is known. Sets `caught_up` when it
-    /// needs no more history. Returns whether the stream has reported a duplicated key.
+    /// Reads until all changes below the frontier in `until` have arrived. Sets `caught_up` once
+    /// the stream needs no more held history. Returns whether the stream has reported a duplicated
+    /// key.
     pub(super) async fn read(
         mut self,
         found: &ResolvedObject,
@@ -172,9 +179,10 @@ impl<'a, S: Source> Reading<'a, S> {
     ) -> Result<bool, VerifyFailure> {
         let mut end = until.subscribe();
         loop {
-            // The target's pages are requested by the same task.
+            // Yield, because this task also requests the target's pages.
             tokio::task::yield_now().await;
-            // A view can change so fast that the side connection must hold its history to the end.
+            // Look up the write frontier between two pieces on this connection, because a
+            // fast-changing view may need the side connection's hold until the end.
             if *end.borrow() == End::Present {
                 if let Some(table) = self.cursor.query_result.take() {
                     let written = write_frontier(found, &table)?;
@@ -270,7 +278,10 @@ impl Consumer for ViewRows<'_> {
         self.has_duplicates |= change == Change::Violation;
         self.form.write_chunk_row(chunk, at, &mut self.scratch);
         if let Change::Before(_) | Change::Put(_) | Change::Replace = change
-            && let Some(time_ms) = self.form.expiry().and_then(|it| it.of_row(chunk, at))
+            && let Some(time_ms) = self
+                .form
+                .expiry()
+                .and_then(|expiry| expiry.of_row(chunk, at))
         {
             self.parts
                 .expires(&self.scratch, time_ms, chunk.timestamps[at])?;
@@ -281,7 +292,8 @@ impl Consumer for ViewRows<'_> {
     }
 }
 
-/// A snapshot at the present, which `side` keeps readable if it is read in slices.
+/// Returns the start of a snapshot at the present. If `is_sliced`, opens a transaction on `side`
+/// that keeps the timestamp readable for all slices.
 async fn present(
     side: &mut impl Source,
     found: &ResolvedObject,
@@ -311,11 +323,14 @@ pub(crate) async fn estimate<S: Source>(
     })
     .await?;
     let size = size.unwrap_or_default();
-    let fitting = source.memory_budget().map_or(0, |it| it.slices(size));
+    let fitting = source
+        .memory_budget()
+        .map_or(0, |budget| budget.slices(size));
     Ok((size, size.slices(limit).max(fitting)))
 }
 
-/// Runs a planner. Returns `None` if slices by hash are as good. Internal.
+/// Runs the planner's queries to split a snapshot into key ranges. Returns `None` if slicing by
+/// hash is as good. Internal.
 ///
 /// # Errors
 /// Returns the server's error, which may quote a key.
@@ -363,7 +378,7 @@ async fn select<S: Source>(
     }
 }
 
-/// The frontier up to which an object has been written.
+/// Looks up the object's current write frontier.
 pub(super) async fn written(
     source: &mut impl Source,
     found: &ResolvedObject,
@@ -374,5 +389,7 @@ pub(super) async fn written(
 
 fn write_frontier(found: &ResolvedObject, table: &Table) -> Result<Frontier, VerifyFailure> {
     let frontiers = catalog::frontiers(table).map_err(SessionError::from)?;
-    Ok(found.frontiers_in(&frontiers).map_or(CLOSED, |it| it.write))
+    Ok(found
+        .frontiers_in(&frontiers)
+        .map_or(CLOSED, |frontiers| frontiers.write))
 }

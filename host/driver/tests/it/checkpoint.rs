@@ -1,4 +1,4 @@
-//! The checkpoint of a sink for events, which the host keeps.
+//! Tests checkpoints that the host stores on behalf of an event sink.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,13 +7,13 @@ use mz_sink_core::chunk::Chunk;
 use mz_sink_core::types::View;
 use mz_sink_driver::{CheckpointStore, Checkpointed, Keeper, Sink};
 
-/// What happened, in order.
+/// An ordered log of the calls to the sink and the store.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<String>>>);
 
 impl Log {
-    fn add(&self, what: impl Into<String>) {
-        self.0.lock().unwrap().push(what.into());
+    fn add(&self, call: impl Into<String>) {
+        self.0.lock().unwrap().push(call.into());
     }
 
     fn take(&self) -> Vec<String> {
@@ -21,7 +21,7 @@ impl Log {
     }
 }
 
-/// Sends events, and may keep a checkpoint.
+/// An event sink that logs its writes, and stores its own checkpoint only if `keeps` is true.
 struct Events {
     log: Log,
     keeps: bool,
@@ -171,7 +171,7 @@ async fn a_store_and_a_sink_that_keeps_its_own_checkpoint_are_refused_together()
     let text = refused(write(&mut sink, None, "a").await);
     assert!(text.ends_with("; remove checkpoint.store"), "{text}");
     assert_eq!(*store.text.lock().unwrap(), None);
-    // And again at the next start, when the sink has one.
+    // The next start is refused too, because `open` then returns the sink's own checkpoint.
     assert_eq!(refused(sink.open(&[]).await), text);
 }
 

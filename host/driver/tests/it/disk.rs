@@ -1,4 +1,4 @@
-//! A disk that stands still: everything else goes on, in a runtime with one thread for tasks.
+//! Tests that a stalled disk blocks nothing else, on a runtime with one worker thread.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -15,11 +15,11 @@ use tokio::task::JoinHandle;
 
 use crate::support::*;
 
-/// A test fails when something takes longer than this.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long a test waits for a condition before it fails.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Blocks the thread, as a system call does, until it is opened. It opens by itself after a test
-/// has failed, so that the test can end.
+/// Blocks the calling thread, like a slow system call, until the gate is opened. The wait times out
+/// eventually, so that a failed test can end.
 #[derive(Default)]
 struct Gate {
     is_open: Mutex<bool>,
@@ -31,7 +31,7 @@ impl Gate {
         let is_open = self.is_open.lock().unwrap();
         let waited = self
             .opened
-            .wait_timeout_while(is_open, 2 * PATIENCE, |is_open| !*is_open);
+            .wait_timeout_while(is_open, 2 * TIMEOUT, |is_open| !*is_open);
         drop(waited);
     }
 
@@ -41,7 +41,7 @@ impl Gate {
     }
 }
 
-/// Spill files on a disk with two gates.
+/// Spill files whose writes and reads each block until their gate is opened.
 struct SlowSpill {
     files: SpillFiles,
     writing: Gate,
@@ -87,7 +87,7 @@ impl SpillStore for SlowSpill {
     }
 }
 
-/// A dead-letter log on a disk with a gate.
+/// A dead-letter log whose writes block until its gate is opened.
 #[derive(Default)]
 struct SlowLetters {
     gate: Gate,
@@ -103,39 +103,42 @@ impl DeadLetters for SlowLetters {
     }
 }
 
-/// A worker that runs beside the test.
+/// A worker that runs in a background task.
 struct Running {
     task: JoinHandle<Outcome>,
-    ask: watch::Sender<bool>,
+    request_shutdown: watch::Sender<bool>,
 }
 
 impl Running {
     fn start(world: &World, steps: Vec<Step>, memory: usize) -> Self {
-        let (ask, shutdown) = watch::channel(false);
+        let (request_shutdown, shutdown) = watch::channel(false);
         let run = world.start(vec![steps], &[], memory, shutdown);
         let task = tokio::spawn(run);
-        Self { task, ask }
+        Self {
+            task,
+            request_shutdown,
+        }
     }
 
     async fn stop(self) {
-        self.ask.send_replace(true);
+        self.request_shutdown.send_replace(true);
         assert_eq!(self.task.await.unwrap(), Outcome::ShutDown);
     }
 }
 
-/// Waits until something is true. This blocks the thread of the test, which runs no tasks: a timer
-/// would not fire while the disk blocks the one that does.
-fn until(what: &str, is_true: impl Fn() -> bool) {
+/// Blocks the test's thread until `is_true` holds. An async timer would not work here, because it
+/// cannot fire while the disk blocks the runtime's only worker thread.
+fn until(description: &str, is_true: impl Fn() -> bool) {
     let started = Instant::now();
     while !is_true() {
-        assert!(started.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(started.elapsed() < TIMEOUT, "not in time: {description}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
 const MIB: usize = 1 << 20;
 
-/// Rows of about so many MiB at one time that is not closed.
+/// Returns about `mib` MiB of rows at `time`, without a progress row that closes the timestamp.
 fn large(time: u64, mib: usize) -> Vec<Step> {
     let text = "x".repeat(MIB / 64);
     let block = |block: usize| {
@@ -164,7 +167,7 @@ async fn a_disk_that_takes_no_rows_stops_neither_reading_nor_commits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn reading_goes_on_while_a_sink_waits_for_spilled_rows() {
+async fn reading_continues_while_a_sink_waits_for_spilled_rows() {
     let spill = SlowSpill::new();
     spill.writing.open();
     let world = World {
@@ -196,7 +199,7 @@ async fn reading_goes_on_while_a_sink_waits_for_spilled_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn reading_goes_on_past_a_dead_letter_that_is_not_durable_yet_and_no_commit_does() {
+async fn a_dead_letter_that_is_not_durable_yet_blocks_commits_but_not_reading() {
     let letters = Arc::new(SlowLetters::default());
     let world = World {
         dead_letters: letters.clone(),
@@ -221,18 +224,18 @@ async fn reading_goes_on_past_a_dead_letter_that_is_not_durable_yet_and_no_commi
     running.stop().await;
 }
 
-/// A slow disk that notes how much is in memory.
-struct Watching {
+/// A slow spill store that records the worker's peak memory use.
+struct PeakMemorySpill {
     files: SpillFiles,
     progress: Arc<Progress>,
-    most: AtomicU64,
+    peak: AtomicU64,
 }
 
-impl SpillStore for Watching {
+impl SpillStore for PeakMemorySpill {
     fn write(&self, id: SegmentId, rows: &Chunk) -> io::Result<()> {
         std::thread::sleep(Duration::from_millis(10));
         let memory = self.progress.snapshot().memory;
-        self.most.fetch_max(memory, Relaxed);
+        self.peak.fetch_max(memory, Relaxed);
         self.files.write(id, rows)
     }
 
@@ -246,12 +249,12 @@ impl SpillStore for Watching {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn what_waits_for_a_slow_disk_takes_no_more_memory_than_there_is() {
+async fn rows_queued_for_a_slow_disk_stay_within_the_memory_limit() {
     let world = World::new();
-    let spill = Arc::new(Watching {
+    let spill = Arc::new(PeakMemorySpill {
         files: SpillFiles::open(std::env::temp_dir()).unwrap(),
         progress: world.progress.clone(),
-        most: AtomicU64::new(0),
+        peak: AtomicU64::new(0),
     });
     let world = World {
         spill: spill.clone(),
@@ -262,9 +265,9 @@ async fn what_waits_for_a_slow_disk_takes_no_more_memory_than_there_is() {
     steps.extend([Step::Rows(vec![progress(200)]), Step::Quiet]);
     let running = Running::start(&world, steps, 4 * MIB);
     until("all is committed", || world.has_frontier("200"));
-    let most = spill.most.load(Relaxed) as usize;
-    // The buffer and as much again, and a chunk of each.
-    assert!((6 * MIB..=10 * MIB).contains(&most), "{most}");
+    let peak = spill.peak.load(Relaxed) as usize;
+    // The limit is 4 MiB of buffer and 4 MiB queued for the disk, plus one chunk for each.
+    assert!((6 * MIB..=10 * MIB).contains(&peak), "{peak}");
     running.stop().await;
 }
 
@@ -282,7 +285,7 @@ fn sharing(total: &'static SpillTotal) -> (World, Arc<SlowSpill>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_stalled_sink_leaves_part_of_the_spill_total_to_the_others() {
     static TOTAL: SpillTotal = SpillTotal::new(32 * MIB as u64);
-    let (stalled, its_disk) = sharing(&TOTAL);
+    let (stalled, stalled_disk) = sharing(&TOTAL);
     let mut steps = vec![snapshot()];
     for time in (150..190).step_by(2) {
         steps.extend(large(time, 2));
@@ -290,9 +293,9 @@ async fn a_stalled_sink_leaves_part_of_the_spill_total_to_the_others() {
     }
     steps.extend([Step::Rows(vec![progress(200)]), Step::Quiet]);
     let first = Running::start(&stalled, steps, 0);
-    until("space is scarce", || its_disk.is_scarce());
+    until("space is scarce", || stalled_disk.is_scarce());
 
-    // This timestamp has to be spilled whole before it can be committed.
+    // The second sink must spill a whole timestamp before it can commit.
     let (healthy, disk) = sharing(&TOTAL);
     disk.reading.open();
     let mut steps = vec![snapshot()];
@@ -303,7 +306,7 @@ async fn a_stalled_sink_leaves_part_of_the_spill_total_to_the_others() {
     second.stop().await;
     assert!(stalled.progress.snapshot().read < 200);
 
-    its_disk.reading.open();
+    stalled_disk.reading.open();
     until("the first catches up", || stalled.has_frontier("200"));
     first.stop().await;
     until("all space is returned", || TOTAL.used() == 0);

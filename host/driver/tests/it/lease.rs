@@ -1,4 +1,4 @@
-//! Requests of two lease holders never overlap. Time is virtual.
+//! Tests, in virtual time, that the requests of two lease holders never overlap.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -15,9 +15,9 @@ const MARGIN: Duration = Duration::from_secs(5);
 #[derive(Default)]
 struct State {
     checkpoint: Option<String>,
-    /// Each request, with its worker.
+    /// The worker and the time of each request to the target.
     requests: Vec<(u64, Instant)>,
-    /// This worker cannot reach the store.
+    /// The worker that cannot reach the checkpoint store, if any.
     partitioned: Option<u64>,
     loses_commit: bool,
 }
@@ -102,7 +102,7 @@ impl CheckpointStore for Fake {
             std::future::pending::<()>().await;
         }
         let found = self.state().checkpoint.clone();
-        // The response is already old when it arrives.
+        // Delay the response, so that the checkpoint may be stale when the worker sees it.
         sleep(Duration::from_millis(900)).await;
         Ok(found)
     }
@@ -233,7 +233,7 @@ async fn a_retry_waits_for_the_requests_of_the_failed_attempt() {
     assert!(requests[sent - 1] + MARGIN <= requests[sent]);
 }
 
-/// A worker's checkpoint, with annotations in its nonce.
+/// Returns an encoded worker checkpoint whose nonce carries annotations.
 fn checkpoint(epoch: u64, attempt: u64) -> String {
     format!(
         r#"{{"component":"c","epoch":{epoch},"format":1,"frontier":null,"generation":1,"nonce":"a{epoch}-{attempt} {{\"environment\":\"e\"}}","sink_id":"s","views":[{{"columns":[],"envelope":"upsert","id":"u1","key":[],"name":"v","object":"v","shard":null}}]}}"#

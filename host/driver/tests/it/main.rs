@@ -1,4 +1,4 @@
-//! The driver with a scripted source and a model target.
+//! Integration tests of the driver, with a scripted source and a model target.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

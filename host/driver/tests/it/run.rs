@@ -1,4 +1,4 @@
-//! The run loop, in paused time.
+//! Tests the run loop in paused time.
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::session::{Outcome, SessionError};
@@ -47,19 +47,20 @@ async fn a_lost_connection_resumes_after_what_was_handed_over_without_the_snapsh
 }
 
 #[tokio::test(start_paused = true)]
-async fn retryable_failures_traps_and_lost_answers_change_nothing_in_the_end() {
-    for trouble in [Trouble::Retryable, Trouble::Trap, Trouble::AnswerLost] {
+async fn retryable_failures_traps_and_lost_responses_do_not_change_the_result() {
+    for fault in [Fault::Retryable, Fault::Trap, Fault::ResponseLost] {
         let world = World::new();
         let outcome = world
             .run(
                 vec![vec![snapshot(), changes(), Step::Quiet]],
-                &[trouble, trouble],
+                &[fault, fault],
                 1 << 20,
             )
             .await;
         assert_eq!(outcome, Outcome::ShutDown);
         assert_eq!(world.rows(), pairs(&[(2, "two"), (3, "three")]));
-        // The claim, the snapshot, the changes: each applied once.
+        // Despite the faults, exactly three writes were applied: the claim, the snapshot and the
+        // changes.
         assert_eq!(world.held.lock().unwrap().writes, 3);
     }
 }
@@ -70,7 +71,7 @@ async fn a_permanent_failure_stops_at_once_with_the_sinks_own_words() {
     let outcome = world
         .run(
             vec![vec![snapshot(), Step::Quiet]],
-            &[Trouble::Permanent],
+            &[Fault::Permanent],
             1 << 20,
         )
         .await;
@@ -113,9 +114,7 @@ async fn a_snapshot_larger_than_memory_goes_through_the_spill_file_in_pieces() {
         script.push(Step::Rows(rows));
     }
     script.extend([Step::Rows(vec![progress(101)]), Step::Quiet]);
-    let outcome = world
-        .run(vec![script], &[Trouble::Retryable], 4 << 20)
-        .await;
+    let outcome = world.run(vec![script], &[Fault::Retryable], 4 << 20).await;
     assert_eq!(outcome, Outcome::ShutDown);
     assert_eq!(world.rows().len(), 20_000);
     assert!(world.held.lock().unwrap().largest_pull <= 80 << 10);

@@ -28,9 +28,9 @@ pub enum Step {
     EndOfFetch,
     /// The connection closes.
     Lost,
-    /// Nothing before the test says so.
+    /// The stream waits until the test signals the `Notify`.
     When(Arc<Notify>),
-    /// Nothing more for now.
+    /// The stream stays open, but sends nothing more.
     Quiet,
 }
 
@@ -65,7 +65,8 @@ pub fn delete(time: u64, id: u64) -> TextRow {
     ]
 }
 
-/// Answers look-ups for `db.s.t (id uint8, v text)` and plays a script for each connection.
+/// A fake Materialize that serves catalog lookups for `db.s.t (id uint8, v text)`, and plays one
+/// script per connection.
 struct Script {
     connections: VecDeque<VecDeque<Step>>,
     now: VecDeque<Step>,
@@ -175,27 +176,28 @@ impl Source for Script {
 
 /// What the model target holds, shared with the test.
 #[derive(Default)]
-pub struct Held {
+pub struct TargetState {
     pub rows: BTreeMap<u64, String>,
     pub checkpoint: Option<String>,
     pub writes: usize,
     pub largest_pull: usize,
 }
 
-/// A transactional target with a plan of what goes wrong.
+/// A transactional target that injects the next planned fault into each write with rows.
 struct Target {
-    held: Arc<Mutex<Held>>,
-    trouble: VecDeque<Trouble>,
+    held: Arc<Mutex<TargetState>>,
+    faults: VecDeque<Fault>,
 }
 
+/// A fault that the model target injects into one write.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Trouble {
+pub enum Fault {
     None,
-    /// Fails without effect.
+    /// The write fails with a retryable error, and changes nothing.
     Retryable,
-    /// Succeeds, and the answer is lost.
-    AnswerLost,
-    /// Traps without effect.
+    /// The write commits, but its response is lost.
+    ResponseLost,
+    /// The sink traps, and changes nothing.
     Trap,
     Permanent,
 }
@@ -223,19 +225,20 @@ impl Sink for Target {
         expected: Option<String>,
         next: String,
     ) -> Result<(), SinkError> {
-        // A write takes time, in which reading goes on.
+        // Make the write take time, so that the run loop keeps reading meanwhile.
         tokio::time::sleep(Duration::from_millis(10)).await;
-        let trouble = match rows.info().rows {
-            0 => Trouble::None,
-            _ => self.trouble.pop_front().unwrap_or(Trouble::None),
+        let fault = match rows.info().rows {
+            0 => Fault::None,
+            _ => self.faults.pop_front().unwrap_or(Fault::None),
         };
-        match trouble {
-            Trouble::Retryable => return Err(SinkError::Retryable(failure("retry"))),
-            Trouble::Trap => return Err(SinkError::Trapped(failure("trap"))),
-            Trouble::Permanent => return Err(SinkError::Permanent(failure("never"))),
-            Trouble::None | Trouble::AnswerLost => {}
+        match fault {
+            Fault::Retryable => return Err(SinkError::Retryable(failure("retry"))),
+            Fault::Trap => return Err(SinkError::Trapped(failure("trap"))),
+            Fault::Permanent => return Err(SinkError::Permanent(failure("never"))),
+            Fault::None | Fault::ResponseLost => {}
         }
-        // A pull can block, and tests read the target meanwhile.
+        // Pull all rows before locking the target, because a pull can block while a test reads the
+        // target.
         let chunks: Vec<_> = std::iter::from_fn(|| rows.next(64 << 10).unwrap()).collect();
         let mut held = self.held.lock().unwrap();
         if held.checkpoint != expected {
@@ -264,8 +267,8 @@ impl Sink for Target {
         }
         held.checkpoint = Some(next);
         held.writes += 1;
-        match trouble {
-            Trouble::AnswerLost => Err(SinkError::Unknown(failure("lost"))),
+        match fault {
+            Fault::ResponseLost => Err(SinkError::Unknown(failure("lost"))),
             _ => Ok(()),
         }
     }
@@ -274,7 +277,7 @@ impl Sink for Target {
 }
 
 pub struct World {
-    pub held: Arc<Mutex<Held>>,
+    pub held: Arc<Mutex<TargetState>>,
     pub statements: Arc<Mutex<Vec<String>>>,
     pub progress: Arc<Progress>,
     pub spill: Arc<dyn SpillStore>,
@@ -295,26 +298,26 @@ impl World {
         }
     }
 
-    /// Runs to the end, or for a minute and then to a clean shutdown.
+    /// Runs a worker until it ends, and requests a graceful shutdown after one minute.
     pub async fn run(
         &self,
         connections: Vec<Vec<Step>>,
-        trouble: &[Trouble],
+        faults: &[Fault],
         memory: usize,
     ) -> Outcome {
-        let (ask, shutdown) = watch::channel(false);
+        let (request_shutdown, shutdown) = watch::channel(false);
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_secs(60)).await;
-            ask.send(true)
+            request_shutdown.send(true)
         });
-        self.start(connections, trouble, memory, shutdown).await
+        self.start(connections, faults, memory, shutdown).await
     }
 
-    /// Runs to the end.
+    /// Returns a future that runs a worker until it ends or `shutdown` becomes true.
     pub fn start(
         &self,
         connections: Vec<Vec<Step>>,
-        trouble: &[Trouble],
+        faults: &[Fault],
         memory: usize,
         shutdown: watch::Receiver<bool>,
     ) -> impl Future<Output = Outcome> + Send + 'static {
@@ -330,7 +333,7 @@ impl World {
         };
         let target = Target {
             held: self.held.clone(),
-            trouble: trouble.iter().copied().collect(),
+            faults: faults.iter().copied().collect(),
         };
         let options = Options {
             session: SessionConfig {
@@ -373,7 +376,7 @@ impl World {
         checkpoint["frontier"].as_str().unwrap().to_string()
     }
 
-    /// Whether everything below `frontier` is committed, and no more.
+    /// Whether the committed frontier is exactly `frontier`.
     pub fn has_frontier(&self, frontier: &str) -> bool {
         let text = self.held.lock().unwrap().checkpoint.clone();
         text.is_some_and(|text| text.contains(&format!("\"frontier\":\"{frontier}\"")))
