@@ -10,7 +10,8 @@ use crate::traces;
 /// Every capability that a component may import.
 pub const CAPABILITIES: CapabilityRegistry = CapabilityRegistry(&REGISTRATIONS);
 
-// As a constant, it would make each crate that uses it compile all bindings again.
+// A `static`, because a `const` would make every crate that uses the registry compile all the
+// bindings again.
 static REGISTRATIONS: [Registration; 3] = [
     Registration::of::<HttpClient>(),
     Registration::of::<mz_sink_postgres::PostgresClient>(),

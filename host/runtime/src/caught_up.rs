@@ -8,14 +8,17 @@ use tokio::task::JoinSet;
 
 use crate::last_failure::now_ms;
 
-/// The interval grows between these, because a snapshot or a standby can take hours.
+/// The polling interval grows from this minimum to `MAX_INTERVAL`, because a snapshot or a standby
+/// can take hours.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A busy sink always has changes waiting, so it has caught up at this lag.
+/// The lag at which a busy sink counts as caught up, since such a sink always has unwritten
+/// changes.
 const MAX_LAG_MS: u64 = 5_000;
 
-/// Watches `progress` until the result is dropped.
+/// Spawns a task that logs "caught up" once `progress` shows it. Dropping the returned set cancels
+/// the task.
 pub(crate) fn announce(sink_id: String, progress: Arc<Progress>) -> JoinSet<()> {
     let (started, rows_before) = (now_ms(), progress.snapshot().rows_committed);
     let mut task = JoinSet::new();

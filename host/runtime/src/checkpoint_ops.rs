@@ -17,8 +17,8 @@ use crate::escape::one_line;
 use crate::failure::Failure;
 use crate::random_seed;
 
-/// Requests a new snapshot of `views`, or of all views if empty, with their current columns, keys and
-/// settings. Returns a summary.
+/// Requests a new snapshot of `views`, or of all views if empty, with their current columns, keys
+/// and settings. Returns a summary.
 ///
 /// # Errors
 /// Returns an error if there is no checkpoint or it cannot be written.
@@ -27,7 +27,8 @@ pub async fn request_snapshot(
     views: &[String],
 ) -> Result<String, Failure> {
     let policy = schema_policy(&deployment.config, &deployment.inspection);
-    // Errors advise this command also if the first snapshot has failed, and then it has nothing to write.
+    // Error messages recommend this command even if the first snapshot has failed. With nothing
+    // committed, a snapshot is already pending, so the command succeeds without writing.
     let is_pending = AtomicBool::new(false);
     let asked = update(deployment, |stored, configured| {
         let mut found = parse(deployment, stored)?;
@@ -59,8 +60,8 @@ pub async fn request_snapshot(
     }
 }
 
-/// Moves the sink to the environment that the configuration leads to, and requests a snapshot of all
-/// views there. Returns a summary. Internal.
+/// Moves the sink to the Materialize environment that its configuration connects to, and requests a
+/// snapshot of all views there. Returns a summary. Internal.
 ///
 /// # Errors
 /// Returns an error if there is no checkpoint or it cannot be written.
@@ -76,7 +77,8 @@ pub async fn accept_environment(deployment: &Deployment) -> Result<String, Failu
 /// Lets a component that was only renamed continue from the checkpoint, without a snapshot.
 ///
 /// # Errors
-/// Returns an error if its guarantee has changed too, or the checkpoint cannot be written.
+/// Returns an error if the component's guarantee has changed too, or the checkpoint cannot be
+/// written.
 pub async fn accept_component(deployment: &Deployment) -> Result<Checkpoint, Failure> {
     let policy = schema_policy(&deployment.config, &deployment.inspection);
     update(deployment, |stored, _| {
@@ -85,7 +87,8 @@ pub async fn accept_component(deployment: &Deployment) -> Result<Checkpoint, Fai
     .await
 }
 
-/// Records that the configured embeddings endpoints serve the models of the stored vectors. Internal.
+/// Records in the checkpoint that the configured embeddings endpoints serve the same models that
+/// produced the stored vectors. Internal.
 #[doc(hidden)]
 pub async fn accept_endpoint(deployment: &Deployment) -> Result<Checkpoint, Failure> {
     let policy = schema_policy(&deployment.config, &deployment.inspection);
@@ -99,7 +102,8 @@ pub async fn accept_endpoint(deployment: &Deployment) -> Result<Checkpoint, Fail
     .await
 }
 
-/// Claims the sink, and with it its state, and releases it unchanged.
+/// Claims the sink and releases it without other changes. The claim makes the sink adopt its ledger
+/// and dead letters at the current address.
 pub(crate) async fn reclaim(deployment: &Deployment) -> Result<Checkpoint, Failure> {
     update(deployment, |stored, _| {
         Ok(admission::reclaim(parse(deployment, stored)?, operator()))
@@ -124,7 +128,8 @@ fn snapshot_summary(deployment: &Deployment, asked: &Checkpoint) -> String {
     )
 }
 
-/// Replaces the checkpoint of a sink by what `decide` returns.
+/// Replaces the sink's checkpoint with the result of `decide`, which receives the stored checkpoint
+/// and the configured views.
 pub async fn update(
     deployment: &Deployment,
     decide: impl Fn(Option<&str>, Vec<ViewIdentity>) -> Result<Checkpoint, SteerError>,
@@ -160,7 +165,7 @@ async fn update_with(
     })
 }
 
-/// What a new snapshot means for the target.
+/// Returns an explanation, for the operator, of what a new snapshot does to the target.
 pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
     match deployment.inspection.guarantee {
         Guarantee::AtLeastOnce
@@ -188,7 +193,7 @@ pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
     }
 }
 
-/// Identifies this command in the checkpoint that it writes.
+/// Returns the identity under which an operator command writes the checkpoint.
 pub fn operator() -> Operator {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     Operator {
@@ -197,12 +202,12 @@ pub fn operator() -> Operator {
     }
 }
 
-/// Converts a session error, keeping its code.
+/// Converts a session error to a [`Failure`] with the same code.
 pub fn session_failure(error: &SessionError) -> Failure {
     Failure::of_session(error)
 }
 
-/// Converts the error of a command's write.
+/// Converts the error from an operator command's write to a [`Failure`].
 pub fn write_failure(error: &CommandFailure) -> Failure {
     match error {
         CommandFailure::Session(cause) => session_failure(cause),
@@ -210,8 +215,9 @@ pub fn write_failure(error: &CommandFailure) -> Failure {
     }
 }
 
-/// How long the sink could be stopped and still resume from `committed`, in milliseconds, computed as
-/// a worker does. `None` if the history of all objects is only held while a worker runs.
+/// Returns how many milliseconds the sink could be stopped and still resume from `committed`,
+/// computed as a worker does. Returns `None` if the history of every object is only held while a
+/// worker runs.
 ///
 /// # Errors
 /// Returns an error if the catalog cannot be read.

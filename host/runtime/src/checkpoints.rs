@@ -1,4 +1,4 @@
-//! Where the checkpoint of a sink is kept.
+//! Selects and opens the store for a sink's checkpoint.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use mz_sink_sandbox::Inspection;
 use crate::failure::Failure;
 use crate::{load, previous_rows};
 
-/// Whether a sink relies on the host's lease, because its target has no compare-and-set.
+/// Returns whether a sink relies on the host's lease, because its target has no compare-and-set.
 pub fn is_leased(inspection: &Inspection) -> bool {
     let schema = serde_json::from_str::<serde_json::Value>(&inspection.config_schema);
     inspection.guarantee == Guarantee::Convergent
         && schema.is_ok_and(|schema| schema["mz:leased"] == true)
 }
 
-/// Refuses `target.other_rows` where it would protect nothing.
+/// Rejects a `target.other_rows` setting that this sink cannot honour.
 pub(crate) fn check_other_rows(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
     let problem = match config.source_settings().schema.other_rows {
         Some(_) if !is_leased(inspection) => {
@@ -36,7 +36,8 @@ pub(crate) fn check_other_rows(config: &Config, inspection: &Inspection) -> Resu
     Err(config.wrong(other_rows::SETTING, problem).into())
 }
 
-/// Joins a sink and its checkpoint, which either the sink or the host stores.
+/// Pairs a sink with the store of its checkpoint, which is either the sink itself or
+/// `checkpoint.store`.
 ///
 /// # Errors
 /// Returns an error if `checkpoint.store` is unusable, missing for a leased sink, or not needed.

@@ -30,7 +30,7 @@ pub use store::{LetterStore, file_failure};
 use store::{OpenTable, table, table_failure};
 pub(crate) use writer::WorkerDeadLetters;
 
-/// The file that a configuration names.
+/// Returns the path of the sink's dead-letter file, or an error if none is configured.
 pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
     let relocated = state::relocated(config);
     let config = relocated.as_ref().unwrap_or(config);
@@ -41,20 +41,20 @@ pub fn configured_path(config: &Config) -> Result<PathBuf, Failure> {
     })
 }
 
-/// The dead letters of a sink; `None` if its configuration keeps none.
+/// Returns the sink's dead letters, or `None` if it is not configured to store any.
 ///
 /// # Errors
-/// Returns an error if their store cannot be read.
+/// Returns an error if the dead-letter store cannot be read.
 pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
     let relocated = state::relocated(config);
     let config = relocated.as_ref().unwrap_or(config);
     store::list(config, config.dead_letter.path.as_deref())
 }
 
-/// Reads the configured store, whoever else uses it.
+/// Reads the configured dead-letter store without locking it.
 ///
 /// # Errors
-/// Returns an error if there is none, or it cannot be read.
+/// Returns an error if no store is configured or it cannot be read.
 pub fn read(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
     let relocated = state::relocated(config);
     let config = relocated.as_ref().unwrap_or(config);
@@ -65,19 +65,25 @@ pub fn read(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
     Ok(Box::new(file))
 }
 
-/// Reads the configured store, and locks out other commands until the result is dropped.
+/// Reads the configured dead-letter store, and locks out other commands until the result is
+/// dropped.
 ///
 /// # Errors
-/// As [`read`], if another command uses it, or if it may be that of another copy of the sink. A file is
-/// also in use while its sink runs.
+/// Fails as [`read`] does, and also if the store is in use or may belong to another copy of the
+/// sink. A file is in use while another command or the running sink has it locked.
 pub fn lock(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
     let is_located = config.provenance.dead_letters.is_some();
     let presumed = (!is_located).then(|| state::presume(config));
-    if presumed.as_ref().is_some_and(|it| it.is_doubtful) {
+    if presumed
+        .as_ref()
+        .is_some_and(|presumed| presumed.is_doubtful)
+    {
         return Err(Failure::needs_operator("foreign-state", DOUBT)
             .advise("use `mz-wasm-sink dlq`, or start the sink first"));
     }
-    let config = presumed.as_ref().map_or(config, |it| &it.config);
+    let config = presumed
+        .as_ref()
+        .map_or(config, |presumed| &presumed.config);
     if let Some(mut table) = table(config)? {
         table.lock().map_err(table_failure)?;
         return OpenTable::read(table);
@@ -93,7 +99,7 @@ pub fn entries(letters: &dyn LetterStore, selection: &Selection) -> Result<Vec<E
     Ok(chosen.into_iter().cloned().collect())
 }
 
-/// `1 dead letter`, `2 dead letters`.
+/// Formats a count as `1 dead letter` or `2 dead letters`.
 pub fn counted(count: usize) -> String {
     match count {
         1 => "1 dead letter".into(),
@@ -101,7 +107,8 @@ pub fn counted(count: usize) -> String {
     }
 }
 
-/// Some dead letters of a sink, or all of them if no id is given. Other sinks may use the same file.
+/// Returns this sink's dead letters with the given `ids`, or all of them if `ids` is empty. Entries
+/// of other sinks that share the file are left out.
 fn of_sink(
     letters: &dyn LetterStore,
     config: &Config,
@@ -137,7 +144,7 @@ pub fn remove(store: &mut dyn LetterStore, chosen: &[Entry]) -> Result<String, F
 /// be stopped.
 ///
 /// # Errors
-/// Returns an error if they could not be written; they stay in the file then.
+/// Returns an error if the rows could not be written. The dead letters then stay in the store.
 pub async fn replay_ids(
     component: &ComponentPlace,
     config: &Config,
@@ -166,7 +173,7 @@ pub async fn replay_from(
     replay_into(store, &deployment, chosen, is_dry_run).await
 }
 
-/// [`replay_from`] for a sink that is loaded.
+/// Does the same as [`replay_from`] for a deployment that is already loaded.
 pub async fn replay_into(
     store: &mut dyn LetterStore,
     deployment: &Deployment,
@@ -207,7 +214,7 @@ async fn replay(
     .map_err(replay_failure)
 }
 
-/// Converts the error of a replay.
+/// Converts a replay error to a [`Failure`], with a remedy if the history was lost.
 pub fn replay_failure(error: ReplayFailure) -> Failure {
     match &error {
         ReplayFailure::Session(
@@ -229,7 +236,7 @@ pub fn replay_failure(error: ReplayFailure) -> Failure {
     }
 }
 
-/// All entries, each with the replay of its view.
+/// Iterates over all replayed dead letters, each paired with the replay result of its view.
 pub fn replayed_entries(replayed: &[Replayed]) -> impl Iterator<Item = (&Replayed, &Entry)> {
     let all = replayed.iter();
     all.flat_map(|replayed| replayed.entries.iter().map(move |entry| (replayed, entry)))
@@ -240,12 +247,12 @@ fn report(replayed: &[Replayed], done: usize, is_dry_run: bool) -> (String, bool
         1 => "1 row".to_string(),
         rows => format!("{rows} rows"),
     };
-    let what = if is_dry_run {
+    let verb = if is_dry_run {
         "would be replayed"
     } else {
         "replayed"
     };
-    let mut text = format!("{} {what} with {rows}\n", counted(done));
+    let mut text = format!("{} {verb} with {rows}\n", counted(done));
     let mut stay = std::collections::BTreeMap::new();
     for (replayed, entry) in replayed_entries(replayed) {
         if let Some(why) = replayed.stays(entry) {

@@ -9,13 +9,13 @@ use mz_sink_sandbox::Inspection;
 use crate::failure::Failure;
 use crate::previous_rows::declares;
 
-/// The columns that a component declares, or an error if its declaration is invalid.
+/// Returns the columns that a component declares, or an error if its declaration is invalid.
 pub fn of(inspection: &Inspection) -> Result<Option<Declaration>, Failure> {
     Declaration::parse(&inspection.config_schema)
         .map_err(|problem| Failure::usage("component", problem))
 }
 
-/// The name under which the sink sees a view.
+/// Returns the name under which the sink sees a view.
 pub fn view_name(view: &SourceView) -> String {
     let own = || split_name(&view.object)?.pop();
     view.name.clone().or_else(own).unwrap_or_default()

@@ -1,4 +1,5 @@
-//! A sink with its configuration and its component: what commands that open both ends need.
+//! Combines a configuration with its loaded component, from which workers and commands create their
+//! source and their sink.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -28,10 +29,10 @@ use crate::sandbox::Sandboxed;
 use crate::state::State;
 use crate::{checkpoints, declared_columns, fetch, load, previous_rows};
 
-/// The component in the sandbox, with its checkpoint.
+/// A sandboxed sink paired with the store of its checkpoint.
 pub type DeployedSink = Checkpointed<Sandboxed, Checkpoints>;
 
-/// What a sink has used of its quotas, and its tenant's shares of the processor and of the HTTP rate.
+/// A sink's quota usage, its tenant's CPU share, and its tenant's HTTP rate limiter.
 pub type Accounting = (Counts, Share, RateLimiter);
 
 /// A loaded component and its metadata.
@@ -43,9 +44,10 @@ pub struct Deployment {
     pub config: Config,
     /// The component's metadata.
     pub inspection: Inspection,
-    /// The quotas that its sinks are charged to.
+    /// The quotas that sinks created from this deployment are charged to.
     pub accounting: Option<Accounting>,
-    /// The objects that this deployment's commands use instead of a lookup.
+    /// Objects that are already resolved, which this deployment's sources use instead of a catalog
+    /// lookup.
     pub(crate) known_objects: Vec<ResolvedObject>,
     state: OnceLock<State>,
     failures: OnceLock<Arc<FailureFile>>,
@@ -54,11 +56,11 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Loads the component, into a given engine if there is one. Makes no connection, unless the
-    /// component has to be fetched.
+    /// Loads the component, using `engine` if one is given. Opens no connection unless the
+    /// component has to be fetched from a registry.
     ///
     /// # Errors
-    /// When the component, the configuration or the password cannot be used.
+    /// Returns an error if the component, the configuration or the password cannot be used.
     pub async fn load(
         component: &ComponentPlace,
         config: Config,
@@ -67,10 +69,11 @@ impl Deployment {
         Self::with(load_component(component, &config, engine).await?, config)
     }
 
-    /// The same with a component that was loaded before, and checked with this configuration.
+    /// Creates a deployment from a component that was already loaded and checked against `config`.
     ///
     /// # Errors
-    /// When the password cannot be used, or the source cannot provide the previous rows that the sink asks for.
+    /// Returns an error if the password cannot be used, or the source cannot provide the previous
+    /// rows that the sink asks for.
     pub fn with((component, inspection): LoadedComponent, config: Config) -> Result<Self, Failure> {
         previous_rows::check(&config, &inspection)?;
         checkpoints::check_other_rows(&config, &inspection)?;
@@ -87,10 +90,10 @@ impl Deployment {
         })
     }
 
-    /// The component in the sandbox, with what is granted to it. Reads the secrets.
+    /// Creates a sandboxed sink with its granted capabilities. Reads the secrets.
     ///
     /// # Errors
-    /// When a grant, a secret or the place of the checkpoint cannot be used.
+    /// Returns an error if a grant, a secret or the checkpoint store cannot be used.
     pub fn sink(&self) -> Result<DeployedSink, Failure> {
         let mut sink = self.unrecorded_sink()?;
         sink.sink.0.set_recorder(self.failures());
@@ -102,7 +105,8 @@ impl Deployment {
         self.failures.get_or_init(open).clone()
     }
 
-    /// A sink for calls that are expected to fail, and must not replace the last failure. Internal.
+    /// Creates a sink whose errors are not recorded as the last failure, for calls that are
+    /// expected to fail. Internal.
     #[doc(hidden)]
     pub fn unrecorded_sink(&self) -> Result<DeployedSink, Failure> {
         let config = &self.config;
@@ -135,7 +139,8 @@ impl Deployment {
         Ok(sink)
     }
 
-    /// The ledger and the dead letters, which all sinks of this deployment share. Internal.
+    /// Returns the state (ledger and dead letters) that all sinks created from this deployment
+    /// share. Internal.
     #[doc(hidden)]
     pub fn state(&self) -> Result<&State, Failure> {
         if let Some(state) = self.state.get() {
@@ -145,7 +150,7 @@ impl Deployment {
         Ok(self.state.get_or_init(|| state))
     }
 
-    /// The component, to be used again.
+    /// Returns the loaded component, so that another deployment can reuse it.
     pub fn loaded(&self) -> LoadedComponent {
         (self.component.clone(), self.inspection.clone())
     }
@@ -160,7 +165,8 @@ impl Deployment {
         source
     }
 
-    /// The objects that `--from` has just resolved to. Empty if they cannot replace a lookup.
+    /// Returns the objects that were looked up while resolving `--from`, so that a run can skip its
+    /// own lookup. The result is empty if they are too old or do not match the configured names.
     pub(crate) fn prefetched_objects(&self) -> Vec<ResolvedObject> {
         const MAX_AGE: Duration = Duration::from_secs(10);
         match (&self.config.provenance.lookup, self.spec().object_names()) {
@@ -177,12 +183,12 @@ impl Deployment {
         }
     }
 
-    /// How the worker deals with short history, keys and view errors.
+    /// Returns the policy for short history, keys and view errors.
     pub fn source_policy(&self) -> SourcePolicy {
         self.spec().into()
     }
 
-    /// Resolves the settings and the component's declarations. Internal.
+    /// Combines the settings with the keywords that the component declares. Internal.
     #[doc(hidden)]
     pub fn spec(&self) -> SinkSpec {
         let mut settings = self.config.source_settings();
@@ -193,34 +199,36 @@ impl Deployment {
             ("mz:stores-state", Keyword::StoresState),
             ("mz:volatile", Keyword::Volatile),
         ];
-        let declared = keywords.into_iter().filter(|it| self.declares(it.0));
-        let declared = declared.map(|it| it.1).collect();
+        let declared = keywords.into_iter().filter(|(name, _)| self.declares(name));
+        let declared = declared.map(|(_, keyword)| keyword).collect();
         SinkSpec::resolve(settings, self.inspection.guarantee, declared)
     }
 
-    /// Whether the configuration schema has `keyword` set to true, or to settings that all apply.
+    /// Returns whether the component's configuration schema enables `keyword`, either with `true`
+    /// or with an object of settings that all match the configuration.
     pub(crate) fn declares(&self, keyword: &str) -> bool {
         previous_rows::declares(&self.config, &self.inspection, keyword)
     }
 
-    /// Whether the sink gets each change with its previous row.
+    /// Returns whether the sink receives each change together with its previous row.
     pub(crate) fn pairs_rows(&self) -> bool {
         previous_rows::pairs_rows(&self.config, &self.inspection)
     }
 
-    /// `target.other_rows`. Internal.
+    /// Returns the `target.other_rows` setting. Internal.
     #[doc(hidden)]
     pub fn other_rows(&self) -> Option<OtherRows> {
         self.config.source_settings().schema.other_rows
     }
 
-    /// Whether the target has rows of other writers, which must stay. Internal.
+    /// Returns whether the target has rows of other writers, which must be kept. Internal.
     #[doc(hidden)]
     pub fn shares_target(&self) -> bool {
         self.other_rows() == Some(OtherRows::Keep)
     }
 
-    /// Whether an extra row may belong to another writer, because nobody has said who owns the target.
+    /// Returns whether an extra row in the target may belong to another writer: the sink is leased,
+    /// and `target.other_rows` says neither to keep nor to replace such rows.
     pub(crate) fn has_unknown_writers(&self) -> bool {
         checkpoints::is_leased(&self.inspection)
             && matches!(self.other_rows(), None | Some(OtherRows::Refuse))
@@ -234,7 +242,7 @@ impl Deployment {
         value_form(&self.config, &self.inspection).is_typed()
     }
 
-    /// The configuration of the protocol core.
+    /// Builds the configuration of the protocol core.
     pub fn session(&self) -> SessionConfig {
         let has_maintenance = self.component.has_maintenance();
         session_config(&self.config, &self.inspection, has_maintenance)
@@ -244,7 +252,7 @@ impl Deployment {
 /// Loads and inspects a component, and validates the `[sink]` table against its schema.
 ///
 /// # Errors
-/// When one of them cannot be used.
+/// Returns an error if the component or the `[sink]` table cannot be used.
 pub async fn load_component(
     component: &ComponentPlace,
     config: &Config,
@@ -262,7 +270,7 @@ pub async fn load_component(
     Ok((component, inspection))
 }
 
-/// Which changes of views and settings a component follows with this configuration.
+/// Builds the policy that decides which changes to the views and settings the component follows.
 pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
     let SchemaPolicy {
         on_change,
@@ -281,7 +289,8 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
         policy.settings.bind_to_target(config.target_addresses());
         policy.other_rows = other_rows;
     }
-    // An update has the idempotency key of its addition, so a repeat must not change its form.
+    // An update has the same idempotency key as the insertion of its new row. Bind the setting to
+    // the checkpoint, so that a redelivered change cannot switch between the two forms.
     if previous_rows::pairs_rows(config, inspection) {
         policy
             .settings
@@ -293,7 +302,7 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
 
 fn value_form(config: &Config, inspection: &Inspection) -> ValueForm {
     let is_declared = previous_rows::declares(config, inspection, typed::KEYWORD);
-    // The types that the SDKs derive from declared columns are those of typed values.
+    // Declared columns imply typed values, because the SDKs generate their row types for that form.
     let is_implied = is_declared && matches!(declared_columns::of(inspection), Ok(Some(_)));
     ValueForm::resolve(
         config.typed_values().or(is_implied.then_some(true)),
@@ -301,18 +310,18 @@ fn value_form(config: &Config, inspection: &Inspection) -> ValueForm {
     )
 }
 
-/// The connection options for Materialize.
+/// Builds the connection options for Materialize.
 ///
 /// # Errors
-/// When the URL or the password cannot be used.
+/// Returns an error if the URL or the password cannot be used.
 pub fn connect_options(config: &Config) -> Result<ConnectOptions, Failure> {
     let password = config.materialize_password()?;
     ConnectOptions::parse(Names::materialize(), &config.materialize.url, password)
         .map_err(|e| Failure::from(config.refused_url(e)))
 }
 
-/// Checks the operator's settings that the configuration leaves to other crates, without reading a
-/// secret. Internal.
+/// Validates the settings that the config crate cannot check itself: the capability sections and
+/// the Materialize URL. Reads no secrets. Internal.
 #[doc(hidden)]
 pub fn check_operator_settings(config: &Config) -> Result<(), mz_sink_config::ConfigError> {
     capabilities::CAPABILITIES.check_sections(config)?;
@@ -327,8 +336,9 @@ fn session_config(
     has_maintenance: bool,
 ) -> SessionConfig {
     let envelope = previous_rows::envelope(config, inspection);
-    // A sink that asks for the upsert envelope takes a key as a promise: one change for each value.
-    // Only a sink for events does not: to it, a key says which changes must stay in order.
+    // A sink that asks for the upsert envelope assumes one change per key value, so it gets no key
+    // if the diff envelope is forced on it. An event sink is the exception: its key only says which
+    // changes must stay in order.
     let has_key = inspection.envelope == Envelope::Diff
         || envelope == Envelope::Upsert
         || inspection.guarantee == Guarantee::AtLeastOnce;

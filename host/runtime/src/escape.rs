@@ -3,14 +3,14 @@
 #[doc(hidden)]
 pub use mz_sink_core::redact::without_tokens;
 
-/// Whether a character could end a line, control a terminal, or change the direction of the text.
+/// Returns whether `c` could end a line, control a terminal, or change the text direction.
 fn is_unsafe(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// A text that is not trusted, as a part of one line: a line break and the indent after it become
-/// one space, and what could control a terminal is shown as `\u{1b}`.
+/// Escapes untrusted text for use within one line. A line break and the indentation after it become
+/// one space, and control characters are shown in the form `\u{1b}`.
 pub fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     let mut after_break = false;
@@ -32,12 +32,14 @@ pub fn one_line(text: &str) -> String {
     line
 }
 
-/// JSON that means the same and cannot control a terminal. Newlines between values stay.
+/// Escapes the characters in a JSON document that could control a terminal, without changing its
+/// meaning. Newlines between values are kept.
 pub fn json(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
         if c != '\n' && is_unsafe(c) {
-            // All of them are in strings, where JSON allows this form, and below U+10000.
+            // Unsafe characters occur only inside JSON strings, where `\uXXXX` is valid, and all
+            // are below U+10000.
             safe.push_str(&format!("\\u{:04x}", u32::from(c)));
         } else {
             safe.push(c);
@@ -52,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_of_somebody_else_stays_on_one_line_and_controls_nothing() {
+    fn untrusted_text_stays_on_one_line_without_control_characters() {
         for (text, line) in [
             ("plain: 'é' {x}", "plain: 'é' {x}"),
             ("first\n\tsecond \r\n  third\n", "first second third"),
@@ -66,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn safe_json_means_the_same() {
+    fn escaped_json_parses_to_the_same_value() {
         let value = serde_json::json!({ "a": "\u{9b}2J\u{202e}\u{1b}\nb" });
         let safe = json(&format!("{value}\n"));
         assert!(!safe.trim_end().chars().any(is_unsafe), "{safe:?}");

@@ -7,7 +7,8 @@ use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
 use mz_sink_core::message::{Audience, Message, Part};
 use mz_sink_core::session::SessionError;
 
-/// Codes of exhausted retries. The outage may still end by itself.
+/// The error codes of exhausted retries. They count as transient, because the outage may still end
+/// without intervention.
 const TRANSIENT: [&str; 5] = [
     "connection",
     "fell-behind",
@@ -16,7 +17,7 @@ const TRANSIENT: [&str; 5] = [
     "sink-unknown",
 ];
 
-/// Codes that persist until the configuration or the target changes.
+/// The codes of errors that persist until the configuration or the target changes.
 const PERSISTENT: [&str; 8] = [
     "bad-query",
     "checkpoint-lost",
@@ -37,7 +38,8 @@ pub struct Failure {
     /// The message, rendered for the audience.
     text: String,
     message: Box<Message>,
-    /// Set if the error is about another sink than the arguments of the process select.
+    /// The audience that `text` is worded for. Set if the error concerns a different sink than the
+    /// process's arguments select.
     audience: Option<Box<Audience>>,
 }
 
@@ -55,17 +57,19 @@ impl From<mz_sink_config::ConfigError> for Failure {
 }
 
 impl Failure {
-    /// Something went wrong. Starting again may or may not help.
+    /// Creates a general failure (exit code 1). A restart may or may not help.
     pub fn failed(code: &str, message: impl ToString) -> Self {
         Self::new(Kind::Failed, code, message)
     }
 
-    /// The arguments, the configuration or the component must be changed.
+    /// Creates a usage error (exit code 2): the arguments, the configuration or the component must
+    /// be changed.
     pub fn usage(code: &str, message: impl ToString) -> Self {
         Self::new(Kind::Usage, code, message)
     }
 
-    /// Fenced, or out of retries: an operator must act.
+    /// Creates an error that needs an operator (exit code 3), for example because the worker was
+    /// fenced or ran out of retries.
     pub fn needs_operator(code: &str, message: impl ToString) -> Self {
         Self::new(Kind::NeedsOperator, code, message)
     }
@@ -81,7 +85,7 @@ impl Failure {
         }
     }
 
-    /// Keeps the code and the remedy of a session's error. Internal.
+    /// Converts a session error, keeping its code and remedy. Internal.
     #[doc(hidden)]
     pub fn of_session(error: &SessionError) -> Self {
         let kind = if error.needs_operator() {
@@ -92,19 +96,19 @@ impl Failure {
         Self::new(kind, error.code(), "").map_message(|_| error.message())
     }
 
-    /// As [`Self::failed`], with a typed remedy. Internal.
+    /// Like [`Self::failed`], but takes a [`Message`], which can carry a remedy. Internal.
     #[doc(hidden)]
     pub fn failed_with(code: &str, message: Message) -> Self {
         Self::failed(code, "").map_message(|_| message)
     }
 
-    /// As [`Self::usage`], with a typed remedy. Internal.
+    /// Like [`Self::usage`], but takes a [`Message`], which can carry a remedy. Internal.
     #[doc(hidden)]
     pub fn usage_with(code: &str, message: Message) -> Self {
         Self::usage(code, "").map_message(|_| message)
     }
 
-    /// As [`Self::needs_operator`], with a typed remedy. Internal.
+    /// Like [`Self::needs_operator`], but takes a [`Message`], which can carry a remedy. Internal.
     #[doc(hidden)]
     pub fn needs_operator_with(code: &str, message: Message) -> Self {
         Self::needs_operator(code, "").map_message(|_| message)
@@ -117,14 +121,15 @@ impl Failure {
         self.map_message(|message| message.advise_with(remedy, parts))
     }
 
-    /// Adds a remedy that names no setting or command of a sink. Internal.
+    /// Adds a plain-text remedy. Use [`Self::advise_with`] for a remedy that names a sink's setting
+    /// or command. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn advise(self, remedy: impl ToString) -> Self {
         self.map_message(|message| message.advise(remedy))
     }
 
-    /// Edits the message. Internal.
+    /// Replaces the message with the result of `edit`, and renders the text again. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn map_message(self, edit: impl FnOnce(Message) -> Message) -> Self {
@@ -136,7 +141,7 @@ impl Failure {
         }
     }
 
-    /// Words the error for `audience`, unless it has one. Internal.
+    /// Words the error for `audience`, unless an audience was already set. Internal.
     #[doc(hidden)]
     #[must_use]
     pub fn for_audience(mut self, audience: &Audience) -> Self {
@@ -144,19 +149,19 @@ impl Failure {
         self.map_message(|message| message)
     }
 
-    /// The reader that [`Self::text`] is worded for. Internal.
+    /// Returns the audience that [`Self::text`] is worded for. Internal.
     #[doc(hidden)]
     pub fn audience(&self) -> Audience {
         self.audience.as_deref().cloned().unwrap_or_default()
     }
 
-    /// The problem and the remedy as data. Internal.
+    /// Returns the structured message, which keeps the problem and the remedy apart. Internal.
     #[doc(hidden)]
     pub fn message(&self) -> &Message {
         &self.message
     }
 
-    /// Whether a later restart may succeed without intervention.
+    /// Returns whether a later restart may succeed without intervention.
     pub fn is_transient(&self) -> bool {
         match self.kind {
             Kind::Failed => !PERSISTENT.contains(&self.code.as_str()),
@@ -165,32 +170,32 @@ impl Failure {
         }
     }
 
-    /// Whether the sink says that a retry cannot help.
+    /// Returns whether the sink failed in a way that a retry cannot fix.
     pub fn is_permanent(&self) -> bool {
         ["sink-permanent", "sink-limit"].contains(&self.code())
     }
 
-    /// Whether another worker has taken over.
+    /// Returns whether another worker has taken over the sink.
     pub fn is_fenced(&self) -> bool {
         self.code == "fenced"
     }
 
-    /// The message for the user.
+    /// Returns the message for the user.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Stable and machine-readable.
+    /// Returns the stable, machine-readable error code.
     pub fn code(&self) -> &str {
         &self.code
     }
 
-    /// The process exit code.
+    /// Returns the process exit code.
     pub fn exit_code(&self) -> ExitCode {
         ExitCode::from(self.exit_status())
     }
 
-    /// [`Self::exit_code`] as a number. Internal.
+    /// Returns [`Self::exit_code`] as a number. Internal.
     #[doc(hidden)]
     pub fn exit_status(&self) -> u8 {
         self.kind as u8

@@ -1,5 +1,6 @@
-//! Recognizes a short name in a file that has fallen through to another schema while its object is dropped.
-//! The session refuses that as a changed configuration, but the object is likely to come back.
+//! Detects that an unqualified object name in a configuration file resolves to another schema on
+//! the search path, because the original object was dropped. The session reports this as a changed
+//! configuration, but the object is likely to be recreated.
 
 use std::time::Duration;
 
@@ -12,10 +13,12 @@ use crate::Deployment;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// After so many polls the checkpoint is read again, because an operator may have accepted the other object.
+/// How many polls to wait for the dropped object. The worker then reads the checkpoint again,
+/// because an operator may have accepted the object in the other schema.
 const MAX_POLLS: usize = 30;
 
-/// The full name of the dropped object, if that is why the session has ended.
+/// Returns the full name of the sink's object if the session failed because that object was dropped
+/// and its name resolves to another one.
 pub(crate) async fn dropped_object(deployment: &Deployment, outcome: &Outcome) -> Option<String> {
     let Outcome::Failed(SessionError::Catalog(CatalogError::ConfigurationChanged {
         setting: "source.object",
@@ -39,7 +42,7 @@ pub(crate) async fn wait(deployment: &Deployment, full_name: &str) {
     }
 }
 
-/// `None` if Materialize does not say.
+/// Returns whether the object exists, or `None` if the lookup fails.
 async fn exists(deployment: &Deployment, full_name: &str) -> Option<bool> {
     let quoted = Vec::from_iter(full_name.splitn(3, '.').map(identifier)).join(".");
     let (name, mut source) = (ObjectName::parse(&quoted).ok()?, deployment.source());

@@ -12,17 +12,18 @@ use tempfile::TempDir;
 use crate::failure::Failure;
 use crate::load;
 
-/// The file of a component, which is fetched if it is in a registry and was not fetched before.
+/// Returns the path of a component's file, fetching it first if it is in a registry and not cached.
 ///
 /// # Errors
-/// Returns an error if it cannot be fetched.
+/// Returns an error if the component cannot be fetched.
 pub async fn file(place: &ComponentPlace, config: Option<&Config>) -> Result<PathBuf, Failure> {
     let (file, temporary) = scoped(place, config).await?;
     drop(temporary.map(TempDir::keep));
     Ok(file)
 }
 
-/// [`file()`], with the temporary directory that holds it if the cache cannot be written. Internal.
+/// Like [`file()`], but also returns the temporary directory that holds the file if the cache is
+/// not writable. Dropping the directory deletes the file. Internal.
 #[doc(hidden)]
 #[allow(clippy::disallowed_methods, reason = "released `FetchError`")]
 pub async fn scoped(
@@ -98,7 +99,7 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
         None => Ok(None),
     };
     match registry? {
-        Some((config, (name, registry))) => with(options, config, name, registry),
+        Some((config, (name, registry))) => with_registry(options, config, name, registry),
         None => Ok(Options {
             may_reach: may_reach(AddressRules::default()),
             ..options
@@ -106,8 +107,8 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
     }
 }
 
-/// Adds what the configuration says about the registry.
-fn with(
+/// Adds the registry's configured login, public key, certificates and address rules to `options`.
+fn with_registry(
     options: Options,
     config: &Config,
     name: &str,
@@ -152,7 +153,7 @@ fn key(path: &Path) -> Result<PublicKey, String> {
     })
 }
 
-/// The addresses to which a registry may lead.
+/// Builds the filter for the IP addresses that a fetch may connect to.
 fn may_reach(rules: AddressRules) -> mz_sink_registry::MayReach {
     Arc::new(move |address| rules.allow(address))
 }

@@ -19,12 +19,14 @@ use crate::capabilities::CAPABILITIES;
 use crate::{Deployment, Failure, Worker};
 use requirements::{HttpAccess, Requirement, Target};
 
-/// Returns an error for each target that every row needs, and a warning for those that only some do.
+/// Reports each target that the settings name but the grants deny: as an error if every row needs
+/// the target, and as a warning if only some rows do.
 pub(crate) fn check(deployment: &Deployment) -> Vec<Finding> {
     findings(&deployment.config, None, requirements::of(deployment))
 }
 
-/// The targets that the settings name: the URL, or `None` for a database, and the level of a failure.
+/// Returns the targets that the settings name, each as its URL (`None` for a database) and the
+/// severity of failing to reach it.
 pub(crate) fn targets(deployment: &Deployment) -> Vec<(Option<String>, Level)> {
     let target = |requirement: Requirement| match requirement.target {
         Target::Http(access) => (Some(access.url), requirement.level),
@@ -36,7 +38,8 @@ pub(crate) fn targets(deployment: &Deployment) -> Vec<(Option<String>, Level)> {
         .collect()
 }
 
-/// [`check`] for a prepared worker, whose secrets are not read again.
+/// Runs [`check`] for a prepared worker, reusing its HTTP client so that the secrets are not read
+/// again.
 pub fn check_worker(worker: &mut Worker) -> Vec<Finding> {
     let client = worker.http_client();
     let deployment = worker.deployment();
@@ -49,13 +52,17 @@ pub fn check_imports(deployment: &Deployment) -> Vec<Finding> {
     let (config, inspection) = (&deployment.config, &deployment.inspection);
     let required = requirements::imports(&inspection.config_schema, &inspection.imports);
     let required = CAPABILITIES.check_grants(config, &required);
-    let is_required = |finding: &Finding| required.iter().any(|it| it.message == finding.message);
+    let is_required = |finding: &Finding| {
+        required
+            .iter()
+            .any(|other| other.message == finding.message)
+    };
     let mut findings = CAPABILITIES.check_grants(config, &inspection.imports);
     findings.retain(|finding| finding.level != Level::Error || is_required(finding));
     findings
 }
 
-/// Refuses a sink that could not deliver any row.
+/// Rejects a sink whose grants would keep it from delivering any row.
 ///
 /// # Errors
 /// Returns the first error of [`check_worker`].
@@ -81,7 +88,8 @@ fn findings(
             Target::Postgres(name) => missing_connection::<PostgresClient>(config, name),
             Target::Redis(name) => missing_connection::<RedisClient>(config, name),
             Target::Http(access) => {
-                // Invalid grants and secrets have their own checks.
+                // Skip the requirement if the client cannot be built: other checks report invalid
+                // grants and secrets.
                 let client = client.get_or_insert_with(|| HttpClient::configure(config).ok());
                 http_denial(config, client.as_ref()?, access)
             }
@@ -112,15 +120,20 @@ fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Opt
         let grants = config.grants.http.iter();
         let grants = grants.filter_map(|grant| Url::parse(&grant.url).ok());
         urls.extend(grants.filter(|grant| grant.as_str().starts_with(url.as_str())));
-        // A credential may be bound to a longer path, so it only has to exist.
+        // The full path is unknown, and a credential may be bound to a longer path than this
+        // prefix. So skip the headers whose secret or signing rule is defined.
         let secrets = config
             .secret_sources
             .keys()
-            .map(|it| format!("{{{{secret:{it}}}}}"));
+            .map(|name| format!("{{{{secret:{name}}}}}"));
         let rules = config.signing.keys().chain(config.identity_rules().keys());
-        let rules = rules.map(|it| format!("{{{{sign:{it}}}}}"));
+        let rules = rules.map(|name| format!("{{{{sign:{name}}}}}"));
         let defined: Vec<_> = secrets.chain(rules).collect();
-        headers.retain(|(_, value)| !defined.iter().any(|it| value.contains(it)));
+        headers.retain(|(_, value)| {
+            !defined
+                .iter()
+                .any(|placeholder| value.contains(placeholder))
+        });
     }
     let budget = Budget::new(usize::MAX, Default::default());
     let denials = urls.into_iter().map(|url| {

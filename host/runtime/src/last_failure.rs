@@ -1,4 +1,5 @@
-//! The last failure of a sink, in a file that only its user can read. Internal to the host; not a stable API.
+//! Stores a sink's last failure in a file that only its owner can read. Internal to the host; not a
+//! stable API.
 //!
 //! Responses and traces can quote rows, so they must never reach a log, a metric or a status.
 
@@ -15,25 +16,27 @@ use serde::{Deserialize, Serialize};
 use crate::failure::Failure;
 use crate::state::failure_file;
 
-/// Stands for the call when a source in Materialize has failed.
+/// The value of [`LastFailure::call`] when a source in Materialize has failed, rather than a sink
+/// call.
 pub(crate) const SOURCE: &str = "source";
 
-/// The calls that a commit shows to work.
+/// The sink calls that a successful commit proves to be working again.
 const BEFORE_COMMIT: [&str; 3] = ["open", "checkpoint", "write"];
 
-/// What is stored. It can quote rows, so it has no `Debug`.
+/// The stored record of a sink's last failure. It does not implement `Debug`, because it can quote
+/// rows.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LastFailure {
-    /// When it happened, in milliseconds since the Unix epoch.
+    /// When the failure happened, in milliseconds since the Unix epoch.
     pub time: u64,
-    /// When the sink got past it.
+    /// When the sink recovered from the failure, in milliseconds since the Unix epoch.
     pub recovered_at: Option<u64>,
-    /// The call of the component, or `source`.
+    /// The name of the sink call that failed, or `source` if a source in Materialize failed.
     pub call: String,
-    /// The code of the error.
+    /// The machine-readable error code.
     pub code: String,
-    /// The message of the error.
+    /// The error message.
     pub message: String,
     /// The method of the HTTP request.
     pub method: Option<String>,
@@ -43,20 +46,21 @@ pub struct LastFailure {
     pub status: Option<String>,
     /// The start of the response, or the server's message.
     pub response: Option<String>,
-    /// Whether the response was longer.
+    /// Whether `response` holds only the start of a longer response.
     pub is_truncated: bool,
     /// The guest's exception and trace, and the stack of a trap.
     pub trace: Option<String>,
-    /// The tenant's `objects` at the time. The failure can quote a row of any of them.
+    /// The tenant's allowed `objects` when the failure happened. The failure can quote a row from
+    /// any of these objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub granted_objects: Option<Vec<String>>,
 }
 
-/// Reads the last failure of a sink, if it has had one. A tenant's is withheld once the operator has
-/// revoked any object that it could quote.
+/// Reads the last failure of a sink, if any. For a tenant's sink, returns `None` once the operator
+/// has revoked access to an object whose rows the failure could quote.
 ///
 /// # Errors
-/// Returns an error if its file cannot be read.
+/// Returns an error if the failure file cannot be read.
 pub fn read(config: &Config) -> Result<Option<LastFailure>, Failure> {
     let stored = read_file(&failure_file::path(config))?;
     Ok(stored.and_then(|mut failure| {
@@ -71,7 +75,7 @@ pub(crate) fn read_file(path: &Path) -> Result<Option<LastFailure>, Failure> {
     read_at(path).map_err(|error| file_error(path, "read", &error))
 }
 
-/// The files that `retire` deletes.
+/// Returns the failure files that `retire` deletes.
 pub fn files(config: &Config) -> Vec<PathBuf> {
     failure_file::removable(config, failure_file::EXTENSION)
 }
@@ -79,7 +83,7 @@ pub fn files(config: &Config) -> Vec<PathBuf> {
 /// Deletes [`files`], and the records of the last runs.
 ///
 /// # Errors
-/// Returns an error if one cannot be deleted.
+/// Returns an error if a file cannot be deleted.
 pub fn remove(config: &Config) -> Result<(), Failure> {
     let runs = failure_file::removable(config, failure_file::RUN_EXTENSION);
     files(config)
@@ -88,10 +92,10 @@ pub fn remove(config: &Config) -> Result<(), Failure> {
         .try_for_each(|path| remove_at(path))
 }
 
-/// Deletes the last failure of a served sink that has this state folder.
+/// Deletes the last failure of a sink under `serve`, given the sink's state folder.
 ///
 /// # Errors
-/// As [`remove`].
+/// Returns an error if the file cannot be deleted.
 pub fn remove_served(folder: &Path) -> Result<(), Failure> {
     remove_at(&folder.join(failure_file::SERVED))
 }
@@ -112,7 +116,7 @@ fn file_error(path: &Path, action: &str, error: &io::Error) -> Failure {
 
 fn read_at(path: &Path) -> io::Result<Option<LastFailure>> {
     match fs::read(path) {
-        // The parser's error could quote the content.
+        // Discard the parser's error, because it could quote row values from the file.
         Ok(bytes) => serde_json::from_slice(&bytes)
             .map(Some)
             .map_err(|_| io::Error::other("it is damaged")),
@@ -125,16 +129,17 @@ pub(crate) fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
 
-/// The command that shows the last failure.
+/// Returns the command that shows the last failure, for use in a message.
 pub(crate) fn show_command() -> Part {
     command_with("status", ["--failure"])
 }
 
-/// Writes the file. A sink runs all the same if it cannot be written.
+/// Records a sink's failures in its failure file. Write errors are logged and do not stop the sink.
 pub(crate) struct FailureFile {
     path: PathBuf,
     granted_objects: Option<Vec<String>>,
-    /// The call of the stored failure until it is recovered from, so that a success costs no I/O.
+    /// The call that failed last, until the sink recovers. It is cached so that a successful call
+    /// needs no file I/O.
     unrecovered: Mutex<Option<String>>,
 }
 
@@ -148,9 +153,9 @@ impl FailureFile {
 
     fn at(path: PathBuf, granted_objects: Option<Vec<String>>) -> Self {
         let stored = read_at(&path).ok().flatten();
-        let stored = stored.filter(|it| it.recovered_at.is_none());
+        let stored = stored.filter(|failure| failure.recovered_at.is_none());
         Self {
-            unrecovered: Mutex::new(stored.map(|it| it.call)),
+            unrecovered: Mutex::new(stored.map(|failure| failure.call)),
             path,
             granted_objects,
         }
@@ -169,16 +174,16 @@ impl FailureFile {
         written.is_ok()
     }
 
-    /// Marks the stored failure as past, if it is one of these calls.
+    /// Marks the stored failure as recovered if the call that failed is in `calls`.
     pub(crate) fn recovered(&self, calls: &[&str]) {
         let mut unrecovered = self.unrecovered();
         if unrecovered
-            .take_if(|it| calls.contains(&it.as_str()))
+            .take_if(|call| calls.contains(&call.as_str()))
             .is_none()
         {
             return;
         }
-        // A command may have stored another failure since.
+        // Check the file as well, because a command may have stored a different failure meanwhile.
         if let Ok(Some(mut stored)) = read_at(&self.path)
             && stored.recovered_at.is_none()
             && calls.contains(&stored.call.as_str())
@@ -188,7 +193,8 @@ impl FailureFile {
         }
     }
 
-    /// Notes that the committed frontier has advanced.
+    /// Marks a stored failure of `open`, `checkpoint` or `write` as recovered. Called after each
+    /// commit.
     pub(crate) fn committed(&self) {
         self.recovered(&BEFORE_COMMIT);
     }
@@ -219,7 +225,8 @@ impl FailureRecorder for FailureFile {
     }
 
     fn succeeded(&self, call: &'static str) {
-        // A claim is a write too, and succeeds even if the target still refuses the rows.
+        // A successful `write` does not prove recovery: a claim is a write too, and succeeds even
+        // if the target still rejects the rows.
         if call != "write" {
             self.recovered(&[call]);
         }
@@ -244,11 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_past_once_a_later_process_gets_beyond_it() {
+    fn a_failure_is_marked_recovered_once_a_later_process_succeeds() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("s.sink/a.failure");
         let file = || FailureFile::at(path.clone(), None);
-        let is_past = || read_at(&path).unwrap().unwrap().recovered_at.is_some();
+        let is_recovered = || read_at(&path).unwrap().unwrap().recovered_at.is_some();
         assert_eq!(
             file().failed(failure("write")).as_deref(),
             Some("mz-wasm-sink status --failure")
@@ -257,14 +264,14 @@ mod tests {
         assert_eq!(mode & 0o777, 0o600);
         file().succeeded("open");
         file().succeeded("write");
-        assert!(!is_past());
+        assert!(!is_recovered());
         file().committed();
-        assert!(is_past());
+        assert!(is_recovered());
         file().failed(failure("list"));
         file().committed();
-        assert!(!is_past());
+        assert!(!is_recovered());
         file().succeeded("list");
-        assert!(is_past());
+        assert!(is_recovered());
     }
 
     #[test]

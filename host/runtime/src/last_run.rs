@@ -1,7 +1,8 @@
-//! When the last `run` of a sink on this machine started, and how it ended. Internal.
+//! Records when the last `run` of a sink on this machine started, and how it ended. Internal.
 //!
-//! The process locks the record while it lives, so an unlocked record without an end means that it was
-//! killed. The record only informs `status`: a sink runs all the same if it cannot be written.
+//! The process keeps the record locked while it runs, so an unlocked record without an end means
+//! that the process was killed. Only `status` uses the record, so write errors do not stop the
+//! sink.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, BufReader};
@@ -21,22 +22,22 @@ use crate::state::{address, failure_file};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RunOutcome {
-    /// A signal stopped it.
+    /// A signal stopped the run.
     Stopped,
-    /// `--once` caught up.
+    /// A run with `--once` caught up with Materialize.
     CaughtUp,
     /// The stream ended.
     Finished,
     /// The run ended with an error.
     Failed {
-        /// The code of the error.
+        /// The machine-readable error code.
         code: String,
         /// The error's message, which has no row values.
         message: Message,
     },
 }
 
-/// The stored record. Times are in milliseconds since the Unix epoch.
+/// The stored record of a sink's last run. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LastRun {
@@ -46,18 +47,18 @@ pub struct LastRun {
     pub route: Route,
     /// When the process started.
     pub started_at: u64,
-    /// The last epoch that it claimed.
+    /// The last epoch that the run claimed.
     pub epoch: Option<u64>,
-    /// When and how it ended.
+    /// When and how the run ended. `None` if it is still running or was killed.
     pub end: Option<(u64, RunOutcome)>,
     /// Whether the process still exists.
     #[serde(skip)]
     pub is_alive: bool,
-    /// Random, because two runs can start in the same millisecond.
+    /// Identifies the run. It is random, because two runs can start in the same millisecond.
     id: u64,
-    /// A digest of where its checkpoint and its Materialize are.
+    /// A digest of the checkpoint's location and the Materialize URL.
     places: Option<Hex<8>>,
-    /// A digest of the flags that the sink was derived from, or of the path of its file.
+    /// A digest of the flags that the sink was derived from, or of its configuration file's path.
     flags: Option<Hex<8>>,
     #[serde(skip)]
     path: PathBuf,
@@ -73,8 +74,9 @@ fn places_of(config: &Config) -> Hex<8> {
 }
 
 impl LastRun {
-    /// The last run of this sink, if it has a readable record. A run with other settings counts if
-    /// it had the same checkpoint, as when a file was edited or a `--set` is left out.
+    /// Returns the last run of this sink, if it has a readable record. A run with other settings
+    /// counts if it used the same checkpoint, for example before the file was edited or with an
+    /// extra `--set`.
     pub fn of(config: &Config) -> Option<Self> {
         let (own, places) = (path_of(config), places_of(config));
         let files = own
@@ -87,23 +89,24 @@ impl LastRun {
         Self::latest(records, |run| run.places == Some(places))
     }
 
-    /// The last run with these flags. Its configuration may need Materialize, or variables that are not set.
+    /// Returns the last run that was started with these flags. Unlike [`Self::of`], this needs no
+    /// configuration, which may require Materialize or unset variables to derive.
     pub fn with_flags(flags: &str) -> Option<Self> {
         let digest = address::digest(flags);
         Self::latest(failure_file::all_runs(), |run| run.flags == Some(digest))
     }
 
-    /// The last run with this sink id, whichever target it had.
+    /// Returns the last run with this sink id, whatever its target was.
     pub fn with_id(sink_id: &str) -> Option<Self> {
         Self::latest(failure_file::all_runs(), |run| run.sink_id == sink_id)
     }
 
     fn latest(
         files: impl IntoIterator<Item = PathBuf>,
-        is_wanted: impl Fn(&Self) -> bool,
+        is_match: impl Fn(&Self) -> bool,
     ) -> Option<Self> {
         let runs = files.into_iter().filter_map(Self::read);
-        runs.filter(is_wanted)
+        runs.filter(is_match)
             .max_by_key(|run| (run.is_alive, run.started_at))
     }
 
@@ -116,22 +119,24 @@ impl LastRun {
                 ..serde_json::from_reader(BufReader::new(&file)).ok()?
             })
         };
-        // A file that was replaced just after it was opened looks like that of a killed process.
+        // If the writer replaces the file just after we open it, we see an unlocked record without
+        // an end, as if the process had been killed. Read again in that case.
         read_once()
             .filter(|run| run.is_alive || run.end.is_some())
             .or_else(read_once)
     }
 
-    /// The last failure of the same sink.
+    /// Reads the last failure of the sink that this run belongs to.
     ///
     /// # Errors
-    /// Returns an error if its file cannot be read.
+    /// Returns an error if the failure file cannot be read.
     pub fn last_failure(&self) -> Result<Option<LastFailure>, Failure> {
         last_failure::read_file(&self.path.with_extension(failure_file::EXTENSION))
     }
 }
 
-/// Records that the difference with which the last `--once` run failed is gone.
+/// Marks the last `--once` run as caught up if it failed only because the target differed from its
+/// views. Called once a comparison finds no differences.
 pub(crate) fn clear_difference(config: &Config) {
     if let Some(mut run) = LastRun::of(config).filter(|run| !run.is_alive)
         && let Some((_, outcome)) = &mut run.end
@@ -142,14 +147,15 @@ pub(crate) fn clear_difference(config: &Config) {
     }
 }
 
-/// Writes the record of this process.
+/// Writes the [`LastRun`] record of the current process.
 pub struct RunRecorder {
     run: LastRun,
     lock: Option<File>,
 }
 
 impl RunRecorder {
-    /// `flags` identifies the sink's arguments, for [`LastRun::with_flags`].
+    /// Starts the record of a run. `flags` identifies the sink's arguments, for
+    /// [`LastRun::with_flags`].
     pub fn start(config: &Config, route: Route, flags: Option<&str>) -> Self {
         Self::restart(LastRun {
             sink_id: config.sink_id.clone(),
@@ -177,12 +183,13 @@ impl RunRecorder {
         recorder
     }
 
-    /// Replaces the route by that of the loaded component, from the next write on.
+    /// Updates the route once the component is loaded. The change is stored with the next write.
     pub fn set_route(&mut self, route: &Route) {
         self.run.route.clone_from(route);
     }
 
-    /// Notes the worker's epoch. A claim takes the record over from a predecessor.
+    /// Records the epoch that the worker has claimed. This also takes the record over from an
+    /// earlier process that is still running.
     pub fn set_epoch(&mut self, epoch: Option<u64>) {
         if self.run.epoch != epoch {
             self.run.epoch = epoch;
@@ -192,7 +199,7 @@ impl RunRecorder {
         }
     }
 
-    /// Notes the end of the run.
+    /// Records how the run ended.
     pub fn end(mut self, outcome: RunOutcome) {
         self.run.end = Some((now_ms(), outcome));
         if self.is_current() && (self.run.epoch.is_some() || !self.has_other_owner()) {
@@ -205,7 +212,8 @@ impl RunRecorder {
         stored.is_some_and(|stored| stored.is_alive && stored.id != self.run.id)
     }
 
-    /// False once `retire` has deleted the record, or a successor has claimed the sink.
+    /// Returns whether this process may still write the record, which is not the case once `retire`
+    /// has deleted it or a later process has claimed the sink.
     fn is_current(&self) -> bool {
         LastRun::read(self.run.path.clone()).is_some_and(|stored| {
             stored.started_at <= self.run.started_at || stored.epoch <= self.run.epoch

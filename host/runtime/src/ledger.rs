@@ -1,4 +1,5 @@
-//! Looks at the ledger of a sink's [state](crate::state). Internal to the host; not a stable API.
+//! Inspects and removes the ledger in a sink's [state](crate::state). Internal to the host; not a
+//! stable API.
 
 use mz_sink_core::ledger::{self, Manifest};
 use mz_sink_core::message::Message;
@@ -9,17 +10,17 @@ use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::state::State;
 
-/// The ledger of a deployment. Nothing is opened yet.
+/// A handle to a deployment's ledger. Creating the handle does not open the store.
 pub struct SinkLedger {
     store: Box<dyn LedgerStore>,
     state: State,
 }
 
 impl SinkLedger {
-    /// Locates the ledger.
+    /// Finds the store that holds the deployment's ledger, without opening it.
     ///
     /// # Errors
-    /// Returns an error if its PostgreSQL connection is misconfigured.
+    /// Returns an error if the ledger's PostgreSQL connection is misconfigured.
     pub fn locate(deployment: &Deployment) -> Result<Self, Failure> {
         let state = deployment.state()?.clone();
         let store = state.ledger_store();
@@ -31,7 +32,7 @@ impl SinkLedger {
         self.state.ledger_location()
     }
 
-    /// Whether this sink has a ledger, even a damaged one.
+    /// Returns whether this sink has a ledger. A corrupt ledger counts.
     ///
     /// # Errors
     /// Returns an error if the store cannot be used.
@@ -43,15 +44,18 @@ impl SinkLedger {
         }
     }
 
-    /// Whether a resync from this checkpoint could use the ledger.
+    /// Returns whether a resync from `checkpoint` could use the ledger.
     pub async fn matches(&mut self, checkpoint: &str) -> bool {
         let tag = ledger::tag(checkpoint);
         let stored = self.store.load(tag.as_deref()).await.ok().flatten();
         let manifest = stored.and_then(|stored| Manifest::parse(&stored.json).ok());
-        manifest.is_some_and(|it| !it.tables.is_empty() && it.belongs_to(tag.as_deref()))
+        manifest.is_some_and(|manifest| {
+            !manifest.tables.is_empty() && manifest.belongs_to(tag.as_deref())
+        })
     }
 
-    /// Why an event sink would not start with this ledger and this checkpoint.
+    /// Returns the error, if any, that would keep an event sink from starting with this ledger and
+    /// `checkpoint`.
     pub(crate) async fn refuses_events(
         &mut self,
         checkpoint: Option<&str>,
@@ -68,7 +72,7 @@ impl SinkLedger {
         }
     }
 
-    /// Whether it is a file that does not exist.
+    /// Returns whether the ledger is configured as a file, and that file does not exist.
     pub fn is_missing_file(&self) -> bool {
         self.state.ledger_file().is_some_and(|path| !path.exists())
     }

@@ -8,13 +8,13 @@ use mz_sink_driver::look_up;
 
 use crate::materialize::Materialize;
 
-/// Words that a query begins with.
+/// The keywords that a query can begin with.
 const QUERY_KEYWORDS: [&str; 5] = ["select", "with", "values", "table", "show"];
 
 /// Returns the relation to subscribe to, and its columns if it is an object.
 ///
 /// # Errors
-/// When the object cannot be found or read.
+/// Returns an error if the object cannot be found or read.
 pub async fn resolve(
     source: &mut Materialize,
     query_or_name: &str,
@@ -36,7 +36,7 @@ pub async fn resolve(
     }
 }
 
-/// Whether `text` is a query and not the name of an object. Internal.
+/// Returns whether `text` is a query rather than the name of an object. Internal.
 #[doc(hidden)]
 pub fn is_query(text: &str) -> bool {
     let text = text.trim_start();
@@ -44,7 +44,7 @@ pub fn is_query(text: &str) -> bool {
         .split(|c: char| !c.is_alphanumeric() && c != '_')
         .next();
     let word = word.unwrap_or_default().to_ascii_lowercase();
-    // An object can have such a name, but then nothing follows.
+    // A keyword with nothing after it, such as `values`, is the name of an object.
     let is_alone = text.len() == word.len();
     text.starts_with('(') || (!is_alone && QUERY_KEYWORDS.contains(&word.as_str()))
 }
@@ -54,7 +54,7 @@ mod tests {
     use super::is_query;
 
     #[test]
-    fn a_query_is_told_from_a_name() {
+    fn a_query_is_distinguished_from_a_name() {
         for query in [
             "SELECT 1",
             " select *\nfrom t",

@@ -1,4 +1,4 @@
-//! What several commands need: the configuration, and the component with its grants.
+//! Loads configurations and components, with the sandbox's engine and limits.
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +19,8 @@ pub use mz_sink_postgres::connect_source;
 /// The default name of a configuration file.
 pub const CONFIG_FILE: &str = "mz-wasm-sink.toml";
 
-/// The default configuration: [`CONFIG_FILE`] beside the component, or else in the working directory.
+/// Returns the default configuration path: [`CONFIG_FILE`] beside the component, or else in the
+/// working directory.
 pub fn config_of(component: &ComponentPlace) -> PathBuf {
     let local = PathBuf::from(CONFIG_FILE);
     let ComponentPlace::File(path) = component else {
@@ -33,18 +34,19 @@ pub fn config_of(component: &ComponentPlace) -> PathBuf {
     }
 }
 
-/// Reads the configuration: the one given, or that of the component.
+/// Reads the configuration from `given`, or from the default path that [`config_of`] returns.
 pub fn config(component: &ComponentPlace, given: Option<&Path>) -> Result<Config, Failure> {
     let path = given.map_or_else(|| config_of(component), Path::to_path_buf);
     Config::load(&path, |name| std::env::var(name).ok()).map_err(Failure::from)
 }
 
-/// What to do about a target that no capability reaches.
+/// The remedy shown for a target whose protocol the host does not support.
 pub(crate) const OTHER_PROTOCOLS: &str = "A sink reaches HTTP, PostgreSQL and Redis: for another \
     protocol, write to an HTTP gateway with `webhook` or with a sink from `mz-wasm-sink new`, or read the \
     changes in your own program with subscribe() or `mz-wasm-sink tail`";
 
-/// Whether `path` looks like the name of a built-in sink, but is none.
+/// Returns whether `path` looks like the name of a built-in sink, but is neither such a sink nor a
+/// file.
 pub(crate) fn is_unknown(path: &Path) -> bool {
     path.extension().is_none() && Builtin::resolve(path).is_none() && !path.exists()
 }
@@ -73,13 +75,14 @@ pub fn component(
     )
 }
 
-/// Loads a component with any digest. The configuration, if there is one, gives the cache and the
-/// limits.
+/// Loads a component without checking a pinned digest. `config`, if given, supplies the cache
+/// directory and the limits.
 pub fn component_only(path: &Path, config: Option<&Config>) -> Result<SinkComponent, Failure> {
     load(path, config, None, None)
 }
 
-/// The engine of `test` and `dev`, which favours compile time over run time. Internal.
+/// Creates the engine for `test` and `dev`, which compiles quickly but produces slower code.
+/// Internal.
 #[doc(hidden)]
 pub fn development_engine(config: &Config) -> Result<Engine, Failure> {
     Ok(engine(Some(config), None)?.with_baseline_compiler())
@@ -92,14 +95,14 @@ fn wrong(config: Option<&Config>, field: &str, message: Message) -> Failure {
     }
 }
 
-/// A new engine, or the shared one, with the limits of the configuration.
+/// Returns `shared`, or else a new engine, with the configured component limits applied.
 fn engine(config: Option<&Config>, shared: Option<&Engine>) -> Result<Engine, Failure> {
     let component = config.map(|config| config.component.clone());
     let component = component.unwrap_or_default();
     let limits = config.map(|config| config.limits.component.clone());
     let limits = limits.unwrap_or_default();
     let is_own_dir = component.cache_dir.is_some();
-    let (compiler, limits) = (compiler(&limits)?, structure(&limits));
+    let (compiler, limits) = (compiler(&limits)?, component_limits(&limits));
     let engine = match shared {
         Some(engine) => Ok(engine.with_limits(compiler, limits)),
         None => new_engine(EngineOptions {
@@ -148,8 +151,9 @@ fn load(
     })
 }
 
-/// [`Engine::new`] that does without a cache directory which it cannot write. One that it could write
-/// but cannot trust stays an error, which keeps root from leaving files in a service's state. Internal.
+/// Like [`Engine::new`], but continues without a cache if the cache directory is not writable. A
+/// directory that is writable but untrusted is still an error, which keeps root from leaving files
+/// in a service's state directory. Internal.
 #[doc(hidden)]
 pub fn new_engine(options: EngineOptions) -> Result<Engine, LoadError> {
     match Engine::new(options.clone()) {
@@ -167,7 +171,7 @@ pub fn new_engine(options: EngineOptions) -> Result<Engine, LoadError> {
     }
 }
 
-fn structure(limits: &config::ComponentLimits) -> ComponentLimits {
+fn component_limits(limits: &config::ComponentLimits) -> ComponentLimits {
     ComponentLimits {
         size: limits.size,
         nesting: limits.nesting,
@@ -185,7 +189,7 @@ fn structure(limits: &config::ComponentLimits) -> ComponentLimits {
     }
 }
 
-/// The component is not trusted, so another process of this program compiles it.
+/// Configures compilation in a subprocess of this program, because components are untrusted.
 fn compiler(limits: &config::ComponentLimits) -> Result<Compiler, Failure> {
     // On Linux this path is the running program, even if its file was replaced.
     let running = PathBuf::from("/proc/self/exe");
@@ -203,7 +207,7 @@ fn compiler(limits: &config::ComponentLimits) -> Result<Compiler, Failure> {
     }))
 }
 
-/// The folder in the user's cache.
+/// Returns the default directory for cached components, under `XDG_CACHE_HOME` or `~/.cache`.
 pub fn default_cache_dir() -> Option<PathBuf> {
     let base = std::env::var_os("XDG_CACHE_HOME")
         .map(PathBuf::from)
@@ -211,8 +215,9 @@ pub fn default_cache_dir() -> Option<PathBuf> {
     Some(base.join("mz-wasm-sink").join("components"))
 }
 
-/// The sink's own settings as JSON. The contract does not tell a sink that `source.envelope` overrides
-/// its choice, so a sink that has to know declares the setting `source_envelope`.
+/// Returns the `[sink]` table as JSON. The WIT interface does not tell a sink that
+/// `source.envelope` overrides its envelope, so the override is added as `source_envelope` if the
+/// sink's schema declares that setting.
 pub fn sink_settings(config: &Config, schema_json: &str) -> String {
     const SETTING: &str = "source_envelope";
     let mut settings = config.sink.clone();
@@ -225,7 +230,7 @@ pub fn sink_settings(config: &Config, schema_json: &str) -> String {
     settings.to_string()
 }
 
-/// The limits of the sandbox.
+/// Converts the configured limits to the sandbox's limits.
 pub fn limits(config: &Config) -> Limits {
     let limits = &config.limits;
     Limits {
@@ -273,7 +278,7 @@ mod tests {
 
     #[test]
     fn the_defaults_for_components_are_those_of_the_sandbox() {
-        let configured = structure(&config::ComponentLimits::default());
+        let configured = component_limits(&config::ComponentLimits::default());
         assert_eq!(configured, ComponentLimits::default());
     }
 }

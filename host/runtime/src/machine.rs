@@ -4,8 +4,8 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Bytes of memory that the process may use: those of the machine, or of its container if that has
-/// less. `u64::MAX` if it is not known.
+/// Returns how many bytes of memory the process may use: the machine's total, or the container's
+/// limit if that is lower. Returns `u64::MAX` if neither is known.
 pub fn memory() -> u64 {
     let read = |path: &str| std::fs::read_to_string(Path::new(path)).ok();
     let machine = read("/proc/meminfo").and_then(|text| total(&text));
@@ -26,7 +26,8 @@ pub fn allow_open_files() {
     }
 }
 
-/// From the first line of `/proc/meminfo`: `MemTotal:       24659940 kB`.
+/// Parses the total memory in bytes from the first line of `/proc/meminfo`, which looks like
+/// `MemTotal: 24659940 kB`.
 fn total(text: &str) -> Option<u64> {
     let total = text.lines().next()?.strip_prefix("MemTotal:")?;
     let kib: u64 = total.trim().strip_suffix(" kB")?.parse().ok()?;

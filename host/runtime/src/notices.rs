@@ -1,4 +1,4 @@
-//! Writes the notices of the session to the log. They never contain row values.
+//! Logs the session's notices. Notices never contain row values.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -14,11 +14,12 @@ use mz_sink_core::session::{Notice, OnHistoryLoss, ReadPlan, SessionError};
 use crate::escape::one_line;
 use crate::state::State;
 
-/// The most lines about retries in [`PERIOD`]. A tenant can set waits of a millisecond.
-const RETRIES: usize = 10;
-const PERIOD: Duration = Duration::from_secs(10);
+/// The maximum number of retry warnings logged per [`RETRY_LOG_WINDOW`]. Without a limit, a tenant
+/// could flood the log by setting a backoff of one millisecond.
+const MAX_LOGGED_RETRIES: usize = 10;
+const RETRY_LOG_WINDOW: Duration = Duration::from_secs(10);
 
-/// Puts notices into the log.
+/// Returns a callback that logs each notice of a session.
 #[allow(clippy::disallowed_methods, reason = "released `Notice`")]
 pub fn logger(
     sink_id: String,
@@ -27,9 +28,9 @@ pub fn logger(
 ) -> impl FnMut(&Notice) + Send + use<> {
     let resyncs = spec.preferred(Cause::HistoryLost(History::Held)) == Recovery::Resync;
     let mut retries = VecDeque::new();
-    let mut untold = 0_u32;
+    let mut suppressed = 0_u32;
     let log = move |notice: &Notice| match notice {
-        Notice::Retrying { .. } if !is_told(&mut retries, Instant::now()) => untold += 1,
+        Notice::Retrying { .. } if !may_log_retry(&mut retries, Instant::now()) => suppressed += 1,
         Notice::Resolved { object, id } => tracing::debug!(%sink_id, %object, %id, "found"),
         Notice::KeyInferred { object, key } => {
             tracing::debug!(%sink_id, %object, key = key.join(", "), "using the key that Materialize has proved");
@@ -97,12 +98,13 @@ pub fn logger(
         } => {
             let wait =
                 humantime::format_duration(Duration::from_millis(full_wait.as_millis() as u64));
-            let asked = asked(error).filter(|asked| asked > full_wait);
+            let asked = retry_after(error).filter(|asked| asked > full_wait);
             let asked = asked.map(|asked| {
                 let asked = humantime::format_duration(asked);
                 format!(" (the target asked for a delay of {asked}, which is too long)")
             });
-            let untold = Some(std::mem::take(&mut untold)).filter(|untold| *untold > 0);
+            let suppressed =
+                Some(std::mem::take(&mut suppressed)).filter(|suppressed| *suppressed > 0);
             let start = if *is_first {
                 " (nothing was committed since the start)"
             } else {
@@ -116,7 +118,7 @@ pub fn logger(
                 code = %error.code(),
                 %wait,
                 failures,
-                untold
+                untold = suppressed
             );
         }
         Notice::ObjectChanged { object, change } => object_changed(&sink_id, object, change),
@@ -211,7 +213,7 @@ pub fn logger(
         } => {
             tracing::debug!(%sink_id, %object, margin_ms, "history retained before the last commit")
         }
-        // Another notice says what is done about it.
+        // A negative margin means that history is lost. A separate notice reports the recovery.
         Notice::Margin {
             object,
             margin_ms: margin_ms @ ..0,
@@ -297,14 +299,14 @@ pub fn logger(
         Notice::ClaimLost { epoch } => {
             tracing::warn!(%sink_id, epoch, "another worker wrote before this one could take over; trying again");
         }
-        // A notice that this program does not know is not important for an operator.
+        // Log any other notice at debug level, because it is not meant for operators.
         other => tracing::debug!(%sink_id, notice = ?other, "unhandled notice"),
     };
     explain_after_claim(log)
 }
 
-/// Holds back the notices that explain how a view is read until the target has accepted the sink, so that
-/// they do not precede an error such as a wrong password.
+/// Wraps `log` to delay the notices about how a view is read until the sink is claimed, so that
+/// they do not appear before a startup error such as a wrong password.
 fn explain_after_claim(mut log: impl FnMut(&Notice) + Send) -> impl FnMut(&Notice) + Send {
     let mut held = Some(Vec::new());
     move |notice| match (notice, &mut held) {
@@ -321,23 +323,24 @@ fn explain_after_claim(mut log: impl FnMut(&Notice) + Send) -> impl FnMut(&Notic
     }
 }
 
-/// Whether another line may follow those in `earlier`.
-fn is_told(earlier: &mut VecDeque<Instant>, now: Instant) -> bool {
+/// Applies the rate limit for retry warnings. Returns whether another may be logged at `now`, and
+/// if so adds `now` to the timestamps in `earlier`.
+fn may_log_retry(earlier: &mut VecDeque<Instant>, now: Instant) -> bool {
     while earlier
         .front()
-        .is_some_and(|at| now.duration_since(*at) >= PERIOD)
+        .is_some_and(|at| now.duration_since(*at) >= RETRY_LOG_WINDOW)
     {
         earlier.pop_front();
     }
-    let is_told = earlier.len() < RETRIES;
-    if is_told {
+    let is_allowed = earlier.len() < MAX_LOGGED_RETRIES;
+    if is_allowed {
         earlier.push_back(now);
     }
-    is_told
+    is_allowed
 }
 
-/// The pause that a target asked for.
-fn asked(error: &SessionError) -> Option<Duration> {
+/// Returns the retry delay that the target asked for, if any.
+fn retry_after(error: &SessionError) -> Option<Duration> {
     match error {
         SessionError::SinkRetryable(failed) | SessionError::SinkUnknown(failed) => {
             let ms = failed.failure.retry_after_ms?;

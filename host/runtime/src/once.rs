@@ -1,8 +1,9 @@
-//! Lets a run wait for an earlier `run --once` of its sink on this machine. Internal to the host; not a
-//! stable API.
+//! Lets a run wait for an earlier `run --once` of its sink on this machine. Internal to the host;
+//! not a stable API.
 //!
-//! The earlier run locks a file, and writes a counter to it while it makes progress. This only saves
-//! repeated work: a run that does not wait fences the other one, as it would from another machine.
+//! The earlier run locks a file, and writes a counter to it while it makes progress. This only
+//! saves repeated work: a run that does not wait fences the other one, as it would from another
+//! machine.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -22,18 +23,19 @@ use crate::{Worker, random_seed, state};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a run waits for the next heartbeat.
+/// How long a waiting run waits for the next heartbeat before it takes over.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a run may wait for Materialize or for one call of its sink, and still count as progressing.
+/// How long a run may wait for Materialize or for one call of its sink, and still count as
+/// progressing.
 const QUIET_LIMIT: Duration = Duration::from_secs(5 * 60);
 
-/// The same for a run that is retrying an error.
+/// Replaces [`QUIET_LIMIT`] while the run is retrying an error.
 const FAILING_LIMIT: Duration = Duration::from_secs(20);
 
 type Counters = (Arc<Progress>, Arc<Usage>);
 
-/// Makes later runs wait until it is dropped.
+/// A lock that makes later runs of the same sink wait until it is dropped.
 pub struct OnceGuard {
     path: PathBuf,
     file: Arc<File>,
@@ -41,7 +43,8 @@ pub struct OnceGuard {
 }
 
 impl OnceGuard {
-    /// Waits for an earlier `--once`, and returns a guard if this run `is_once` too.
+    /// Waits for an earlier `run --once` of this sink to finish. Returns a guard if `is_once` is
+    /// set, so that later runs wait for this one.
     pub async fn acquire(config: &Config, is_once: bool) -> Option<Self> {
         let path = state::once_file(config);
         let acquired = Self::acquire_at(path, is_once, HEARTBEAT_TIMEOUT).await;
@@ -69,7 +72,7 @@ impl OnceGuard {
                 .mode(0o600)
                 .open(&path)?;
             match file.try_lock() {
-                // Its holder has removed it.
+                // The previous holder deleted the file after we opened it, so open it again.
                 Ok(()) if !is_at(&file, &path) => continue,
                 Ok(()) => {
                     let guard = Self::start(path, file)?;
@@ -90,7 +93,7 @@ impl OnceGuard {
                 }
                 Some(_) => {
                     tracing::warn!("the earlier `run --once` makes no progress; taking over");
-                    // Those that come later must wait for this run instead.
+                    // Delete the stalled run's file, so that later runs wait for this run instead.
                     if is_at(&file, &path) {
                         fs::remove_file(&path)?;
                     }
@@ -102,10 +105,11 @@ impl OnceGuard {
 
     fn start(path: PathBuf, file: File) -> io::Result<Self> {
         let (file, (workers, inbox)) = (Arc::new(file), mpsc::channel());
-        let beating = file.clone();
-        // A thread of its own, because compiling a component blocks others.
+        let heartbeat_file = file.clone();
+        // The heartbeat needs a dedicated thread, because compiling a component blocks the
+        // runtime's threads.
         let thread = std::thread::Builder::new().name("once".into());
-        thread.spawn(move || beat(&beating, &inbox))?;
+        thread.spawn(move || write_heartbeats(&heartbeat_file, &inbox))?;
         Ok(Self {
             path,
             file,
@@ -113,7 +117,7 @@ impl OnceGuard {
         })
     }
 
-    /// Ties the heartbeat to the progress of a worker.
+    /// Makes the heartbeat stop when `worker` stops making progress.
     pub fn watch(&self, worker: &Worker) {
         drop(self.workers.send((worker.progress(), worker.usage())));
     }
@@ -131,20 +135,21 @@ impl Drop for OnceGuard {
 fn is_at(file: &File, path: &Path) -> bool {
     let inodes = file
         .metadata()
-        .and_then(|it| Ok((it.ino(), path.metadata()?.ino())));
+        .and_then(|metadata| Ok((metadata.ino(), path.metadata()?.ino())));
     inodes.is_ok_and(|(open, named)| open == named)
 }
 
-fn beat(file: &File, workers: &mpsc::Receiver<Counters>) {
+fn write_heartbeats(file: &File, workers: &mpsc::Receiver<Counters>) {
     let (mut worker, mut counter) = (None::<Counters>, random_seed());
     let (mut done, mut since) = ([0; 4], std::time::Instant::now());
     loop {
         let mut limit = QUIET_LIMIT;
         if let Some((progress, usage)) = &worker {
             let now = progress.snapshot();
-            let pulled = progress.loading().map_or(0, |it| it.rows);
+            let pulled = progress.loading().map_or(0, |loading| loading.rows);
             let accepted = usage.traffic.requests(RequestOutcome::Accepted);
-            // A run that fails to write still reads.
+            // Rows read do not count as progress during failures, because a run that cannot write
+            // keeps reading.
             let read = if now.failures == 0 {
                 now.rows_read
             } else {

@@ -1,4 +1,5 @@
-//! Whether a sink gets each change with its previous row, and what its source needs for that. Internal.
+//! Determines whether a sink receives each change with its previous row, and checks that its source
+//! can provide that. Internal.
 
 use mz_sink_config::Config;
 use mz_sink_core::types::{Envelope, Guarantee};
@@ -10,7 +11,9 @@ use crate::failure::Failure;
 /// The schema keyword with which a sink asks for previous rows.
 pub(crate) const PREVIOUS_ROWS: &str = "mz:previous-rows";
 
-/// A setting in a keyword's object has one value, or an array of alternatives.
+/// Returns whether the component's schema enables `keyword` for this configuration. The keyword's
+/// value is either `true`, or an object that maps each relevant setting to its required value or to
+/// an array of accepted values.
 pub(crate) fn declares(config: &Config, inspection: &Inspection, keyword: &str) -> bool {
     let schema = serde_json::from_str::<Value>(&inspection.config_schema);
     match &schema.unwrap_or_default()[keyword] {
@@ -22,23 +25,23 @@ pub(crate) fn declares(config: &Config, inspection: &Inspection, keyword: &str) 
     }
 }
 
-/// Whether the sink asks for previous rows in this configuration.
+/// Returns whether the sink asks for previous rows in this configuration.
 pub fn pairs_rows(config: &Config, inspection: &Inspection) -> bool {
     declares(config, inspection, PREVIOUS_ROWS)
 }
 
-/// What turns previous rows on, for messages.
+/// Returns the name of the setting that enables previous rows, for use in messages.
 pub(crate) fn setting(inspection: &Inspection) -> String {
     let schema: Value = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
     let name = schema[PREVIOUS_ROWS]
         .as_object()
-        .and_then(|it| it.keys().min());
+        .and_then(|settings| settings.keys().min());
     name.map_or(PREVIOUS_ROWS.into(), |name| {
         format!("sink.{}", name.escape_debug())
     })
 }
 
-/// The envelope of the subscription. Only the diff envelope has previous rows.
+/// Returns the envelope to subscribe with. Previous rows need the diff envelope.
 pub fn envelope(config: &Config, inspection: &Inspection) -> Envelope {
     if pairs_rows(config, inspection) {
         Envelope::Diff

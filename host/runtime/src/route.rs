@@ -1,4 +1,4 @@
-//! Says what a sink reads and where it writes, from its configuration alone. Internal.
+//! Describes what a sink reads and where it writes, using only its configuration. Internal.
 
 use mz_sink_config::Config;
 use mz_sink_core::catalog::split_name;
@@ -14,7 +14,8 @@ const POSTGRES: &str = "postgres";
 
 const DEFAULT_SCHEMA: &str = "public";
 
-/// The settings that conventionally name a collection in a target.
+/// The settings that conventionally name the table, index or similar collection that a sink writes
+/// to.
 const COLLECTIONS: [&str; 7] = [
     "namespace",
     "index",
@@ -25,20 +26,21 @@ const COLLECTIONS: [&str; 7] = [
     "bucket",
 ];
 
-/// A longer list ends with the number of the others.
+/// The maximum number of names to list. A longer list ends with "and N more".
 const MAX_LISTED: usize = 3;
 
-/// The source and the target of a sink, for people. It has no credentials, and no HTTP paths.
+/// A human-readable description of a sink's source and target. It contains no credentials or HTTP
+/// paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// The views.
+    /// The names of the views that the sink reads.
     pub source: String,
-    /// The tables or the collection, and their server.
+    /// The tables or the collection that the sink writes to, and their server.
     pub target: String,
 }
 
 impl Route {
-    /// `component` is the name that the component gives itself.
+    /// Describes the route of `config`. `component` is the name that the component reports.
     pub fn of(config: &Config, component: &str) -> Self {
         let objects = config.source_settings().objects;
         let servers = listed(servers(config));
@@ -104,7 +106,8 @@ fn servers(config: &Config) -> Vec<String> {
     if addresses.len() > 1 {
         addresses.retain(|setting, _| setting.ends_with(&format!(".{connection}.url")));
     }
-    // The address of a tenant's connection is the operator's.
+    // Under `serve`, show only the connection's name: its address belongs to the operator, not to
+    // the tenant.
     if addresses.is_empty() || config.source_settings().runner == Runner::Supervisor {
         return vec![format!("the connection {connection}")];
     }
@@ -131,7 +134,7 @@ fn full_name(config: &Config, table: &str) -> String {
     format!("{}.{}", quoted(schema(config)), quoted(table))
 }
 
-/// The name of each view and of its table.
+/// Returns each view's name, paired with the name of its target table.
 fn tables(config: &Config) -> Vec<(String, String)> {
     let views = config.source.views().into_iter();
     let names = views.filter_map(|view| view.name.or_else(|| split_name(&view.object)?.pop()));
@@ -172,14 +175,14 @@ pub(crate) fn schema_warnings(config: &Config, component: &str) -> Vec<Message> 
             );
         }
     }
-    let wanted = connection_url(config).and_then(|url| first_of_search_path(&url));
-    if let Some(wanted) =
-        wanted.filter(|wanted| schema(config) == DEFAULT_SCHEMA && wanted != DEFAULT_SCHEMA)
+    let intended = connection_url(config).and_then(|url| first_of_search_path(&url));
+    if let Some(intended) =
+        intended.filter(|intended| schema(config) == DEFAULT_SCHEMA && intended != DEFAULT_SCHEMA)
     {
         let problem = "the search_path in the URL selects no schema, so the sink writes to public";
         warnings.push(
             Message::new(problem)
-                .advise_with("for that schema, set {}", [set("sink.schema", &wanted)]),
+                .advise_with("for that schema, set {}", [set("sink.schema", &intended)]),
         );
     }
     warnings
@@ -192,7 +195,7 @@ fn connection_url(config: &Config) -> Option<String> {
     let Some(secret) = &connection.url_secret else {
         return connection.url.clone();
     };
-    // A warning is no reason to run a secret's command.
+    // Skip a secret that comes from a command, because a warning does not justify running it.
     let is_readable = config.secret_sources.get(secret)?.command.is_none();
     is_readable.then(|| config.secret(secret).ok())?
 }

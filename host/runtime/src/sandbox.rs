@@ -1,4 +1,4 @@
-//! A component in the sandbox as the driver's sink.
+//! Adapts a sandboxed component to the driver's sink traits.
 
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::other_rows::Occupancy;
@@ -7,16 +7,18 @@ use mz_sink_driver::{Page, ReadBack, Retire};
 use mz_sink_http::HttpClient;
 use mz_sink_sandbox::PluginSink;
 
-/// The size of the pages that show whether a target is empty.
+/// The page size for the `list` calls that check whether a target is empty.
 const PROBE_ROWS: u32 = 100;
 
-/// A `list` that filters can return empty pages. After this many, the target counts as occupied.
+/// The number of empty pages after which the target is assumed to have rows. A `list` that filters
+/// can return empty pages before the end.
 const MAX_EMPTY_PAGES: usize = 1000;
 
-/// The SDKs' codes for the status 404, which a collection may have before the first write.
+/// The error codes that the SDKs use for HTTP status 404. A collection may not exist before the
+/// first write, so these mean that the target is empty.
 const NOT_FOUND: [&str; 2] = ["http-404", "status-404"];
 
-/// A component in the sandbox.
+/// A sandboxed component that implements the driver's sink traits.
 pub struct Sandboxed(pub PluginSink);
 
 impl Sandboxed {

@@ -5,7 +5,8 @@
 //!                    a file ─┘
 //! ```
 //!
-//! `run --from` and `init` derive the same sink id, so either continues from the other's checkpoint.
+//! `run --from` and `init` derive the same sink id, so either continues from the other's
+//! checkpoint.
 
 mod assignment;
 mod catalog;
@@ -72,16 +73,17 @@ fn bad_target(error: &TargetError, example: &str) -> Failure {
     bad_flag(format!("--to {error}")).advise(format!("for example, --to {example}"))
 }
 
-/// The first line of a file for this component. Internal.
+/// Returns the comment that starts a generated configuration file for `component`. Internal.
 #[doc(hidden)]
 pub fn header(component: &ComponentPlace) -> String {
     let name = one_line(component.to_string().trim_start_matches("builtin:"));
     format!("# Connects to {URL}. More settings: mz-wasm-sink example-config {name}\n")
 }
 
-/// A derived configuration.
+/// A configuration that is derived from source objects and a target address.
 pub struct Scaffold {
-    /// Depends only on the sink, the object's full name or the query's name and, for events, the receiver.
+    /// The derived sink id. It depends only on the sink, the object's full name or the query's name
+    /// and, for an event sink, the receiver.
     pub sink_id: String,
     /// The object's full name.
     pub object: String,
@@ -90,7 +92,7 @@ pub struct Scaffold {
     /// The settings for the target.
     pub preset: Preset,
     component: ComponentPlace,
-    /// `None` for a built-in sink.
+    /// The declarations of a custom component, or `None` for a built-in sink.
     declaration: Option<Declaration>,
     views: Vec<View>,
 }
@@ -109,7 +111,7 @@ impl Scaffold {
         Self::of_builtin(sink, vec![source.view(source.key(key)?)], target)
     }
 
-    /// A configuration with example values.
+    /// Creates a configuration with example values.
     ///
     /// # Errors
     /// Returns an error if the sink refuses its own example.
@@ -117,7 +119,7 @@ impl Scaffold {
         Self::of_builtin(sink, vec![View::example()], sink.example_target)
     }
 
-    /// [`Self::example`] for a component that is not built in. Internal.
+    /// Like [`Self::example`], but for a component that is not built in. Internal.
     #[doc(hidden)]
     pub fn example_of(
         component: &ComponentPlace,
@@ -149,7 +151,8 @@ impl Scaffold {
         ))
     }
 
-    /// Without an `inspection`, the result is only good for loading the component.
+    /// Derives the configuration for a custom component. Without `inspection`, the result is
+    /// incomplete and can only be used to load the component.
     fn of_component(
         component: ComponentPlace,
         inspection: Option<&Inspection>,
@@ -172,9 +175,14 @@ impl Scaffold {
         } else {
             ("main", database_location(&preset.grant))
         };
-        let declaration = inspection.map(|it| Declaration::read(it, protocol));
+        let declaration = inspection.map(|inspection| Declaration::read(inspection, protocol));
         let declaration = declaration.transpose()?.unwrap_or_default();
-        let settings = Table::from_iter(declaration.setting.clone().map(|it| (it, value.into())));
+        let settings = Table::from_iter(
+            declaration
+                .setting
+                .clone()
+                .map(|setting| (setting, value.into())),
+        );
         preset.tables += &format!("\n[sink]\n{settings}");
 
         let mut name = declaration.name.to_ascii_lowercase();
@@ -213,7 +221,8 @@ impl Scaffold {
         }
     }
 
-    /// The configuration for a run without a file. It contains no password.
+    /// Renders the configuration as TOML, for a run without a file. The result contains no
+    /// password.
     pub fn toml(&self) -> String {
         let line = |key: &str, value: &str| format!("{key} = {}\n", Value::from(value));
         let mut text = format!("version = 2\n{}", line("sink_id", &self.sink_id));
@@ -231,8 +240,13 @@ impl Scaffold {
                 &format!("file:{}.checkpoint", self.sink_id),
             );
         }
-        // Only its first write shows whether an event sink stores its own checkpoint.
-        if self.declaration.as_ref().is_some_and(|it| it.sends_events) {
+        // Make the store optional, because only an event sink's first write shows whether it stores
+        // its own checkpoint.
+        if self
+            .declaration
+            .as_ref()
+            .is_some_and(|declaration| declaration.sends_events)
+        {
             text += "checkpoint.optional = true\n";
         }
         for view in &self.views {
@@ -249,12 +263,13 @@ impl Scaffold {
         format!("{text}\n{}", self.preset.tables)
     }
 
-    /// The configuration as a file.
+    /// Renders the configuration as the content of a file: a header comment and [`Self::toml`].
     pub fn file(&self) -> String {
         header(&self.component) + &self.toml()
     }
 
-    /// Parses [`Self::toml`] or [`Self::file`] as the file `path`, with the target URL's credential.
+    /// Parses [`Self::toml`] or [`Self::file`] as the file `path`, with the target URL's
+    /// credential.
     ///
     /// # Errors
     /// Returns an error if a setting is invalid.
@@ -269,20 +284,27 @@ impl Scaffold {
     }
 }
 
-/// Checkpoints are stored under this id, so its derivation must never change.
+/// Derives a sink id from the view, the sink's name and the target. Checkpoints are stored under
+/// this id, so the derivation must never change.
 fn sink_id(view: &View, sink: &str, target: &str) -> String {
     let digest = short_digest(&(source::quoted(&view.full_name) + target));
     format!("{}-{sink}-{digest}", portable_name(&view.full_name[2]))
 }
 
-/// A database URL without the login and the options, which can change while the target stays the same.
+/// Strips the login and the options from a database URL, because they can change while the target
+/// stays the same.
 fn database_location(url: &str) -> String {
     let (server, query) = url.split_once('?').unwrap_or((url, ""));
-    let locates = |pair: &&str| ["host", "port", "db"].iter().any(|it| pair.starts_with(it));
+    let locates = |pair: &&str| {
+        ["host", "port", "db"]
+            .iter()
+            .any(|prefix| pair.starts_with(prefix))
+    };
     address(server) + &query.split('&').filter(locates).collect::<String>()
 }
 
-/// A name that every target accepts. A name that has to be changed gets a digest, to stay distinct.
+/// Converts `name` to a form that every target accepts. If that changes the name, a digest is
+/// appended so that different names stay distinct.
 fn portable_name(name: &str) -> String {
     let mut portable = name.to_ascii_lowercase();
     portable.retain(|c| c.is_ascii_alphanumeric() || c == '_');

@@ -1,6 +1,7 @@
-//! Finds out why a frontier stands still. Internal to the host; not a stable API.
+//! Diagnoses why the frontier of a sink's object has stopped advancing. Internal to the host; not a
+//! stable API.
 //!
-//! This only informs: it uses a connection of its own, and its errors are ignored.
+//! The diagnosis never affects delivery: it uses a separate connection, and its errors are ignored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +21,15 @@ use crate::escape::one_line;
 use crate::last_failure::{FailureFile, SOURCE, now_ms, show_command};
 use crate::materialize::Materialize;
 
-/// Frontiers normally advance every second.
+/// The age at which a frontier counts as stale. Frontiers normally advance every second.
 const STALE_AFTER: Duration = Duration::from_secs(15);
 
-/// A frontier can be a little ahead of the clock, so a worker waits longer before it asks.
+/// How long a worker's frontier must stand still before the first check. This exceeds
+/// `STALE_AFTER`, because a frontier can be slightly ahead of the clock.
 const FIRST_CHECK: Duration = Duration::from_secs(20);
 
-/// The time between two checks of one standstill, which doubles up to the maximum.
+/// The initial interval between checks of a frontier that stays stale. It doubles after each check,
+/// up to `MAX_INTERVAL`.
 pub const MIN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
@@ -34,23 +37,26 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_SOURCES: usize = 3;
 
-/// One paused source can stop all sinks of a process at once.
+/// Limits the concurrent checks in this process, because one paused source can make all its sinks
+/// stale at once.
 static CONNECTIONS: Semaphore = Semaphore::const_new(2);
 
-/// Whether a write frontier is old enough to ask why.
+/// Returns whether a write frontier is old enough to need a diagnosis.
 pub fn is_stale(frontier: u64) -> bool {
     frontier != 0
         && frontier != CLOSED
         && Duration::from_millis(now_ms().saturating_sub(frontier)) >= STALE_AFTER
 }
 
-/// Asks Materialize once. Returns `None` if the sink's objects are fresh, or if it does not say.
+/// Checks once whether the sink's objects are stale. Returns `None` if they are fresh or the check
+/// fails.
 pub async fn check(deployment: &Deployment) -> Option<Staleness> {
     let finding = Probe::new(deployment)?.run().await??;
     Some(finding.staleness)
 }
 
-/// Watches a worker until the result is dropped.
+/// Spawns a task that reports when the worker's objects become stale. Dropping the returned set
+/// cancels the task.
 pub(crate) fn watch(deployment: &Deployment, progress: Arc<Progress>) -> JoinSet<()> {
     let mut task = JoinSet::new();
     if let Some(probe) = Probe::new(deployment) {
@@ -68,7 +74,7 @@ pub(crate) fn watch(deployment: &Deployment, progress: Arc<Progress>) -> JoinSet
 
 struct Finding {
     staleness: Staleness,
-    /// The error of a source. It can quote rows.
+    /// The error of a stopped source in Materialize. It can quote rows, so it must not be logged.
     error: Option<TargetResponse>,
 }
 
@@ -87,7 +93,7 @@ impl Probe {
         })
     }
 
-    /// Returns `None` if Materialize does not say, and `Some(None)` if nothing is stale.
+    /// Runs one check. Returns `None` if the check fails, and `Some(None)` if nothing is stale.
     async fn run(&mut self) -> Option<Option<Finding>> {
         let _permit = CONNECTIONS.acquire().await.ok()?;
         let mut source = self.source.unconnected();
@@ -110,7 +116,7 @@ impl Probe {
                 stale.push((frontiers.write, found));
             }
         }
-        let Some((frontier, oldest)) = stale.into_iter().min_by_key(|it| it.0) else {
+        let Some((frontier, oldest)) = stale.into_iter().min_by_key(|(write, _)| *write) else {
             return Some(None);
         };
         let query = statuses_query(oldest.frontier_ids());
@@ -126,8 +132,8 @@ impl Probe {
     }
 }
 
-/// The statuses of these objects and of the sources that they depend on. This needs no privileges
-/// (recording `paused_source`).
+/// Builds the query for the statuses of these objects and of the sources that they depend on. It
+/// needs no privileges, as the recorded session `paused_source` shows.
 fn statuses_query<'a>(ids: impl Iterator<Item = &'a str>) -> String {
     let ids = ids.map(literal).collect::<Vec<_>>().join(", ");
     format!(
@@ -139,7 +145,8 @@ fn statuses_query<'a>(ids: impl Iterator<Item = &'a str>) -> String {
     )
 }
 
-/// The sources that are not running, and the first error. Both omit what is outside `allowed`.
+/// Returns the sources that are not running, and the first source error. The names and errors of
+/// sources outside the `allowed` patterns are withheld.
 fn stopped_sources(
     statuses: &Table,
     allowed: Option<&[String]>,
@@ -166,9 +173,12 @@ fn stopped_sources(
         let is_part = matches!(kind.as_deref(), Some("table" | "subsource" | "progress"));
         stopped.push((is_part, name, one_line(status), error.as_ref()));
     }
-    // The tables of a source repeat its status.
-    let named = stopped.iter().filter(|it| !it.0 && it.1.is_some());
-    let explained: Vec<_> = named.map(|it| it.2.clone()).collect();
+    // A source's tables have the same status as the source, so they are left out if the source is
+    // listed by name.
+    let named = stopped
+        .iter()
+        .filter(|(is_part, name, ..)| !*is_part && name.is_some());
+    let explained: Vec<_> = named.map(|(_, _, status, _)| status.clone()).collect();
     stopped.sort();
     let error = stopped.iter().find_map(|(_, name, status, error)| {
         let (name, error) = (name.clone()?, (*error)?);
@@ -195,7 +205,8 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// Changes while data arrives. A snapshot has no frontier until it ends.
+    /// Returns a value that changes whenever data arrives: the read frontier, and the number of
+    /// rows read during a snapshot, which has no frontier until it ends.
     fn position(&self) -> (u64, u64) {
         let now = self.progress.snapshot();
         (now.read, if now.read == 0 { now.rows_read } else { 0 })
@@ -214,7 +225,8 @@ impl Watcher {
             let previous = std::mem::replace(&mut position, self.position());
             if position != previous {
                 (due, interval) = (Instant::now() + FIRST_CHECK, MIN_INTERVAL);
-                // A reconnect resets the read frontier.
+                // Only a frontier that moves forward ends the staleness. A reconnect also changes
+                // the position, by resetting the read frontier to 0.
                 if previous.0 != 0 && position.0 > previous.0 {
                     self.report(None);
                 }
@@ -274,22 +286,26 @@ impl Drop for Watcher {
 mod tests {
     use super::*;
 
-    /// Describes rows of schema, name, type and status. A stalled one has an error.
+    /// Returns the staleness message and the source error for status `rows` of the form `[schema,
+    /// name, type, status]`. Each stalled row is given an error.
     fn describe(rows: &[[&str; 4]], allowed: Option<&str>) -> (String, Option<String>) {
         let row = |row: &[&str; 4]| -> Vec<Option<String>> {
             let error = (row[3] == "stalled").then(|| format!("error of {}", row[1]));
-            let values = ["db"].iter().chain(row).map(|it| Some((*it).to_owned()));
+            let values = ["db"]
+                .iter()
+                .chain(row)
+                .map(|value| Some((*value).to_owned()));
             values.chain([error]).collect()
         };
         let rows = rows.iter().map(row).collect();
-        let allowed = allowed.map(|it| vec![it.to_owned()]);
+        let allowed = allowed.map(|pattern| vec![pattern.to_owned()]);
         let (sources, error) = stopped_sources(&Table { rows }, allowed.as_deref());
         let staleness = Staleness {
             object: "m".into(),
             frontier: now_ms() - 630_000,
             sources,
         };
-        (staleness.to_string(), error.map(|it| it.body))
+        (staleness.to_string(), error.map(|response| response.body))
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! What workers share of Materialize: history holds, the catalog, its names and the memory budget.
+//! Shares access to Materialize between workers: history holds, catalog lookups, the watch for
+//! swapped names, and the memory budget.
 
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -10,14 +11,15 @@ use tokio::sync::Semaphore;
 use crate::deployment::Deployment;
 use crate::random_seed;
 
-/// How long a worker's lease outlasts the start of its successor.
+/// How long a worker's history-hold lease is kept after its successor starts.
 const OVERLAP: Duration = Duration::from_secs(60);
 
-/// All workers of the process share these, also those of a program that embeds the host.
+/// The memory budgets that all workers in the process share, also when the host is embedded.
 static BUDGETS: LazyLock<BudgetPools> = LazyLock::new(BudgetPools::default);
 
 struct Upstream {
-    /// Workers share connections only if they would log in identically.
+    /// The Materialize settings of these connections. Only workers with identical settings share
+    /// them.
     login: mz_sink_config::Materialize,
     holds: HistoryHolds,
     names: NameWatch,
@@ -29,7 +31,7 @@ struct Upstream {
 pub struct UpstreamPool {
     upstreams: Arc<Mutex<Vec<Weak<Upstream>>>>,
     budget: BudgetShare,
-    /// Lets one of the tenant's workers compare its target at a time.
+    /// Allows only one of the tenant's workers at a time to compare its target with its views.
     comparisons: Arc<Semaphore>,
 }
 
@@ -43,8 +45,8 @@ impl Default for UpstreamPool {
     }
 }
 
-/// One sink's use of shared connections. It outlives the sink's workers, so that history stays held
-/// across a restart or a pause.
+/// One sink's handle to the shared connections. It outlives the sink's workers, so that history
+/// stays held across a restart or a pause.
 #[derive(Default)]
 pub struct UpstreamSlot {
     pool: UpstreamPool,
@@ -53,7 +55,7 @@ pub struct UpstreamSlot {
 }
 
 impl UpstreamSlot {
-    /// A slot for one of many sinks of a tenant.
+    /// Creates a slot that shares the connections in `pool` with the tenant's other sinks.
     pub fn shared(pool: UpstreamPool) -> Self {
         Self {
             pool,
@@ -62,7 +64,7 @@ impl UpstreamSlot {
         }
     }
 
-    /// The source options for the sink's next worker.
+    /// Returns the source options for the sink's next worker, including a new history-hold lease.
     pub fn attach(&self, deployment: &Deployment) -> SourceOptions {
         let services = self.services(deployment);
         let mut options = SourceOptions::new(deployment.source_policy());
@@ -91,7 +93,8 @@ impl UpstreamSlot {
         services
     }
 
-    /// What the tenant's comparisons wait for: its share of the memory budget, and each other.
+    /// Returns the tenant's share of the memory budget, and the semaphore that serialises its
+    /// comparisons.
     pub(crate) fn comparisons(&self) -> (BudgetShare, Arc<Semaphore>) {
         (self.pool.budget.clone(), self.pool.comparisons.clone())
     }

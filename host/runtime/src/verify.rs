@@ -28,21 +28,23 @@ pub(crate) use schedule::{Verifier, checks_at_start, is_enabled};
 use settle::{is_right, lasting_differences, settle_time};
 use spawned::SpawnedReadBack;
 
-/// Stands for [`VerifyFailure::TooLarge`], which only the check at startup can get. It is never shown.
+/// The internal error code for [`VerifyFailure::TooLarge`]. Only the comparison at startup can fail
+/// this way, and the code is never shown to users.
 const TOO_LARGE: &str = "too-large";
 
-/// The bounds of the memory for rows, which is otherwise `buffer.memory`.
-const MEMORY: (u64, u64) = (1 << 20, 128 << 20);
+/// The minimum and the maximum bytes of rows that a comparison keeps in memory. `buffer.memory` is
+/// clamped to this range.
+const MEMORY_BOUNDS: (u64, u64) = (1 << 20, 128 << 20);
 
-/// What to compare.
+/// The scope and the limits of a comparison.
 pub struct VerifyRequest {
-    /// Only this view.
+    /// The name of the only view to compare, or `None` for all views.
     pub view: Option<String>,
     /// The fraction of keys to compare, above 0 and at most 1.
     pub sample: f64,
-    /// Memory for rows. The rest is spilled.
+    /// The bytes of rows to keep in memory. Further rows are spilled to disk.
     pub memory_bytes: usize,
-    /// How many differences of each view to return.
+    /// The maximum number of differences to return for each view.
     pub max_differences: usize,
 }
 
@@ -51,18 +53,18 @@ impl VerifyRequest {
         Self {
             view: None,
             sample: 1.0,
-            memory_bytes: config.buffer.memory.clamp(MEMORY.0, MEMORY.1) as usize,
-            // One extra difference shows that the list is truncated.
+            memory_bytes: config.buffer.memory.clamp(MEMORY_BOUNDS.0, MEMORY_BOUNDS.1) as usize,
+            // Request one extra difference to detect whether the list is truncated.
             max_differences: MAX_REPAIRS + 1,
         }
     }
 }
 
-/// Compares the target with its views. A complete match clears a worker's stored alert. Rows that may
-/// belong to another writer are recorded, so that no snapshot or retirement clears them.
+/// Compares the target with its views. A complete match clears a worker's stored alert. Rows that
+/// may belong to another writer are recorded, so that no snapshot or retirement clears them.
 ///
 /// # Errors
-/// When either side or the dead letters cannot be read.
+/// Returns an error if the target, the views or the dead letters cannot be read.
 pub async fn compare(
     deployment: &Deployment,
     request: VerifyRequest,
@@ -89,7 +91,8 @@ pub async fn compare(
     Ok(verified)
 }
 
-/// Compares for a command, which repeats the comparison only if the target may lag.
+/// Runs a comparison for an operator command. If the target has a settle time, repeats the
+/// comparison and keeps only the differences that persist.
 async fn compare_settled(
     deployment: &Deployment,
     request: &VerifyRequest,
@@ -108,7 +111,7 @@ async fn compare_settled(
         )
     };
     let first = compare().await?;
-    // Two samples have few keys in common.
+    // Do not repeat a sampled comparison, because two samples have few keys in common.
     if time.is_zero() || request.sample < 1.0 {
         return Ok(first);
     }
@@ -120,7 +123,8 @@ async fn compare_settled(
     lasting_differences(first, (time, request.max_differences), again, is_final).await
 }
 
-/// Keeps the data path in this crate. An `async fn` is compiled in its callers, which are optimised for size.
+/// Boxes [`compare_views`], so that the comparison is compiled in this crate. An `async fn` would
+/// be compiled in the calling crates, which are optimised for size.
 #[inline(never)]
 fn boxed<'a>(
     deployment: &'a Deployment,
@@ -143,7 +147,8 @@ async fn compare_views(
     limits.is_leased = checkpoints::is_leased(&deployment.inspection);
     limits.shares_target = deployment.shares_target();
     let config = &deployment.config;
-    // The callback below cannot report an unreadable file.
+    // Fail early if the dead letters are unreadable, because the `rejected` callback cannot return
+    // an error.
     dead_letters::list(config)?;
     let state = deployment.state()?;
     let options = VerifyOptions {
@@ -175,11 +180,11 @@ async fn compare_views(
         progress,
     )
     .await
-    .map(in_order)
+    .map(sort_differences)
     .map_err(failure)
 }
 
-/// Whether the worker keeps one row of a duplicated key in the target.
+/// Returns whether the worker keeps one row of a duplicated key in the target.
 fn keeps_duplicated_keys(deployment: &Deployment) -> bool {
     let settings = deployment.config.source_settings();
     settings.keeps_duplicated_keys
@@ -189,7 +194,7 @@ fn keeps_duplicated_keys(deployment: &Deployment) -> bool {
 }
 
 /// Sorts the differences, so that the output is deterministic.
-fn in_order(mut verified: Vec<Verified>) -> Vec<Verified> {
+fn sort_differences(mut verified: Vec<Verified>) -> Vec<Verified> {
     for view in &mut verified {
         view.differences
             .sort_by(|a, b| (a.fault, &a.key).cmp(&(b.fault, &b.key)));
@@ -197,9 +202,10 @@ fn in_order(mut verified: Vec<Verified>) -> Vec<Verified> {
     verified
 }
 
-/// Converts an error of reading a target or its views.
+/// Converts an error from reading a target or its views to a [`Failure`].
 pub fn failure(error: VerifyFailure) -> Failure {
-    // The usual advice is for a worker.
+    // Replace the usual remedy for a view error, because it is written for a worker, not for
+    // `verify`.
     if let VerifyFailure::Session(
         cause @ SessionError::Server {
             class: ErrorClass::StreamPoisoned,
@@ -215,7 +221,7 @@ pub fn failure(error: VerifyFailure) -> Failure {
         );
     }
     let message = error.message();
-    // Exit code 1 says that the target differs, so that this needs another one.
+    // Avoid exit code 1 for errors, because `verify` uses it to report that the target differs.
     let code = match &error {
         VerifyFailure::Session(cause) => cause.code(),
         VerifyFailure::NoView(..) => return Failure::usage_with("arguments", message),

@@ -38,20 +38,22 @@ use crate::verify::Verifier;
 /// State shared with other workers. The default shares nothing.
 #[derive(Default)]
 pub struct WorkerContext {
-    /// Runs components and caches their compiled code.
+    /// The engine that runs components and caches their compiled code.
     pub engine: Option<Engine>,
-    /// The component, if an earlier worker had the same. Its file is not read again.
+    /// The component that an earlier worker has loaded. If set, the component's file is not read
+    /// again.
     pub loaded: Option<LoadedComponent>,
-    /// What earlier workers of the sink have used, and what it shares with the sinks of its tenant: the
-    /// processor, and the rate of HTTP.
+    /// The quota usage of the sink's earlier workers, the tenant's CPU share, and the tenant's HTTP
+    /// rate limiter.
     pub accounting: Option<(Counts, Share, RateLimiter)>,
     /// The runtime for guest code; by default the current one.
     pub sink_threads: Option<Handle>,
-    /// See [`SessionConfig::take_over_after`](mz_sink_core::session::SessionConfig).
+    /// How long another writer must be idle before this worker takes over. See
+    /// [`SessionConfig::take_over_after`](mz_sink_core::session::SessionConfig).
     pub take_over_after: Option<Duration>,
     /// Progress counters carried over from earlier workers.
     pub progress: Option<Arc<Progress>>,
-    /// The connections to Materialize that it shares with other workers.
+    /// The connections to Materialize that this worker shares with other workers.
     pub upstream: Arc<UpstreamSlot>,
 }
 
@@ -70,8 +72,9 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Loads the component and reads the secrets. Contacts nobody but a registry. This blocks the
-    /// thread: it may compile the component, and run the commands of secrets.
+    /// Loads the component and reads the secrets, without connecting to Materialize or the target.
+    /// Blocks the thread, because it may compile the component and run the commands that supply
+    /// secrets.
     ///
     /// # Errors
     /// Returns an error if the component, the configuration or a secret cannot be used.
@@ -106,7 +109,7 @@ impl Worker {
         })
     }
 
-    /// Lets an interposer observe the sink. Internal.
+    /// Installs a hook that intercepts the calls of the sandboxed sink. Internal.
     #[doc(hidden)]
     pub fn interpose(&mut self, interposer: Arc<dyn mz_sink_sandbox::interpose::Interposer>) {
         self.sink.sink.0.interpose(interposer);
@@ -119,14 +122,15 @@ impl Worker {
         self.once = Some(has_finished);
     }
 
-    /// Makes a run of [`Self::set_once`] leave its history held in [`WorkerContext::upstream`], and fail
-    /// if the sink has no checkpoint. Internal.
+    /// Prepares a [`Self::set_once`] run for a command that follows it: the run leaves its history
+    /// held in [`WorkerContext::upstream`], and fails if the sink has no checkpoint. Internal.
     #[doc(hidden)]
     pub fn precede_command(&mut self) {
         self.precedes_command = true;
     }
 
-    /// Sets the tenant's share of connections, from which comparisons take theirs. Internal.
+    /// Sets the tenant's share of Materialize connections, which comparisons also draw from.
+    /// Internal.
     #[doc(hidden)]
     pub fn set_sessions(&mut self, sessions: Share) {
         self.sessions = Some(sessions);
@@ -136,40 +140,41 @@ impl Worker {
         self.sink.sink.http_client()
     }
 
-    /// The component, for the next worker.
+    /// Returns the loaded component, so that the next worker can reuse it.
     pub fn loaded(&self) -> LoadedComponent {
         self.deployment.loaded()
     }
 
-    /// The number of connections to Materialize that count towards `sessions`.
+    /// Returns the number of Materialize connections that count towards the tenant's `sessions`
+    /// limit.
     pub fn connections(&self) -> usize {
         self.deployment
             .spec()
             .charged_connections(&self.deployment.session())
     }
 
-    /// What the component uses of its limits.
+    /// Returns the component's resource usage, measured against its limits.
     pub fn usage(&self) -> Arc<Usage> {
         self.sink.sink.0.usage()
     }
 
-    /// The counters. They can be read while it works and afterwards.
+    /// Returns the progress counters, which can be read during and after the run.
     pub fn progress(&self) -> Arc<Progress> {
         self.progress.clone()
     }
 
-    /// The configuration and the component.
+    /// Returns the worker's configuration and component.
     pub fn deployment(&self) -> &Deployment {
         &self.deployment
     }
 
-    /// The worker's views and target. Internal.
+    /// Returns a description of the worker's views and target. Internal.
     #[doc(hidden)]
     pub fn route(&self) -> Route {
         Route::of(&self.deployment.config, &self.deployment.inspection.name)
     }
 
-    /// The name of the sink's guarantee.
+    /// Returns the name of the sink's delivery guarantee, such as `transactional`.
     pub fn guarantee(&self) -> &'static str {
         guarantee(&self.deployment.inspection)
     }
@@ -217,13 +222,14 @@ impl Worker {
             version = %inspection.version,
             digest = %inspection.digest,
             checkpoint = %checkpoints::location(config, inspection),
-            // Only opening the sink shows whether it has a checkpoint of its own.
+            // Marks `checkpoint.store` as possibly unused: only opening the sink shows whether it
+            // stores its own checkpoint.
             checkpoint_optional = (config.checkpoint.is_offered
                 && inspection.guarantee == Guarantee::AtLeastOnce)
                 .then_some(true),
             ledger = state.ledger().map(|_| tracing::field::display(state.ledger_location())),
             "{}",
-            promise(inspection)
+            describe_guarantee(inspection)
         );
         let usage = self.usage();
         let first = self.progress.snapshot();
@@ -268,7 +274,8 @@ impl Worker {
                     failures.committed();
                 }
                 if let Notice::Claimed { .. } = notice {
-                    // The first dead letter tries again, and reports the error.
+                    // Lock the dead-letter store early. An error is ignored here, because storing
+                    // the first dead letter opens it again and reports the error.
                     drop(dead_letters.open());
                 }
                 log(notice);
@@ -334,7 +341,8 @@ impl Worker {
         }
         if let Some(observer) = self.observer {
             observer.abort();
-            // After this, the line that changes in place is gone.
+            // Wait for the task to end, so that its progress line is erased before the final log
+            // line.
             let _ = observer.await;
         }
         let mut verified = Ok(true);
@@ -347,13 +355,14 @@ impl Worker {
             outcome = Outcome::ShutDown;
         }
         let end = self.progress.snapshot();
-        // The totals of a worker that never got to write would only precede its error.
+        // Skip the totals if the worker failed before its claim, because they would only distract
+        // from the error.
         if end.epoch.is_some() || !matches!(outcome, Outcome::Failed(_)) {
             tracing::info!(
                 sink_id = %config.sink_id,
                 rows = end.rows_committed - first.rows_committed,
                 batches = end.batches - first.batches,
-                frontier = open(end.committed),
+                frontier = as_timestamp(end.committed),
                 retries = end.retries - first.retries,
                 fell_behind = end.fell_behind - first.fell_behind,
                 dead_letters = end.dead_letters - first.dead_letters,
@@ -375,14 +384,15 @@ impl Worker {
             Outcome::Finished | Outcome::ShutDown => verified.map(drop),
             Outcome::Failed(error @ SessionError::CheckpointMissing) => {
                 let earlier = state.earlier_sinks();
-                Err(Failure::of_session(&error).map_message(|it| it.append(earlier)))
+                Err(Failure::of_session(&error).map_message(|message| message.append(earlier)))
             }
             Outcome::Failed(error) => Err(Failure::of_session(&error)),
         }
     }
 }
 
-/// Includes those of earlier runs, which are stored until they are replayed or discarded.
+/// Warns about the dead letters at the end of `--once`: the number `rejected` in this run, and the
+/// number stored, which includes those of earlier runs.
 fn report_dead_letters(config: &Config, rejected: u64) {
     let stored = match crate::dead_letters::list(config) {
         Ok(None) if rejected > 0 => Message::new("they are not stored; set dead_letter.path"),
@@ -398,32 +408,32 @@ fn report_dead_letters(config: &Config, rejected: u64) {
     tracing::warn!(message = message.logged(), sink_id = %config.sink_id);
 }
 
-/// `category=count` of each, if there is any.
+/// Formats the dead-letter counts as `category=count` pairs, or returns `None` if there are none.
 fn by_category(progress: &Progress) -> Option<String> {
     let counts = progress.dead_letters();
     let counts: Vec<_> = counts
         .iter()
-        .map(|(word, n)| format!("{word}={n}"))
+        .map(|(category, n)| format!("{category}={n}"))
         .collect();
     (!counts.is_empty()).then(|| counts.join(" "))
 }
 
-/// `metric=most/allowed` of each limit of which more than half was used, if there is any.
+/// Formats each limit that was more than half used as `metric=peak/allowed`, or returns `None` if
+/// there is no such limit.
 fn near_limits(usage: &Usage) -> Option<String> {
     let near = usage.near_limit();
     let near: Vec<_> = near
         .iter()
-        .map(|(limit, most, allowed)| format!("{}={most}/{allowed}", limit.metric()))
+        .map(|(limit, peak, allowed)| format!("{}={peak}/{allowed}", limit.metric()))
         .collect();
     (!near.is_empty()).then(|| near.join(" "))
 }
 
-/// The frontier if it is a time, and not one of the special values.
-fn open(frontier: Frontier) -> Option<Frontier> {
+/// Returns `frontier` if it is a timestamp, or `None` if it is 0 (nothing committed) or `CLOSED`.
+fn as_timestamp(frontier: Frontier) -> Option<Frontier> {
     (frontier != 0 && frontier != CLOSED).then_some(frontier)
 }
 
-/// The guarantee's name.
 fn guarantee(inspection: &Inspection) -> &'static str {
     match inspection.guarantee {
         Guarantee::Transactional => "transactional",
@@ -433,8 +443,8 @@ fn guarantee(inspection: &Inspection) -> &'static str {
     }
 }
 
-/// What the guarantee means for the target.
-fn promise(inspection: &Inspection) -> &'static str {
+/// Returns a sentence for the log that explains what the sink's guarantee means for the target.
+fn describe_guarantee(inspection: &Inspection) -> &'static str {
     match inspection.guarantee {
         Guarantee::Transactional => "each change is applied to the target exactly once",
         Guarantee::Convergent if checkpoints::is_leased(inspection) => {

@@ -1,4 +1,5 @@
-//! Tests the credentials of a short-form sink, whose `open` sends no request, by calling its `list`.
+//! Tests the credentials of a leased sink by calling its `list`, because the `open` of a sink in
+//! the SDKs' short form sends no request.
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::check::{self, Finding};
@@ -7,10 +8,10 @@ use mz_sink_driver::ReadBack;
 
 const CHECK: &str = "credentials";
 
-/// The SDKs' codes for the statuses 401 and 403.
-const REFUSED: [&str; 4] = ["http-401", "http-403", "status-401", "status-403"];
+/// The error codes that the SDKs use for the HTTP statuses 401 and 403.
+const AUTH_ERROR_CODES: [&str; 4] = ["http-401", "http-403", "status-401", "status-403"];
 
-/// Reads one row of the first view from an open sink.
+/// Tests the credentials of an open sink by reading one row of its first view from the target.
 pub(super) async fn check(sink: &mut impl ReadBack) -> Finding {
     let error = match sink.rows(0, None, 1).await {
         Ok(Some(_)) => return Finding::ok(CHECK, "", "the sink can list the target's rows"),
@@ -21,7 +22,7 @@ pub(super) async fn check(sink: &mut impl ReadBack) -> Finding {
         SinkError::Permanent(failure)
         | SinkError::Retryable(failure)
         | SinkError::Unknown(failure)
-            if REFUSED.contains(&failure.code.as_str()) =>
+            if AUTH_ERROR_CODES.contains(&failure.code.as_str()) =>
         {
             check::failed(CHECK, "", &SessionError::of_sink("list", error))
         }

@@ -1,4 +1,5 @@
-//! Connects to the HTTP servers of a sink. Opening it proves nothing if it makes no request then.
+//! Checks that a sink's HTTP servers are reachable. Opening the sink does not prove that, because
+//! `open` may send no request.
 
 use mz_sink_core::check::{Finding, Level};
 use mz_sink_core::recovery::Runner;
@@ -57,8 +58,9 @@ pub(super) async fn check(
     })
 }
 
-/// The servers to connect to, each with the level of a failure. A tenant's grants are shared between
-/// its sinks, so they do not prove that this one needs a server.
+/// Returns the servers to connect to, each with the severity of a failed connection. `is_shared`
+/// means that the grants are a tenant's: all its sinks share them, so a grant does not prove that
+/// this sink needs the server.
 fn needed(
     declared: &[(Option<String>, Level)],
     settings: &Value,
@@ -79,14 +81,15 @@ fn needed(
     let mut needed: Vec<_> = declared
         .chain(named.map(|url| (url, level(!knows_target))))
         .collect();
-    // The check of the grants reports the others.
+    // Servers without a grant are left out here, because the grants check reports them.
     needed.retain(|(url, _)| granted.contains(url));
     needed.sort_by_key(|(url, level)| (url.clone(), *level != Level::Error));
     needed.dedup_by_key(|(url, _)| url.clone());
     if knows_target || !needed.is_empty() {
         return needed;
     }
-    // The conventional setting names a server that is not granted, which the handshake reports.
+    // If the `url` setting names a server here, that server is not granted. Return it anyway, so
+    // that the handshake reports the denial.
     if let Some(url) = settings["url"].as_str().and_then(server) {
         return vec![(url, Level::Error)];
     }
@@ -103,7 +106,7 @@ fn servers_in(setting: &Value) -> Vec<Url> {
     }
 }
 
-/// The origin of a URL, unless it is a template.
+/// Returns the origin of `url`, or `None` if the URL is invalid or its host is a template.
 fn server(url: &str) -> Option<Url> {
     let origin = Url::parse(url).ok()?.origin().ascii_serialization();
     Url::parse(&origin).ok().filter(|_| !origin.contains('{'))

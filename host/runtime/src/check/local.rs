@@ -47,7 +47,8 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
             Level::Warning,
             "rejected rows are only reported in the log; set dead_letter.path to store them",
         ),
-        // Its name depends on the identity that the sink gets at its first claim.
+        // The default file's name depends on the identity that the sink gets at its first claim, so
+        // only the folder can be checked.
         Some(path) if config.has_default_dead_letters() && !path.exists() => {
             folder("dead-letters", path.parent().unwrap_or(path))
         }
@@ -69,7 +70,7 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     report.add(folder("buffer", &spill))
 }
 
-/// Whether the store of the ledger can be reached.
+/// Checks that the ledger's store is reachable.
 pub(super) async fn ledger(deployment: &Deployment) -> Result<Finding, Failure> {
     let mut ledger = SinkLedger::locate(deployment)?;
     Ok(match ledger.exists().await {

@@ -21,7 +21,7 @@ use crate::deployment::Deployment;
 use crate::failure::Failure;
 pub use report::Report;
 
-/// Which checks to skip. By default all run.
+/// Selects the preflight checks to skip. By default, all checks run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CheckOptions {
     /// Do not read the objects to check their keys and sizes.
@@ -97,7 +97,8 @@ pub async fn run(
     source::probe_subscriptions(&mut source, forecast, &views, resumes, report).await
 }
 
-/// The most severe recovery that a start from `stored` would choose for any view. Internal.
+/// Predicts how a start from the checkpoint `stored` would recover each view, and returns the most
+/// severe of these recoveries. Internal.
 #[doc(hidden)]
 pub async fn next_start(
     deployment: &Deployment,
@@ -113,6 +114,7 @@ pub async fn next_start(
         forecast.ledger = LedgerState::Invalid;
     }
     let predicted = forecast.next_start(stored, &views).into_iter();
-    let recoveries = predicted.map(|it| it.map_or(Recovery::Stop, |(_, recovery, _)| recovery));
+    let recoveries =
+        predicted.map(|prediction| prediction.map_or(Recovery::Stop, |(_, recovery, _)| recovery));
     Ok(recoveries.fold(Recovery::Resume, Recovery::max))
 }

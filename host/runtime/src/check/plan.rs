@@ -21,13 +21,15 @@ use crate::materialize::Materialize;
 
 const CHECK: &str = "snapshot";
 
-/// The query for the size reads the whole object. This time is enough for most objects.
-const SIZE_LIMIT: Duration = Duration::from_secs(30);
+/// The timeout of the query that measures an object. The query reads the whole object, and this
+/// time is enough for most objects.
+const SIZE_QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// More scans of an object than this are worth a warning.
+/// A snapshot that scans its object more often than this gets a warning.
 const MANY_SCANS: u64 = 64;
 
-/// Also returns the size of the object, if it is known.
+/// Reports how the snapshot of `object` would be read. Returns the findings, and the object's size
+/// if it could be measured.
 pub(super) async fn check(
     source: &mut Materialize,
     forecast: Forecast<'_>,
@@ -46,7 +48,7 @@ pub(super) async fn check(
     );
     let unknown = |why| Finding::skipped(CHECK, &name, format!("its size is unknown: {why}"));
     let mut measured = None;
-    let (finding, is_large) = match timeout(SIZE_LIMIT, measure(source, object)).await {
+    let (finding, is_large) = match timeout(SIZE_QUERY_TIMEOUT, measure(source, object)).await {
         Ok(Ok((size, result_limit))) => {
             measured = Some(size);
             let plan = SnapshotPlan::new(size, result_limit, Some(budget), session);
@@ -57,7 +59,7 @@ pub(super) async fn check(
                 None,
             );
             let planner = planner.filter(|_| !object.has_own_timeline);
-            let ranges = timeout(SIZE_LIMIT, plan_ranges(source, planner)).await;
+            let ranges = timeout(SIZE_QUERY_TIMEOUT, plan_ranges(source, planner)).await;
             if ranges.is_err() {
                 abandon_query(source, cluster).await;
             }
@@ -71,7 +73,7 @@ pub(super) async fn check(
         Err(_) => {
             abandon_query(source, cluster).await;
             (
-                unknown(format!("the query took longer than {SIZE_LIMIT:?}")),
+                unknown(format!("the query took longer than {SIZE_QUERY_TIMEOUT:?}")),
                 true,
             )
         }
@@ -90,7 +92,8 @@ pub(super) async fn check(
     (findings, measured)
 }
 
-/// Whether an object needs slices, or takes too long to measure. If so, a query may still be running.
+/// Returns whether the snapshot of `object` must be read in slices, or measuring it times out.
+/// After a timeout, the query may still be running on `source`.
 pub(crate) async fn is_large(source: &mut Materialize, object: &Object, config: &Config) -> bool {
     let mut session =
         SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);
@@ -98,21 +101,24 @@ pub(crate) async fn is_large(source: &mut Materialize, object: &Object, config: 
     let budget = config.source_settings().memory_budget;
     let is_sliced = |(size, limit)| SnapshotPlan::new(size, limit, budget, &session).slices > 1;
     !object.has_own_timeline
-        && timeout(SIZE_LIMIT, measure(source, object))
+        && timeout(SIZE_QUERY_TIMEOUT, measure(source, object))
             .await
-            .map_or(true, |it| it.is_ok_and(is_sliced))
+            .map_or(true, |measured| measured.is_ok_and(is_sliced))
 }
 
-/// If this fails, so do the checks that follow.
+/// Abandons a running query by reconnecting. An error is ignored, because the following checks then
+/// fail and report it.
 async fn abandon_query(source: &mut Materialize, cluster: Option<&str>) {
     let _ = look_up::connect(source, cluster).await;
 }
 
 fn fields(row: &[Option<String>]) -> Vec<Option<&[u8]>> {
-    row.iter().map(|it| Some(it.as_ref()?.as_bytes())).collect()
+    row.iter()
+        .map(|field| Some(field.as_ref()?.as_bytes()))
+        .collect()
 }
 
-/// The size of the object, and `max_result_size`.
+/// Returns the size of `object` and the server's `max_result_size`.
 async fn measure(source: &mut Materialize, object: &Object) -> Result<(Size, u64), SessionError> {
     let limit = slice::result_limit(&look_up::run(source, statements::RESULT_LIMIT).await?)?;
     let sql = statements::size(&statements::by_id(&object.id, &object.full_name), None);
@@ -133,7 +139,7 @@ fn finding(
     budget: MemoryBudget,
     has_own_timeline: bool,
 ) -> Finding {
-    // Slices need a hold, which such an object cannot have.
+    // Reading in slices needs a history hold, which an object with its own timeline cannot have.
     let (slices, memory) = if has_own_timeline {
         (1, plan.memory.saturating_mul(plan.slices))
     } else {
@@ -148,7 +154,9 @@ fn finding(
         (None, 1) => "read whole, which takes".into(),
         _ => format!("read in {slices} slices, each of which scans the whole object and takes"),
     };
-    let scanned = ranges.map_or(size.bytes.saturating_mul(slices), |it| it.scanned_bytes());
+    let scanned = ranges.map_or(size.bytes.saturating_mul(slices), |ranges| {
+        ranges.scanned_bytes()
+    });
     let mut text = format!(
         "{} in {}, {pieces} about {} of Materialize's memory (budget: {})",
         ByteSize(size.bytes),

@@ -1,4 +1,4 @@
-//! Collects findings.
+//! Collects the findings of the preflight checks.
 
 use mz_sink_core::check::Finding;
 
@@ -21,7 +21,7 @@ impl Report {
         }
     }
 
-    /// The findings so far, in order.
+    /// Returns the findings so far, in the order in which they were added.
     pub fn findings(&self) -> &[Finding] {
         &self.findings
     }
@@ -36,10 +36,10 @@ impl Report {
         Ok(())
     }
 
-    /// Reports checks that were skipped.
+    /// Adds a "skipped" finding with the reason `why` for each of `checks`.
     ///
     /// # Errors
-    /// As [`Self::add`].
+    /// Returns the callback's error.
     pub fn skipped(&mut self, checks: &[&'static str], why: &str) -> Result<(), Failure> {
         for check in checks {
             self.add(Finding::skipped(check, "", why))?;

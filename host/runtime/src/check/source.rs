@@ -17,13 +17,15 @@ use super::report::Report;
 use crate::failure::Failure;
 use crate::materialize::Materialize;
 
-/// The search for a duplicate key reads the whole object. This time is enough for most objects.
-const KEY_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
+/// The timeout of the query that searches for a duplicate key. The query reads the whole object,
+/// and this time is enough for most objects.
+const KEY_QUERY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// A subscription sends its first row within this time if its cluster works.
-const FIRST_ROW: Duration = Duration::from_secs(10);
+/// How long to wait for a subscription's first row. A working cluster sends it within this time.
+const FIRST_ROW_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Checks the objects; `None` when a run could not use all of them.
+/// Checks the connection and every configured object. Returns the objects and their views, or
+/// `None` if a run could not use all of them.
 pub(super) async fn check(
     source: &mut Materialize,
     session: &SessionConfig,
@@ -89,11 +91,13 @@ pub(super) async fn check(
         }
         let relies_on_key = spec.relies_on_key(session, &configured);
         if relies_on_key {
-            // A configured key works without its proof.
+            // An error from `prove_keys` matters only if no key is configured, because a configured
+            // key needs no proof.
             let proved = look_up::prove_keys(source, &mut found).await;
             if configured.key.is_empty() {
                 if let Err(error) = proved {
-                    // The check `subscribe` has the advice, which depends on the policy.
+                    // Report only the cause. The `subscribe` check gives the remedy, which depends
+                    // on the policy.
                     let cause = error.cause();
                     report.add(Finding::bad("key", &object.name(), Level::Error, cause))?;
                     continue;
@@ -129,7 +133,8 @@ pub(super) async fn check(
     Ok((views.len() == session.views.len()).then_some((objects, views)))
 }
 
-/// Compares the object with the columns that the sink declares, and returns the view that it gets.
+/// Compares the object with the columns that the sink declares. Returns the view as the sink would
+/// receive it, or `None` if the columns do not match.
 fn declared_view(
     found: &ResolvedObject,
     whole: View,
@@ -152,25 +157,26 @@ fn declared_view(
     Ok(view.ok())
 }
 
-/// Whether a key is unique now.
+/// Checks that the columns `key` are currently unique in `object`.
 async fn key(
     source: &mut Materialize,
     object: &mz_sink_core::catalog::Object,
     key: &[String],
     cluster: Option<&str>,
 ) -> Finding {
-    // Materialize does not apply statement_timeout to SELECT.
+    // The timeout is enforced here, because Materialize does not apply `statement_timeout` to
+    // SELECT.
     let sql = check::doubled_key(object, key);
-    let answer = match tokio::time::timeout(KEY_LIMIT, look_up::run(source, &sql)).await {
-        Ok(answer) => answer.map_err(|error| error.in_relation(&object.sql_name()).to_string()),
+    let response = match tokio::time::timeout(KEY_QUERY_TIMEOUT, look_up::run(source, &sql)).await {
+        Ok(response) => response.map_err(|error| error.in_relation(&object.sql_name()).to_string()),
         Err(_) => {
-            // This abandons the query. If it fails, so do the checks that follow.
+            // Reconnecting abandons the query. If that fails, the following checks report it.
             let _ = look_up::connect(source, cluster).await;
-            Err(format!("the query took longer than {KEY_LIMIT:?}"))
+            Err(format!("the query took longer than {KEY_QUERY_TIMEOUT:?}"))
         }
     };
-    match answer {
-        Ok(answer) => check::key(object, &answer),
+    match response {
+        Ok(response) => check::key(object, &response),
         Err(error) => Finding {
             level: Level::Warning,
             message: format!("cannot check whether it is unique: {error}"),
@@ -216,7 +222,7 @@ pub(super) async fn probe_subscriptions(
             }),
         };
         let tried = first_row(source, &statements).await;
-        // A failed transaction has to be rolled back, too.
+        // Roll back even after an error, because a failed transaction stays open.
         let _ = look_up::run(source, "ROLLBACK").await;
         let name = object.name();
         let recovers = forecast.after_expiry(found) != Recovery::Stop;
@@ -242,7 +248,7 @@ pub(super) async fn probe_subscriptions(
                 &name,
                 Level::Error,
                 format!(
-                    "no data arrived within {FIRST_ROW:?}; check that the cluster has replicas \
+                    "no data arrived within {FIRST_ROW_TIMEOUT:?}; check that the cluster has replicas \
                      and is not overloaded"
                 ),
             ),
@@ -266,7 +272,7 @@ pub(super) async fn probe_subscriptions(
     Ok(())
 }
 
-/// Whether a subscription sends its first row in time.
+/// Starts a subscription, and returns whether its first row arrives within `FIRST_ROW_TIMEOUT`.
 async fn first_row(
     source: &mut Materialize,
     [begin, declare]: &[String; 2],
@@ -274,7 +280,7 @@ async fn first_row(
     look_up::run(source, begin).await?;
     let declared = source.run(declare).await;
     declared.map_err(|error| look_up::server_error(Phase::Declare, error))?;
-    let fetched = source.run(&statements::fetch_one(FIRST_ROW)).await;
+    let fetched = source.run(&statements::fetch_one(FIRST_ROW_TIMEOUT)).await;
     let rows = fetched.map_err(|error| look_up::server_error(Phase::Fetch, error))?;
     Ok(!rows.rows.is_empty())
 }

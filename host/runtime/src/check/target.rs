@@ -16,7 +16,8 @@ use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::ledger::SinkLedger;
 
-/// Opens the sink and reads its checkpoint; gives the frontier from which a run would resume.
+/// Opens the sink and checks its target and checkpoint. Returns the frontier from which a run would
+/// resume, if any.
 pub(super) async fn check(
     deployment: &Deployment,
     forecast: &mut Forecast<'_>,
@@ -123,7 +124,7 @@ pub(super) async fn check(
         report.add(check::failed("checkpoint", "", &error))?;
         return Ok(None);
     }
-    let found = stored.and_then(|it| Checkpoint::parse(it, &forecast.config.sink_id).ok());
+    let found = stored.and_then(|stored| Checkpoint::parse(stored, &forecast.config.sink_id).ok());
     if let Some(found) = &found
         && let Err(error) = found
             .check_environment(forecast.objects[0].environment.as_deref())
@@ -133,7 +134,7 @@ pub(super) async fn check(
         return Ok(None);
     }
     if let Some(stored) = stored.filter(|_| forecast.spec.keeps_ledger())
-        && found.is_some_and(|it| it.frontier.is_some())
+        && found.is_some_and(|checkpoint| checkpoint.frontier.is_some())
         && !SinkLedger::locate(deployment)?.matches(stored).await
     {
         let text = "it is missing or does not match the checkpoint, so a gap cannot be resynced \

@@ -1,4 +1,4 @@
-//! Reports when a worker compares its target, and what that costs.
+//! Reports how often a worker compares its target with the views, and how much data that reads.
 
 use bytesize::ByteSize;
 use mz_sink_core::check::{Finding, Level};
@@ -12,7 +12,8 @@ const CHECK: &str = "verify";
 
 const DAY_SECONDS: f64 = 86_400.0;
 
-/// `size` is that of all views, if it is known. `None` if there is nothing to say.
+/// Describes the configured comparisons, or returns `None` if neither comparisons nor repairs are
+/// enabled. `size` is the total size of all views, if known.
 pub(super) fn check(deployment: &Deployment, size: Option<Size>) -> Option<Finding> {
     let settings = &deployment.config.verify;
     let warning = |text: &str| Some(Finding::bad(CHECK, "", Level::Warning, text));
@@ -28,10 +29,10 @@ pub(super) fn check(deployment: &Deployment, size: Option<Size>) -> Option<Findi
     if !is_enabled(deployment) {
         return warning("verify.repair has no effect without comparisons; set verify.interval");
     }
-    let is_small = size.is_none_or(|it| it.bytes <= MAX_STARTUP_BYTES);
+    let is_small = size.is_none_or(|size| size.bytes <= MAX_STARTUP_BYTES);
     let at_start = (checks_at_start(deployment) && is_small).then(|| "after each start".to_owned());
     let scheduled = settings.interval.map(humantime::format_duration);
-    let scheduled = scheduled.map(|it| format!("every {it}"));
+    let scheduled = scheduled.map(|interval| format!("every {interval}"));
     let times: Vec<_> = at_start.into_iter().chain(scheduled).collect();
     if times.is_empty() {
         let text =

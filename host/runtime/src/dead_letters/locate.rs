@@ -17,10 +17,10 @@ use crate::escape::one_line;
 use crate::failure::Failure;
 use crate::state::{self, Presumed, State};
 
-/// How long a command waits for the checkpoint that says where the dead letters are.
+/// How long a command waits to read the checkpoint, which determines where the dead letters are.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The errors that say that the dead letters at hand are another sink's.
+/// The error codes which mean that the presumed dead letters belong to another sink.
 const CONFLICTS: [&str; 5] = [
     "component-changed",
     "configuration-changed",
@@ -35,8 +35,11 @@ pub(super) const DOUBT: &str = "these dead letters may be those of another addre
 const OTHER_ADDRESS: &str = "these dead letters were last used from another address, and this command \
     cannot tell whether it sees the same checkpoint or a clone of it";
 
-/// Returns the configuration with the file or the key of this sink's dead letters. The checkpoint is read
-/// if there are several candidates, or to make sure `for_update`, which also copies borrowed ones. Internal.
+/// Returns `config` with the file or the table key of this sink's dead letters filled in. Internal.
+///
+/// Reads the checkpoint if there are several candidates, or to confirm the owner before an update.
+/// With `for_update`, dead letters that still belong to the sink's previous address are copied
+/// first.
 #[doc(hidden)]
 pub async fn locate(
     component: Result<ComponentPlace, Failure>,
@@ -50,7 +53,8 @@ pub async fn locate(
         return Ok(config);
     }
     let presumed = state::presume(&config);
-    // Flags and variables can lead anywhere, whereas `serve` has only its files.
+    // A command's flags and environment variables can point at any target, so an update must
+    // confirm the owner. A sink under `serve` is configured only by files.
     let is_served = config.source_settings().runner == Runner::Supervisor;
     if presumed.is_certain && (is_served || !for_update) {
         return Ok(presumed.config);
@@ -80,7 +84,8 @@ pub async fn locate(
     Ok(state.config())
 }
 
-/// Selects the sink's state from its checkpoint. Also returns whether there is one.
+/// Loads the deployment and reads its checkpoint, which selects the sink's state. Returns the
+/// deployment and whether a checkpoint exists.
 async fn identify(
     component: Result<ComponentPlace, Failure>,
     config: &Config,
@@ -96,7 +101,8 @@ async fn identify(
     Ok((deployment, standing.stored.is_some()))
 }
 
-/// Uses the presumed dead letters, because `error` has kept the checkpoint from being read.
+/// Falls back to the presumed dead letters after `error` prevented reading the checkpoint. Fails if
+/// there are several candidates, or if an update could change another sink's dead letters.
 fn fall_back(
     config: &Config,
     presumed: Presumed,
@@ -130,8 +136,9 @@ fn fall_back(
     Ok(presumed.config)
 }
 
-/// Gives the sink its own copy of borrowed dead letters, unless a worker may be using them. Only the lock
-/// of a file rules that out, or a checkpoint that is gone from its old address.
+/// Copies the dead letters of the sink's previous address to its current one, unless a worker may
+/// still be using them. No worker can be using them if their file can be locked, or if the
+/// checkpoint is gone from the previous address.
 async fn move_here(deployment: &Deployment) -> Result<(), Failure> {
     let state = deployment.state()?;
     let _lock = match state.dead_letter_file().map(|file| LetterFile::lock(&file)) {
@@ -166,8 +173,8 @@ fn select_partition(mut config: Config, key: String) -> Result<Config, Failure> 
     Ok(config)
 }
 
-/// The other keys of this sink id in the table, each with its number of dead letters that the located
-/// key lacks. Blocks. Internal.
+/// Returns the other keys of this sink id in the dead-letter table, each with the number of its
+/// dead letters that are missing under the located key. Does blocking I/O. Internal.
 #[doc(hidden)]
 pub fn other_partitions(located: &Config) -> Result<Vec<(String, usize)>, Failure> {
     let keys = table(located)?
@@ -179,7 +186,8 @@ pub fn other_partitions(located: &Config) -> Result<Vec<(String, usize)>, Failur
         .collect())
 }
 
-/// Refuses to delete state that is not known to be this sink's. Its checkpoint has been read. Internal.
+/// Returns an error unless `state` is known to belong to this sink, and so may be deleted. The
+/// caller must have read the checkpoint first. Internal.
 #[doc(hidden)]
 pub fn admit_removal(state: &State, has_checkpoint: bool) -> Result<(), Failure> {
     let allowed = state.allows(Intent::Remove);

@@ -1,5 +1,5 @@
-//! Reads and writes the stamp of a named store of dead letters, and copies dead letters for a sink that
-//! has moved. All functions except [`inspect`] block.
+//! Reads and writes the stamp that records which sink owns a configured dead-letter store, and
+//! copies dead letters for a sink that has moved. All functions except [`inspect`] do blocking I/O.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -13,7 +13,8 @@ use mz_sink_core::session::SessionError;
 use super::store::{list, table_at};
 use crate::state::{record, unreachable_store};
 
-/// Calls `action` with one partition of the table. Returns `None` if the store is not a table.
+/// Calls `action` on the rows of the dead-letter table that are stored under `key`. Returns `None`
+/// if the store is not a table.
 pub(crate) fn in_table<T>(
     config: &Config,
     key: &str,
@@ -31,14 +32,16 @@ fn unusable(reason: impl ToString) -> SessionError {
     SessionError::DeadLetterStore(reason.to_string())
 }
 
-/// `None` for a path that cannot hold dead letters.
+/// Returns the path of the owner stamp beside the dead-letter file, or `None` if `dead_letter.path`
+/// is unset or cannot be used as a file.
 fn stamp_file(config: &Config) -> Option<PathBuf> {
     let path = std::path::absolute(config.dead_letter.path.as_ref()?).ok()?;
     let is_usable = path.is_file() || (!path.exists() && path.parent()?.is_dir());
     is_usable.then(|| path.with_added_extension(format!("{}.owner", config.sink_id)))
 }
 
-/// Returns the [`stamp`], and with `finds_unclaimed` whether there are dead letters without one.
+/// Returns the store's [`stamp`], and whether the store has dead letters but no stamp. The latter
+/// is only checked if `finds_unclaimed` is set.
 pub(crate) async fn inspect(
     config: &Config,
     finds_unclaimed: bool,
@@ -52,7 +55,7 @@ pub(crate) async fn inspect(
     read.await.map_err(unusable)?
 }
 
-/// The owner of the dead letters that are stored under the plain sink id.
+/// Reads the stamp that names the owner of the dead letters stored under the plain sink id.
 pub(crate) fn stamp(config: &Config) -> Result<Option<Stamp>, SessionError> {
     let (json, place) = match (
         in_table(config, &config.sink_id, DeadLetterTable::stamp)?,
@@ -73,7 +76,7 @@ pub(crate) fn stamp(config: &Config) -> Result<Option<Stamp>, SessionError> {
     })
 }
 
-/// Whether any dead letters are stored under the plain sink id.
+/// Returns whether any dead letters are stored under the plain sink id.
 fn has_letters(config: &Config) -> Result<bool, SessionError> {
     if let Some(letters) = in_table(config, &config.sink_id, DeadLetterTable::read)? {
         return Ok(!letters.entries.is_empty());
@@ -87,7 +90,7 @@ fn has_letters(config: &Config) -> Result<bool, SessionError> {
     Ok(letters.is_some_and(|letters| !letters.is_empty()))
 }
 
-/// Replaces the stamp that was `found`.
+/// Writes `stamp` as the store's owner. `found` is the stamp that the caller read earlier.
 pub(crate) fn set_stamp(
     config: &Config,
     found: Option<&Stamp>,
@@ -102,21 +105,24 @@ pub(crate) fn set_stamp(
     }
 }
 
-/// Frees the first partition. After a failure, the next sink only gets one of its own.
+/// Removes the owner stamp, so that another sink can store dead letters under the plain sink id.
+/// Errors are ignored: if the stamp remains, the next sink uses a separate partition.
 pub(crate) fn remove_stamp(config: &Config) {
     if let Ok(None) = in_table(config, &config.sink_id, DeadLetterTable::remove_stamp) {
         drop(stamp_file(config).map(fs::remove_file));
     }
 }
 
-/// Replaces the file `own` by a copy of `borrowed`, and moves the lines of `stray` to its end.
+/// Replaces the file `own` with a copy of `borrowed`, then appends the lines of `stray` to it and
+/// deletes `stray`.
 pub(crate) fn take_file(
     own: &Path,
     borrowed: Option<PathBuf>,
     stray: Option<PathBuf>,
 ) -> io::Result<()> {
     if let Some(borrowed) = borrowed.filter(|file| file.exists()) {
-        // These dead letters are from an earlier time at this address, or from a clone that was here.
+        // Existing dead letters in `own` come from an earlier run at this address, or from a clone
+        // that ran here. Keep them under another name.
         if own.metadata().is_ok_and(|metadata| metadata.len() > 0) {
             let replaced = own.with_added_extension("replaced");
             fs::rename(own, &replaced)?;

@@ -11,12 +11,12 @@ use mz_sink_driver::{LetterFile, LetterFileError};
 use crate::failure::Failure;
 use crate::load;
 
-/// Dead letters that were read from a file or a table. Its methods block.
+/// Dead letters that were read from a file or a table. The methods do blocking I/O.
 pub trait LetterStore: Send {
-    /// The dead letters at the time of opening.
+    /// Returns the dead letters as they were when the store was opened.
     fn letters(&self) -> &Letters;
 
-    /// Atomically removes those for which `keeps` is false.
+    /// Atomically removes the entries for which `keeps` returns false.
     ///
     /// # Errors
     /// Returns an error if the store cannot be written.
@@ -57,7 +57,8 @@ impl LetterStore for OpenTable {
     }
 }
 
-/// The sink's dead letters in its table, or else in `file`. `None` if it has neither.
+/// Reads the sink's dead letters from its table if one is configured, and otherwise from `file`.
+/// Returns `None` if there is neither.
 pub(crate) fn list(config: &Config, file: Option<&Path>) -> Result<Option<Vec<Entry>>, Failure> {
     if let Some(mut table) = table(config)? {
         let letters = table.read().map_err(table_failure)?;
@@ -75,13 +76,17 @@ pub(crate) fn list(config: &Config, file: Option<&Path>) -> Result<Option<Vec<En
     Ok(Some(own.collect()))
 }
 
-/// The sink's part of the table of `dead_letter.store`, if that is set. Does not connect.
+/// Returns a handle to this sink's rows in the table `dead_letter.store`, if that is set. Does not
+/// connect.
 pub(crate) fn table(config: &Config) -> Result<Option<DeadLetterTable>, Failure> {
     let located = config.provenance.dead_letters.as_ref();
-    table_at(config, located.map_or(&config.sink_id, |it| &it.key))
+    table_at(
+        config,
+        located.map_or(&config.sink_id, |located| &located.key),
+    )
 }
 
-/// [`table`] for this value of the column `sink_id`.
+/// Like [`table`], but selects the rows whose `sink_id` column equals `key`.
 pub(crate) fn table_at(config: &Config, key: &str) -> Result<Option<DeadLetterTable>, Failure> {
     let Some(store) = &config.dead_letter_store else {
         return Ok(None);
@@ -99,7 +104,7 @@ pub(crate) fn table_failure(error: DeadLetterTableError) -> Failure {
     Failure::failed_with("dead-letter", error.message())
 }
 
-/// Converts an error of the dead-letter file.
+/// Converts an error of the dead-letter file to a [`Failure`].
 pub fn file_failure(error: LetterFileError) -> Failure {
     Failure::failed_with("dead-letter", error.message())
 }

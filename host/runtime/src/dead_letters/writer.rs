@@ -1,4 +1,4 @@
-//! Where a worker puts the rows that its sink rejects.
+//! Stores the rows that a worker's sink rejects.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,7 +14,8 @@ use super::store::table;
 use crate::failure::Failure;
 use crate::state::State;
 
-/// The dead letters of a worker. A file is locked from the claim on, so a standby does not hold it.
+/// A worker's dead-letter writer. It locks the dead-letter file only once the worker has claimed
+/// the sink, so a standby does not hold the lock.
 pub(crate) struct WorkerDeadLetters {
     state: State,
     limit: u64,
@@ -22,7 +23,7 @@ pub(crate) struct WorkerDeadLetters {
     store: Mutex<(Option<Location>, Arc<dyn DeadLetters>)>,
 }
 
-/// The file, if there is one, and the key in a table.
+/// Identifies a dead-letter store: the path of the file, if any, and the sink's key in the table.
 type Location = (Option<PathBuf>, String);
 
 impl WorkerDeadLetters {
@@ -32,8 +33,9 @@ impl WorkerDeadLetters {
             sink_id: config.sink_id.clone(),
             log_key: config.dead_letter.log_key,
         };
-        // A worker that cannot use its file must not fence another one.
-        let own = state.config().dead_letter.path.filter(|it| it.exists());
+        // Test the file before the claim, so that a worker that cannot use it fails without fencing
+        // the running worker.
+        let own = state.config().dead_letter.path.filter(|path| path.exists());
         let named = config.dead_letter.path.clone();
         let file = own.or(named.filter(|_| !config.has_default_dead_letters()));
         if let Some(path) = file.filter(|_| !state.is_borrowed()) {
@@ -49,7 +51,8 @@ impl WorkerDeadLetters {
         })
     }
 
-    /// Opens the store of a sink that this worker has claimed.
+    /// Opens the dead-letter store, or returns the one that is already open. The worker must have
+    /// claimed the sink.
     pub(crate) fn open(&self) -> io::Result<Arc<dyn DeadLetters>> {
         self.state.take_files().map_err(io::Error::other)?;
         let (open, store) = &mut *self.store.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! Derives from a sink's settings what it needs to be granted.
+//! Derives the grants that a sink needs from its settings.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,10 +13,10 @@ use url::Url;
 use crate::Deployment;
 
 pub(super) struct Requirement {
-    /// Its path below `sink`.
+    /// The name of the setting under `[sink]` that names the target.
     pub(super) setting: String,
     pub(super) target: Target,
-    /// `Warning` if only some rows need it.
+    /// The severity of a denial: `Error` if every row needs the target, `Warning` if only some do.
     pub(super) level: Level,
 }
 
@@ -29,7 +29,7 @@ pub(super) enum Target {
 pub(super) struct HttpAccess {
     pub(super) method: String,
     pub(super) url: String,
-    /// Whether the sink appends to the path.
+    /// Whether `url` is only a prefix, to which the sink appends more path segments.
     pub(super) is_prefix: bool,
     pub(super) headers: Vec<(String, String)>,
 }
@@ -43,7 +43,8 @@ pub(super) fn of(deployment: &Deployment) -> Vec<Requirement> {
     requirements
 }
 
-/// Compares digests, because any component can take the name of a built-in one.
+/// Returns the name of the built-in sink that this component is, if any. Compares digests, because
+/// any component can claim a built-in sink's name.
 fn builtin(inspection: &Inspection) -> Option<&'static str> {
     static DIGESTS: Mutex<BTreeMap<&str, Option<String>>> = Mutex::new(BTreeMap::new());
     let mut digests = DIGESTS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -53,7 +54,7 @@ fn builtin(inspection: &Inspection) -> Option<&'static str> {
             let digest = Sha256::digest(builtin.component().ok()?);
             Some(format!("sha256:{}", hex::encode(digest)))
         };
-        // The name avoids decompressing the others.
+        // Compare names first, to avoid decompressing and hashing the other built-in sinks.
         inspection.name.contains(builtin.name)
             && digests.entry(builtin.name).or_insert_with(digest).as_ref()
                 == Some(&inspection.digest)
@@ -61,7 +62,7 @@ fn builtin(inspection: &Inspection) -> Option<&'static str> {
     found.map(|builtin| builtin.name)
 }
 
-/// The top-level settings whose schema has the keyword `mz:grant`.
+/// Returns a requirement for each top-level setting whose schema has the keyword `mz:grant`.
 pub(super) fn declared(schema: &str, settings: &Value) -> Vec<Requirement> {
     let schema: Value = serde_json::from_str(schema).unwrap_or_default();
     let properties = schema["properties"].as_object().into_iter().flatten();
@@ -87,13 +88,14 @@ pub(super) fn declared(schema: &str, settings: &Value) -> Vec<Requirement> {
     requirements.collect()
 }
 
-/// The object form of `mz:grant`: a `method`, a `path` at the server of `url`, and `headers`.
+/// Builds the request that the object form of `mz:grant` describes: a `method`, a `path` on the
+/// server of `url`, and `headers`.
 fn exact_request<'a>(
     grant: &Value,
     url: &str,
     setting: impl Fn(&str) -> Option<&'a str>,
 ) -> Option<Target> {
-    // Replaces each `<NAME>` by that setting. `None` if one has no value.
+    // Replaces each `<NAME>` with the value of the setting NAME, or returns `None` if it is unset.
     let expand = |template: &str| {
         let mut parts = template.split('<');
         let mut text = parts.next()?.to_owned();
@@ -111,7 +113,7 @@ fn exact_request<'a>(
     Some(http(method, url.as_str(), false, headers.collect()))
 }
 
-/// The imports that the schema does not list in `mz:optional-capabilities`.
+/// Returns the imports that the schema does not list in `mz:optional-capabilities`.
 pub(super) fn imports(schema: &str, imports: &[String]) -> Vec<String> {
     let schema: Value = serde_json::from_str(schema).unwrap_or_default();
     let optional = schema["mz:optional-capabilities"].as_array();
@@ -123,7 +125,8 @@ pub(super) fn imports(schema: &str, imports: &[String]) -> Vec<String> {
     required.cloned().collect()
 }
 
-/// The built-in sinks that predate `mz:grant`. A new one declares that keyword instead.
+/// Returns the requirements of a built-in sink that predates `mz:grant`. New sinks declare that
+/// keyword instead of being added here.
 pub(super) fn of_builtin(name: &str, settings: &Value) -> Vec<Requirement> {
     let string = |name: &str| settings[name].as_str();
     let connection = || string("connection").unwrap_or("main").to_owned();
@@ -141,7 +144,8 @@ pub(super) fn of_builtin(name: &str, settings: &Value) -> Vec<Requirement> {
         "turbopuffer" => {
             let key = bearer(string("api_key_secret").or(Some("turbopuffer_api_key")));
             let api = |url: &str| http("POST", url, true, key.clone());
-            let region = string("region").map(|it| api(&format!("https://{it}.turbopuffer.com")));
+            let region =
+                string("region").map(|region| api(&format!("https://{region}.turbopuffer.com")));
             requirements.push(always("region", region));
             requirements.push(always("base_url", string("base_url").map(api)));
         }
@@ -166,13 +170,14 @@ pub(super) fn of_builtin(name: &str, settings: &Value) -> Vec<Requirement> {
     requirements.into_iter().flatten().collect()
 }
 
-/// `None` if the server depends on the row.
+/// Returns the request that the webhook sink would send, or `None` if its server depends on the
+/// row.
 fn webhook(settings: &Value) -> Option<Target> {
     let url = settings["url"].as_str()?;
     let method = settings["method"].as_str().unwrap_or("POST");
     let mut headers = headers(settings);
     for (_, value) in &mut headers {
-        // The value of a template is unknown, but its header must be granted all the same.
+        // A header's value may be a template over the row, so check only that its name is granted.
         if !value.contains("{{secret:") && !value.contains("{{sign:") {
             value.clear();
         }

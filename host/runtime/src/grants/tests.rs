@@ -1,4 +1,4 @@
-//! The check sends no request, so none of these hosts is contacted.
+//! Tests of the grants check. It sends no request, so the hosts named here are never contacted.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -19,11 +19,12 @@ fn config(settings: &str) -> Config {
 fn summary(findings: Vec<Finding>) -> String {
     let lines = findings.iter();
     lines
-        .map(|it| format!("{:?} {}", it.level, it.message))
+        .map(|finding| format!("{:?} {}", finding.level, finding.message))
         .collect()
 }
 
-/// Built-in sink | settings | the beginning of the finding, if there is one.
+/// One case per line: `built-in sink | settings | expected start of the finding`. The last field is
+/// empty if no finding is expected.
 const CASES: &str = "\
 webhook | url = 'https://a.test/hooks/1?id={{ row.id }}' |
 webhook | url = 'https://A.test:443/{{ view }}' |
@@ -68,7 +69,8 @@ fn only_certain_denials_of_built_in_sinks_are_reported() {
     for builtin in crate::Builtin::all() {
         let case = format!("\n{} |", builtin.name);
         let source = format!("../../sinks/{}/src/lib.rs", builtin.name);
-        let declares = || std::fs::read_to_string(source).is_ok_and(|it| it.contains("mz:grant"));
+        let declares =
+            || std::fs::read_to_string(source).is_ok_and(|code| code.contains("mz:grant"));
         assert!(CASES.contains(&case) || declares(), "{}", builtin.name);
     }
 }

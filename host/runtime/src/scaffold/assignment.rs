@@ -1,14 +1,15 @@
-//! The syntax of `--set DOTTED.KEY=VALUE`.
+//! Parses `--set DOTTED.KEY=VALUE`.
 
 use mz_sink_config::input;
 use mz_sink_core::message::Message;
 use serde_json::Value as Schema;
 use toml::Value;
 
-/// Bounds the parts of a key, and the references that are followed in an untrusted schema.
+/// The maximum number of parts in a key, and of references that are followed in an untrusted
+/// schema.
 const MAX_DEPTH: usize = 16;
 
-/// One `--set`.
+/// One parsed `--set KEY=VALUE` argument.
 pub(super) struct Assignment {
     pub(super) key: Vec<String>,
     /// The flag with its key as it was typed, for messages.
@@ -17,7 +18,8 @@ pub(super) struct Assignment {
 }
 
 impl Assignment {
-    /// Parts of the key may be quoted, `a[0]` means `a.0`, and `=` may have spaces around it as in TOML.
+    /// Parses `KEY=VALUE`. Parts of the key may be quoted, `a[0]` means `a.0`, and `=` may have
+    /// spaces around it as in TOML.
     pub(super) fn parse(argument: &str) -> Option<Self> {
         let (mut key, mut is_quoted) = (vec![String::new()], false);
         for (at, c) in argument.char_indices() {
@@ -29,7 +31,8 @@ impl Assignment {
                 ' ' if argument[at..].trim_start().starts_with('=') => {}
                 '=' if key.len() <= MAX_DEPTH && !key.contains(&String::new()) => {
                     let (name, text) = (&argument[..at], &argument[at + 1..]);
-                    // Otherwise, a leading space belongs to a string.
+                    // Trim the value only in the form `key = value`. In `key= value`, the space is
+                    // part of the string.
                     let text = if name.ends_with(' ') {
                         text.trim_start()
                     } else {
@@ -48,8 +51,8 @@ impl Assignment {
         None
     }
 
-    /// The text as a TOML value if it is one, and otherwise as a string. Shells remove quotes, so
-    /// the type that the sink's `schema` declares takes precedence.
+    /// Parses the value as TOML, falling back to a string. Shells remove quotes, so the type that
+    /// the sink's `schema` declares takes precedence.
     pub(super) fn value(&self, schema: &Schema) -> Result<Value, Message> {
         let setting = match self.key.split_first() {
             Some((section, path)) if section == "sink" => property(schema, path),
@@ -78,10 +81,12 @@ impl Assignment {
     }
 }
 
-/// Whether `name` is the only type besides null.
+/// Returns whether `name` is the only type that `schema` allows, apart from null.
 fn has_type(schema: &Schema, name: &str) -> bool {
     match &schema["type"] {
-        Schema::Array(types) => types.iter().all(|it| it == name || it == "null"),
+        Schema::Array(types) => types
+            .iter()
+            .all(|declared| declared == name || declared == "null"),
         single => single == name,
     }
 }

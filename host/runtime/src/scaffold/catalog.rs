@@ -1,4 +1,4 @@
-//! The connection to Materialize over which flags are resolved.
+//! Looks up the objects that `--from` and `--query` name in Materialize's catalog.
 
 use mz_sink_config::provenance::Resolution;
 use mz_sink_config::{Config, closest};
@@ -21,11 +21,11 @@ const RELATIONS: &str = "SELECT d.name, s.name, r.name FROM mz_catalog.mz_relati
 
 pub(super) type Found = Result<SourceObject, CatalogError>;
 
-/// What decides the meaning of a name.
+/// The session settings that determine which object an unqualified name refers to.
 pub(super) struct Namespace {
     pub(super) environment: String,
     pub(super) database: String,
-    /// Includes schemas that do not exist.
+    /// The schemas on the search path, including any that do not exist.
     pub(super) search_path: Vec<String>,
 }
 
@@ -59,16 +59,17 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    /// Connects to the Materialize of `config`.
+    /// Connects to the Materialize server that `config` names.
     pub(super) async fn of(config: &Config) -> Result<Self, Failure> {
         let settings = &config.materialize;
-        // Errors should name the variables, unless flags have replaced them.
+        // If the URL and the password come from environment variables, errors should name those
+        // variables rather than the settings.
         let is_from_environment = variable(URL).as_ref() == Some(&settings.url)
             && settings.password_file.is_none()
             && settings
                 .password_env
                 .as_ref()
-                .is_none_or(|it| it == PASSWORD);
+                .is_none_or(|env_name| env_name == PASSWORD);
         let options = if is_from_environment {
             options_from_environment("--from")?
         } else {
@@ -112,7 +113,7 @@ impl Catalog {
         })
     }
 
-    /// Looks up objects and their proved keys.
+    /// Looks up objects, together with the keys that Materialize can prove unique.
     pub(super) async fn find(&mut self, objects: &[ObjectRef]) -> Result<Vec<Found>, Failure> {
         let parse =
             |object: &ObjectRef| Ok(object.parse()?.with_element_types(self.needs_element_types));
@@ -121,24 +122,28 @@ impl Catalog {
         let results = look_up::look_up_all(&mut self.source, &names, &self.cluster).await;
         let mut found = Vec::new();
         for mut result in results.map_err(failure)? {
-            // The role may not have its privileges yet, and an explicit key needs no proof.
+            // Only warn if the proof fails: the role may not have its privileges yet, and an
+            // explicit key needs no proof.
             if let Ok(resolved) = &mut result
                 && let Err(error) = look_up::prove_keys(&mut self.source, resolved).await
             {
                 let message = error.message().after("cannot infer a key: ");
                 tracing::warn!(message = message.logged());
             }
-            found.push(result.map(|it| SourceObject::new(it, &self.cluster, &self.role)));
+            found.push(
+                result.map(|resolved| SourceObject::new(resolved, &self.cluster, &self.role)),
+            );
         }
         Ok(found)
     }
 
-    /// An object that is gone, as it was.
+    /// Reconstructs an object that no longer exists from its earlier resolution.
     pub(super) fn missing(&self, earlier: Resolution) -> SourceObject {
         SourceObject::missing(earlier, &self.cluster, &self.role)
     }
 
-    /// Words an error for the command line, with the object that an unknown name probably misspells.
+    /// Converts a catalog error for the command line. For an unknown name, suggests a similar
+    /// existing one.
     pub(super) async fn explain(&mut self, error: CatalogError) -> Failure {
         if let CatalogError::Unknown(name) = &error
             && let Some(similar) = self.suggestion(name).await
@@ -150,7 +155,8 @@ impl Catalog {
         failure(error)
     }
 
-    /// The result is qualified if `typed` is.
+    /// Returns the name of the existing relation that is most similar to `typed`. The result is
+    /// fully qualified if `typed` is qualified.
     async fn suggestion(&mut self, typed: &str) -> Option<String> {
         let typed = split_name(typed)?;
         let rows = look_up::run(&mut self.source, RELATIONS).await.ok()?.rows;
@@ -158,14 +164,14 @@ impl Catalog {
             .into_iter()
             .filter_map(|row| row.into_iter().collect())
             .collect();
-        let folded = |name: &[String]| name.last().map(|it| it.to_lowercase());
-        let short: Vec<_> = names.iter().filter_map(|it| folded(it)).collect();
+        let folded = |name: &[String]| name.last().map(|part| part.to_lowercase());
+        let short: Vec<_> = names.iter().filter_map(|name| folded(name)).collect();
         let best = closest(&folded(&typed)?, short.iter().map(String::as_str))?;
         let similar = names
             .iter()
-            .filter(|it| folded(it).as_deref() == Some(best));
+            .filter(|name| folded(name).as_deref() == Some(best));
         let name =
-            similar.max_by_key(|it| it.iter().filter(|part| typed.contains(part)).count())?;
+            similar.max_by_key(|name| name.iter().filter(|part| typed.contains(part)).count())?;
         Some(sql_name(name.get(if typed.len() == 1 { 2 } else { 0 }..)?))
     }
 }

@@ -1,7 +1,8 @@
-//! What a component that is not built in contributes to a derived configuration.
+//! Reads the declarations of a custom component that a derived configuration depends on.
 //!
-//! All of it is untrusted. It selects a key in `[sink]`, a part of the sink id, and whether the host
-//! keeps the checkpoint. No declared string becomes a value, so none is expanded or granted.
+//! The declarations are untrusted. They select a key in `[sink]`, a part of the sink id, and
+//! whether the host keeps the checkpoint. No declared string becomes a value, so none is expanded
+//! or granted.
 
 use mz_sink_builtins::Protocol;
 use mz_sink_core::types::Guarantee;
@@ -16,20 +17,22 @@ use crate::Failure;
 use crate::checkpoints::is_leased;
 use crate::escape::one_line;
 
-/// Marks the top-level setting that `--to` fills.
+/// The schema keyword that marks the top-level setting to fill from `--to`.
 const KEYWORD: &str = "mz:to";
 
 #[derive(Default)]
 pub(super) struct Declaration {
     pub(super) name: String,
-    /// The setting that gets the URL, or the name of the connection.
+    /// The setting that `--to` fills: with the URL for HTTP, or with the connection's name for a
+    /// database.
     pub(super) setting: Option<String>,
     pub(super) is_leased: bool,
     pub(super) sends_events: bool,
 }
 
 impl Declaration {
-    /// Returns an error if the component cannot write to a target with this protocol.
+    /// Reads the component's declarations. Returns an error if the component cannot write to a
+    /// target with this protocol.
     pub(super) fn read(inspection: &Inspection, protocol: Protocol) -> Result<Self, Failure> {
         let setting = setting(inspection, protocol)?;
         let expected = expected_protocol(inspection);
@@ -55,11 +58,14 @@ pub(super) fn imports(inspection: &Inspection, protocol: Protocol) -> bool {
     })
 }
 
-/// The most likely protocol of the component's target.
+/// Guesses the protocol of the component's target from its imports and settings.
 pub(super) fn expected_protocol(inspection: &Inspection) -> Protocol {
     let all = [Protocol::Http, Protocol::Postgres, Protocol::Redis];
-    let imported = all.into_iter().filter(|it| imports(inspection, *it));
-    let best = imported.min_by_key(|it| !matches!(setting(inspection, *it), Ok(Some(_))));
+    let imported = all
+        .into_iter()
+        .filter(|protocol| imports(inspection, *protocol));
+    let best =
+        imported.min_by_key(|protocol| !matches!(setting(inspection, *protocol), Ok(Some(_))));
     best.unwrap_or(Protocol::Http)
 }
 
@@ -79,7 +85,7 @@ fn setting(inspection: &Inspection, protocol: Protocol) -> Result<Option<String>
             _ => Protocol::Http,
         })
     };
-    let named = |wanted: &str| names().find(|name| *name == wanted);
+    let named = |expected: &str| names().find(|name| *name == expected);
     let granted = names().find(|name| grant(name) == Some(protocol));
     let marked: Vec<_> = names()
         .filter(|name| properties[*name][KEYWORD] == true)
@@ -96,6 +102,6 @@ fn setting(inspection: &Inspection, protocol: Protocol) -> Result<Option<String>
             return Err(Failure::usage("component", problem).advise(remedy));
         }
     };
-    let fitting = found.filter(|name| grant(name).is_none_or(|it| it == protocol));
+    let fitting = found.filter(|name| grant(name).is_none_or(|declared| declared == protocol));
     Ok(fitting.map(String::from))
 }

@@ -21,18 +21,19 @@ pub(super) struct Draft<'a> {
     pub(super) overrides: &'a Overrides,
     /// The URLs that `--to` has granted.
     pub(super) targets: Vec<String>,
-    /// The password of `--to`, and the variable that stands for it.
+    /// The name of the environment variable that stands in for the password of `--to`, and the
+    /// password.
     pub(super) credential: Option<(&'static str, String)>,
 }
 
 /// A valid configuration with its flags applied. Internal.
 #[doc(hidden)]
 pub struct Configured {
-    /// The parsed form.
+    /// The parsed configuration.
     pub config: Config,
     /// The TOML, without the password of `--to`.
     pub document: Document,
-    /// What was derived and granted, one line each.
+    /// Lines for the user that describe what was derived and granted.
     pub summary: Vec<String>,
 }
 
@@ -48,7 +49,8 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn edited(&self, inspection: Option<&Inspection>) -> Result<Document, Failure> {
-        let schema = inspection.and_then(|it| serde_json::from_str(&it.config_schema).ok());
+        let schema =
+            inspection.and_then(|inspection| serde_json::from_str(&inspection.config_schema).ok());
         let mut document = self.base.clone();
         let applied =
             self.overrides
@@ -64,22 +66,27 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Where the sink would write without its flags, if they can change that.
+    /// Returns where the sink would write without its `--set` flags, or `None` if no flag can
+    /// change that.
     fn overridden(&self, document: &Document) -> Option<Overridden> {
         const SECTIONS: [&str; 3] = ["sink", "postgres", "capabilities"];
-        if !SECTIONS.iter().any(|it| self.overrides.sets(it)) {
+        if !SECTIONS.iter().any(|section| self.overrides.sets(section)) {
             return None;
         }
         let without_flags = |sections: &[&str]| {
             let mut document = document.clone();
-            for section in sections.iter().filter(|it| self.overrides.sets(it)) {
+            for section in sections
+                .iter()
+                .filter(|section| self.overrides.sets(section))
+            {
                 let table = self.base.get(&[section]).cloned();
                 let table = table.unwrap_or(toml::Table::new().into());
                 document.set("", &[section], table).ok()?;
             }
             self.config(&document).ok()
         };
-        // Other settings may need a connection that a flag adds.
+        // Reverting all sections fails if another setting needs a connection that a flag adds. In
+        // that case, revert only `[sink]`.
         let config = without_flags(&SECTIONS).or_else(|| without_flags(&SECTIONS[..1]))?;
         Some(Overridden {
             receiver: address::of_receiver(&config),
@@ -102,15 +109,20 @@ impl<'a> Draft<'a> {
         checked.map_err(|error| blame(document, error))
     }
 
-    /// A note for each new secret that no setting names. The sink's code may still name it.
+    /// Returns a note for each new secret that no setting refers to. This is not an error, because
+    /// the sink's code may refer to the secret.
     fn unreferenced_secrets(&self, config: &Config) -> Vec<String> {
         let settings = config.sink.to_string();
-        let names = self.overrides.secrets.iter().map(|it| it.name.as_str());
+        let names = self
+            .overrides
+            .secrets
+            .iter()
+            .map(|secret| secret.name.as_str());
         let unreferenced = names.filter(|name| {
             config
                 .secret_sources
                 .get(*name)
-                .is_some_and(|it| it.hosts.is_some())
+                .is_some_and(|source| source.hosts.is_some())
                 && self.base.get(&["secrets", name]).is_none()
                 && !settings.contains(&format!("secret:{name}}}"))
                 && !settings.contains(&format!(":\"{name}\""))
@@ -124,7 +136,8 @@ impl<'a> Draft<'a> {
         unreferenced.map(note).collect()
     }
 
-    /// Also validates `[sink]` if there is an `inspection`, and grants private ranges.
+    /// Applies the flags, validates the result, and grants the private address ranges that the URLs
+    /// of `--to` and `--allow` resolve to. `[sink]` is validated only if `inspection` is given.
     pub(super) fn finish(
         &self,
         inspection: Option<&Inspection>,
@@ -153,7 +166,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Reads the file `path` with flags. Without a `component`, the file names it. Internal.
+/// Reads the configuration file `path` and applies `overrides`. If `component` is `None`, the
+/// component that the file names is used. Internal.
 #[doc(hidden)]
 pub async fn load_with(
     path: &Path,
@@ -169,7 +183,7 @@ pub async fn load_with(
     draft.finish(inspection.as_ref(), grants::system_resolver)
 }
 
-/// Loads a component with the registries, limits and digest of `config`.
+/// Loads and inspects a component, using the registries, limits and pinned digest of `config`.
 pub(super) async fn inspect(
     component: &ComponentPlace,
     config: &Config,
@@ -183,14 +197,15 @@ pub(super) async fn inspect(
 }
 
 fn check_secret(config: &Config, name: &str) -> Result<(), ConfigError> {
-    // After `--secret NAME=$VARIABLE`, the name of the variable is the secret itself.
+    // Do not show the variable's name in the error: if the user typed `--secret NAME=$VARIABLE`,
+    // the shell has put the secret itself in its place.
     let value = config.secret(name).map_err(|_| {
         let message =
             "its environment variable is unset or empty; set it, and pass its name without $";
         config.wrong(&format!("secrets.{name}.env"), message)
     })?;
     let sendable = config.secrets_by(|_| Ok(String::new()))?;
-    let Some(secret) = sendable.into_iter().find(|it| it.name == name) else {
+    let Some(secret) = sendable.into_iter().find(|secret| secret.name == name) else {
         return Ok(());
     };
     let binding = Binding {
@@ -202,7 +217,7 @@ fn check_secret(config: &Config, name: &str) -> Result<(), ConfigError> {
     checked.map(drop).map_err(|error| config.refused(error))
 }
 
-/// Names the flag that caused an error.
+/// Converts a configuration error, naming the flag that caused it, if any.
 fn blame(document: &Document, error: ConfigError) -> Failure {
     if let Some(name) = error.unknown_section()
         && let Some(flag) = document.flag_for(name)
@@ -215,21 +230,26 @@ fn blame(document: &Document, error: ConfigError) -> Failure {
     blame_all(document, violation.as_slice(), error)
 }
 
-/// Names the flags that caused the violations of `error`. If none did, advises the missing settings.
+/// Converts `error`, naming the flags that caused its violations. If no flag did, adds a remedy for
+/// each missing setting.
 #[allow(clippy::disallowed_methods, reason = "released `ConfigError`")]
 fn blame_all(document: &Document, violations: &[Violation], error: ConfigError) -> Failure {
-    let flag = |violation: &Violation| violation.causes().find_map(|it| document.flag_for(it));
-    if violations.iter().all(|it| flag(it).is_none()) {
-        let missing = violations.iter().filter(|it| it.is_missing);
-        return missing.fold(Failure::from(error), |failure, it| {
-            failure.advise_with("set {}", [setting(&it.field)])
+    let flag = |violation: &Violation| {
+        violation
+            .causes()
+            .find_map(|field| document.flag_for(field))
+    };
+    if violations.iter().all(|violation| flag(violation).is_none()) {
+        let missing = violations.iter().filter(|violation| violation.is_missing);
+        return missing.fold(Failure::from(error), |failure, violation| {
+            failure.advise_with("set {}", [setting(&violation.field)])
         });
     }
-    let problems = violations.iter().map(|it| match flag(it) {
-        Some(flag) => with_flag(flag, it),
-        None => it.text.clone(),
+    let problems = violations.iter().map(|violation| match flag(violation) {
+        Some(flag) => with_flag(flag, violation),
+        None => violation.text.clone(),
     });
-    // The strings of a `ConfigError` include their advice.
+    // The text of a `ConfigError` includes its remedy, so parse it to separate the two.
     bad_flag_with(Message::parse(&Vec::from_iter(problems).join("; ")))
 }
 

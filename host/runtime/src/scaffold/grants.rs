@@ -1,4 +1,4 @@
-//! The grants that follow from typed URLs.
+//! Derives grants from the URLs that are given on the command line.
 
 use std::net::{IpAddr, ToSocketAddrs};
 
@@ -11,7 +11,7 @@ use super::{bad_flag, bad_flag_with};
 use crate::Failure;
 use crate::escape::without_tokens;
 
-/// Finds the addresses of a name; none if that fails.
+/// A DNS resolver: returns the addresses of a host name, or an empty list if the lookup fails.
 pub(super) type Resolve = fn(&str) -> Vec<IpAddr>;
 
 pub(super) fn system_resolver(name: &str) -> Vec<IpAddr> {
@@ -44,8 +44,8 @@ pub(super) fn check_url(flag: &str, url: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Grants the private ranges to which the `typed` URLs resolve, each given with its flag. Returns a
-/// note for each name that does not resolve.
+/// Grants the private address ranges that URLs from the command line resolve to. `typed` pairs each
+/// flag with its URL. Returns a note for each host name that does not resolve.
 pub(super) fn grant_private_ranges(
     document: &mut Document,
     config: &Config,
@@ -57,7 +57,7 @@ pub(super) fn grant_private_ranges(
     let mut notes = Vec::new();
     for (flag, url) in typed {
         let grants = &config.grants.http;
-        let index = grants.iter().rposition(|it| it.url == **url);
+        let index = grants.iter().rposition(|grant| grant.url == **url);
         let index = index.filter(|index| grants[*index].private.is_empty());
         let url = Url::parse(url).ok();
         let name = url.as_ref().and_then(Url::domain);
@@ -99,10 +99,13 @@ pub(super) fn grant_private_ranges(
     Ok(notes)
 }
 
-/// One line for everything that the sink can reach, and for each secret that it can send.
+/// Returns one line for each server that the sink can reach, and for each secret that it can send.
 pub(super) fn summary(config: &Config) -> Vec<String> {
     let http = config.grants.http.iter().map(|grant| {
-        let methods = grant.methods.as_ref().map(|it| it.join(", ") + " ");
+        let methods = grant
+            .methods
+            .as_ref()
+            .map(|methods| methods.join(", ") + " ");
         let mut line = methods.unwrap_or_default() + &without_tokens(&grant.url.to_string());
         for (label, values) in [
             ("headers", &grant.headers),
@@ -116,12 +119,16 @@ pub(super) fn summary(config: &Config) -> Vec<String> {
     });
     let grants = config.target_addresses().into_values().chain(http);
     let secrets = config.secret_sources.iter().filter_map(|(name, secret)| {
-        let hosts = secret.hosts.as_ref()?.iter().map(|it| without_tokens(it));
+        let hosts = secret
+            .hosts
+            .as_ref()?
+            .iter()
+            .map(|host| without_tokens(host));
         let hosts = Vec::from_iter(hosts).join(", ");
         Some(format!("secret   {name}, sent only to {hosts}"))
     });
     grants
-        .map(|it| format!("grant    {it}"))
+        .map(|grant| format!("grant    {grant}"))
         .chain(secrets)
         .collect()
 }

@@ -1,7 +1,7 @@
-//! The syntax of `--key COLUMNS`.
+//! Parses `--key COLUMNS`.
 
-/// Splits a list of columns at commas. A name may have spaces around it, or be quoted as in SQL, unless
-/// it is exactly one of `columns`. Internal.
+/// Splits a comma-separated list of column names. Surrounding spaces and SQL quotes are removed,
+/// unless the name exactly matches one of `columns`. Internal.
 #[doc(hidden)]
 pub fn split_key(list: &str, columns: &[&str]) -> Vec<String> {
     if list.split(',').all(|name| columns.contains(&name)) {
@@ -17,12 +17,12 @@ pub fn split_key(list: &str, columns: &[&str]) -> Vec<String> {
     });
     let resolve = |name: &str| {
         let mut forms = [name, name.trim()].into_iter();
-        let exact = forms.find(|it| columns.contains(it)).map(String::from);
+        let exact = forms.find(|form| columns.contains(form)).map(String::from);
         let quoted = name
             .trim()
             .strip_prefix('"')
-            .and_then(|it| it.strip_suffix('"'));
-        let unquoted = quoted.map(|it| it.replace("\"\"", "\""));
+            .and_then(|rest| rest.strip_suffix('"'));
+        let unquoted = quoted.map(|inner| inner.replace("\"\"", "\""));
         exact.or(unquoted).unwrap_or_else(|| name.trim().into())
     };
     names.map(resolve).collect()

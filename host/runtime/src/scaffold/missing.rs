@@ -1,4 +1,5 @@
-//! Lists all settings that a file lacks, which the stages of a start would find one at a time.
+//! Reports all settings that a file lacks at once. Otherwise, each attempt to start would report
+//! only the next one.
 
 use std::path::Path;
 
@@ -11,7 +12,8 @@ use super::{Overrides, URL, variable};
 use crate::Failure;
 use crate::checkpoints::is_leased;
 
-/// One error for all missing settings, if the file `path` lacks several. Internal.
+/// Returns one error that lists all missing settings, if the file `path` lacks more than one.
+/// Internal.
 #[doc(hidden)]
 pub async fn missing_settings(
     path: &Path,
@@ -22,7 +24,8 @@ pub async fn missing_settings(
     report(path, &find_missing(&draft, component).await?)
 }
 
-/// [`missing_settings`], if `field` is among them or is the table of one. Internal.
+/// Like [`missing_settings`], but returns `None` unless `field` is a missing setting or a table
+/// that contains one. Internal.
 #[doc(hidden)]
 pub async fn missing_settings_with(
     field: &str,
@@ -31,18 +34,19 @@ pub async fn missing_settings_with(
     overrides: &Overrides,
 ) -> Option<Failure> {
     let draft = Draft::of_file(path, overrides).ok()?;
-    // An error about a value is no reason to load the component again.
+    // If `field` is set, the error is about its value, so avoid loading the component again.
     let key = Vec::from_iter(field.split('.'));
     if draft.edited(None).ok()?.get(&key).is_some() {
         return None;
     }
     let missing = find_missing(&draft, component).await?;
-    let is_related = |it: &Violation| it.is_missing && it.field.starts_with(field);
+    let is_related =
+        |violation: &Violation| violation.is_missing && violation.field.starts_with(field);
     report(path, &missing).filter(|_| missing.iter().any(is_related))
 }
 
 fn report(path: &Path, missing: &[Violation]) -> Option<Failure> {
-    let all = Vec::from_iter(missing.iter().map(|it| it.text.as_str())).join("; ");
+    let all = Vec::from_iter(missing.iter().map(|violation| violation.text.as_str())).join("; ");
     (missing.len() > 1).then(|| {
         Failure::usage("config", format!("{}: {all}", path.display()))
             .advise("add them, or start from the output of `mz-wasm-sink example-config SINK`")
@@ -57,13 +61,13 @@ async fn find_missing(
     let lacks = |key: &[&str]| document.get(key).is_none();
     let lacks_source = ["object", "query", "views"]
         .iter()
-        .all(|it| lacks(&["source", it]));
+        .all(|key| lacks(&["source", key]));
     let lacks_url = lacks(&["materialize", "url"]) && variable(URL).is_none();
     let lacks_grant =
         lacks(&["grants", "http"]) && lacks(&["postgres"]) && lacks(&["capabilities"]);
     let describe = |key: &str, description: &str| Violation::missing(key, Some(description));
     let mut missing = Vec::new();
-    // With placeholders, the rest of the file can be parsed.
+    // Insert placeholders for the missing settings, so that the rest of the file can be parsed.
     for (is_missing, key, placeholder, description) in [
         (
             lacks(&["sink_id"]),

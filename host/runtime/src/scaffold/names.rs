@@ -1,7 +1,8 @@
-//! Keeps the names of `--from` and `--query` on the objects that they have resolved to before.
+//! Pins the names in `--from` and `--query` to the objects that they resolved to in earlier runs.
 //!
-//! The sink id is derived from a full name. If a short name fell through to another schema while its object
-//! is dropped, a new sink would write that schema's rows to the same target.
+//! The sink id is derived from the object's full name. If an unqualified name resolved to another
+//! schema while its object is dropped, a new sink would write that schema's rows to the same
+//! target.
 
 use std::time::Duration;
 
@@ -20,17 +21,17 @@ use super::{Request, database_location};
 use crate::state::{self, address};
 use crate::{Deployment, Failure};
 
-/// How long a target may take to say whether it has a checkpoint.
+/// The timeout for reading a checkpoint from the target while deriving a configuration.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 type FullName = [String; 3];
 
-/// A name on the command line.
+/// An object name from the command line, with what is known about its resolution.
 struct Name<'a> {
     object: &'a ObjectRef,
-    /// See [`Resolution::scope`].
+    /// Identifies this name among the recorded resolutions. See [`Resolution::scope`].
     scope: Hex<8>,
-    /// What it can stand for, in the order of the search path.
+    /// The full names that this name can refer to, in the order of the search path.
     candidates: Vec<FullName>,
     earlier: Option<Resolution>,
 }
@@ -43,7 +44,8 @@ impl Name<'_> {
         }
     }
 
-    /// What it resolves to, followed by the missing objects that would take precedence.
+    /// Returns the full name that was found, followed by the candidates earlier on the search path,
+    /// which do not exist but would take precedence.
     fn alternatives(&self, found: &Found) -> Vec<FullName> {
         let resolved = match (found, self.object) {
             (Ok(_), ObjectRef::Query(_)) => return self.candidates.clone(),
@@ -51,7 +53,7 @@ impl Name<'_> {
             (Err(_), _) => None,
         };
         let candidates = self.candidates.iter();
-        let missing = candidates.take_while(|it| Some(*it) != resolved);
+        let missing = candidates.take_while(|candidate| Some(*candidate) != resolved);
         resolved.into_iter().chain(missing).cloned().collect()
     }
 }
@@ -62,7 +64,8 @@ fn is_missing(error: &CatalogError) -> bool {
 }
 
 impl Request<'_> {
-    /// Looks up the sources, each with its scope. One that the sink has read before may be missing.
+    /// Looks up the source objects, and returns each with its [`Resolution::scope`]. An object that
+    /// the sink has read before is allowed to be missing.
     pub(super) async fn resolve(
         &self,
         config: &Config,
@@ -90,7 +93,8 @@ impl Request<'_> {
             name.earlier.is_none()
                 && match found {
                     Ok(_) => name.alternatives(found).len() > 1,
-                    // `init` needs the object anyway.
+                    // `init` cannot work without the object, so it need not search for a
+                    // checkpoint.
                     Err(error) => is_missing(error) && !self.is_saved,
                 }
         };
@@ -141,18 +145,26 @@ impl Request<'_> {
         let full = |parts: [&String; 3]| parts.map(String::clone);
         Name {
             candidates: match &parts[..] {
-                [name] => Vec::from_iter(search_path.iter().map(|it| full([database, it, name]))),
+                [name] => Vec::from_iter(
+                    search_path
+                        .iter()
+                        .map(|schema| full([database, schema, name])),
+                ),
                 [schema, name] => vec![full([database, schema, name])],
                 [database, schema, name] => vec![full([database, schema, name])],
                 _ => Vec::new(),
             },
-            earlier: recorded.iter().find(|it| it.scope == scope).cloned(),
+            earlier: recorded
+                .iter()
+                .find(|resolution| resolution.scope == scope)
+                .cloned(),
             object,
             scope,
         }
     }
 
-    /// The checkpoint of the sink that these flags stand for, where this machine has no record of it.
+    /// Searches for an existing checkpoint under each sink id that these flags could stand for.
+    /// Used when this machine has no record of how the names resolved before.
     async fn probe(
         &self,
         config: &Config,
@@ -176,7 +188,7 @@ impl Request<'_> {
                 ..View::example()
             };
             let mut views: Vec<_> = names.iter().zip(found).map(view).collect();
-            // The id depends only on the first view.
+            // The sink id depends only on the first view.
             views[0].full_name = full_name;
             let scaffold = self.scaffold(views, inspection).ok()?;
             let (_, configured) = self.configure(&scaffold, inspection, false).ok()?;
@@ -187,15 +199,16 @@ impl Request<'_> {
             };
             let claimed = Claimed::of(&text);
             let has_query = match first.object {
-                // A missing input of an edited query is more likely a typo.
-                ObjectRef::Query(sql) => (claimed.binding.and_then(|it| it.query))
-                    .is_some_and(|it| it.text == address::of_query(sql)),
+                // Accept the checkpoint only if the query is unchanged. In an edited query, a
+                // missing input is more likely a typo than a dropped object.
+                ObjectRef::Query(sql) => (claimed.binding.and_then(|binding| binding.query))
+                    .is_some_and(|query| query.text == address::of_query(sql)),
                 ObjectRef::Named(_) => true,
             };
             if has_query
                 && claimed
                     .environment
-                    .is_none_or(|it| it == namespace.environment)
+                    .is_none_or(|environment| environment == namespace.environment)
             {
                 return Checkpoint::parse(&text, &id).ok();
             }
@@ -207,8 +220,12 @@ impl Request<'_> {
         let mut deployment = Deployment::load(self.component, config, None).await.ok()?;
         deployment.known_objects = deployment.prefetched_objects();
         let mut sink = deployment.unrecorded_sink().ok()?;
-        // These need views to be opened with, and create nothing for them. Others may create tables.
-        if self.builtin().is_some_and(|it| it.name != "postgres") {
+        // Built-in sinks other than `postgres` must be opened with their views, and create nothing
+        // when opened. Any other sink may create tables, so it is opened without views.
+        if self
+            .builtin()
+            .is_some_and(|builtin| builtin.name != "postgres")
+        {
             let (mut source, session) = (deployment.source(), deployment.session());
             let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
             return standing.ok()?.stored;
@@ -229,11 +246,12 @@ impl Request<'_> {
     ) -> Option<Resolution> {
         name.alternatives(found).into_iter().find_map(|full_name| {
             let mut views = stored.views.iter();
-            let view = views.find(|it| self.query.is_some() || it.object == full_name.join("."))?;
+            let view =
+                views.find(|view| self.query.is_some() || view.object == full_name.join("."))?;
             Some(Resolution {
                 scope: name.scope,
                 full_name,
-                columns: view.columns.iter().map(|it| it.0.clone()).collect(),
+                columns: view.columns.iter().map(|column| column.0.clone()).collect(),
                 key: view.key.clone(),
             })
         })

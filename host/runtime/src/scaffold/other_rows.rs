@@ -9,8 +9,8 @@ use super::Configured;
 use crate::{Deployment, Failure, checkpoints};
 
 impl Configured {
-    /// Makes a new leased sink refuse a target with rows, unless a flag has chosen otherwise. A sink that
-    /// has run before keeps its behaviour.
+    /// Sets `target.other_rows` so that a new leased sink refuses a target that already has rows,
+    /// unless a flag has set it. A sink that has run before keeps its behaviour.
     #[doc(hidden)]
     pub async fn protect_other_rows(&mut self, deployment: &Deployment) -> Result<(), Failure> {
         if !checkpoints::is_leased(&deployment.inspection) || deployment.other_rows().is_some() {
@@ -33,7 +33,8 @@ impl Configured {
     }
 }
 
-/// `None` also if the checkpoint cannot be read, which the check that follows reports.
+/// Returns the stored checkpoint, or `None` if it is missing or unreadable. The preflight check
+/// that runs afterwards reports read errors.
 async fn stored_checkpoint(deployment: &Deployment) -> Option<Checkpoint> {
     let stored = deployment.unrecorded_sink().ok()?.checkpoint().await;
     Checkpoint::parse(&stored.ok()??, &deployment.config.sink_id).ok()

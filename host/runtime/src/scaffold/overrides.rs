@@ -1,4 +1,4 @@
-//! `--set`, `--secret`, `--allow` and `--sink-id`, for a file or a derived configuration.
+//! Applies `--set`, `--secret`, `--allow` and `--sink-id` to a file or a derived configuration.
 
 use mz_sink_config::Document;
 use mz_sink_core::message::Message;
@@ -9,7 +9,8 @@ use super::assignment::Assignment;
 use super::{bad_flag, grants};
 use crate::Failure;
 
-/// The sections whose `secret` and `*_secret` settings name secrets that stay in the host.
+/// The configuration sections whose `secret` and `*_secret` settings name secrets that only the
+/// host uses.
 const HOST_SECTIONS: [&str; 5] = [
     "capabilities",
     "grants",
@@ -18,7 +19,8 @@ const HOST_SECTIONS: [&str; 5] = [
     "signing",
 ];
 
-/// The flags that edit a configuration. Errors never quote a value, which may be a secret. Internal.
+/// The flags that edit a configuration. Errors never quote a value, which may be a secret.
+/// Internal.
 #[doc(hidden)]
 pub struct Overrides {
     sink_id: Option<String>,
@@ -27,7 +29,7 @@ pub struct Overrides {
     pub(super) allowed: Vec<String>,
 }
 
-/// `NAME=ENV_VAR[@URL,...]`.
+/// One parsed `--secret NAME=ENV_VAR[@URL,...]` argument.
 pub(super) struct SecretFlag {
     pub(super) name: String,
     variable: String,
@@ -61,7 +63,8 @@ impl SecretFlag {
         format!("--secret {}", self.name)
     }
 
-    /// Replaces the source of the secret, and keeps how an existing one is sent.
+    /// Makes the secret come from the environment variable. An existing secret keeps its other
+    /// settings, such as its header.
     fn define(&self, document: &mut Document) -> Result<(), Message> {
         let key = ["secrets", &self.name];
         let mut secret = document
@@ -77,12 +80,15 @@ impl SecretFlag {
         document.set(&self.flag(), &key, secret.into())
     }
 
-    /// Binds the secret to `targets`, unless it has hosts or the host uses it.
+    /// Allows the secret to be sent to `targets`, unless it already has `hosts` or is one that the
+    /// host itself uses.
     fn bind(&self, document: &mut Document, targets: &[String]) -> Result<(), Message> {
         let (name, flag) = (self.name.as_str(), self.flag());
         let key = ["secrets", name, "hosts"];
-        let mut sections = HOST_SECTIONS.iter().filter_map(|it| document.get(&[it]));
-        if document.get(&key).is_some() || sections.any(|it| names_secret(it, name)) {
+        let mut sections = HOST_SECTIONS
+            .iter()
+            .filter_map(|section| document.get(&[section]));
+        if document.get(&key).is_some() || sections.any(|section| names_secret(section, name)) {
             return Ok(());
         }
         if targets.is_empty() {
@@ -111,12 +117,18 @@ impl Overrides {
         secrets: &[String],
         allowed: &[String],
     ) -> Result<Self, Failure> {
-        let assignments: Option<_> = assignments.iter().map(|it| Assignment::parse(it)).collect();
+        let assignments: Option<_> = assignments
+            .iter()
+            .map(|argument| Assignment::parse(argument))
+            .collect();
         let assignments = assignments.ok_or_else(|| {
             bad_flag("--set must be DOTTED.KEY=VALUE")
                 .advise("for example, --set commit.interval=5s")
         })?;
-        let secrets: Option<Vec<_>> = secrets.iter().map(|it| SecretFlag::parse(it)).collect();
+        let secrets: Option<Vec<_>> = secrets
+            .iter()
+            .map(|argument| SecretFlag::parse(argument))
+            .collect();
         let secrets = secrets.ok_or_else(|| {
             bad_flag(
                 "--secret must be NAME=ENV_VAR or NAME=ENV_VAR@URL, with the variable's name and not \
@@ -124,7 +136,10 @@ impl Overrides {
             ).advise("for example, --secret token=API_TOKEN")
         })?;
         for (index, secret) in secrets.iter().enumerate() {
-            if secrets[..index].iter().any(|it| it.name == secret.name) {
+            if secrets[..index]
+                .iter()
+                .any(|earlier| earlier.name == secret.name)
+            {
                 return Err(
                     bad_flag(format!("{} is given twice", secret.flag())).advise("keep one")
                 );
@@ -141,27 +156,34 @@ impl Overrides {
         })
     }
 
-    /// Whether a `--set` changes this dotted key or something below it.
+    /// Returns whether a `--set` changes the dotted `key` or a setting below it.
     pub(super) fn sets(&self, key: &str) -> bool {
         let key: Vec<_> = key.split('.').map(String::from).collect();
-        self.assignments.iter().any(|it| it.key.starts_with(&key))
+        self.assignments
+            .iter()
+            .any(|assignment| assignment.key.starts_with(&key))
     }
 
-    /// The id that replaces a derived one.
+    /// Returns the sink id given by `--sink-id` or `--set sink_id`, which replaces the derived id.
     pub(super) fn sink_id(&self) -> Option<String> {
-        let set = self.assignments.iter().rfind(|it| it.key == ["sink_id"]);
+        let set = self
+            .assignments
+            .iter()
+            .rfind(|assignment| assignment.key == ["sink_id"]);
         let set = || set?.value(&Schema::Null).ok()?.as_str().map(String::from);
         self.sink_id.clone().or_else(set)
     }
 
-    /// Edits `document`. `targets` are the URLs that `--to` has granted, and `schema` is the sink's.
+    /// Edits `document`. `targets` are the URLs that `--to` has granted, and `schema` is the
+    /// sink's.
     pub(super) fn apply(
         &self,
         document: &mut Document,
         targets: &[String],
         schema: &Schema,
     ) -> Result<(), Message> {
-        // `init` and `new` name the checkpoint file after the id, so it follows a new one.
+        // `init` and `new` name the checkpoint file after the sink id, so a new id also changes the
+        // file name.
         let string = |key: &[&str]| document.get(key).and_then(Value::as_str);
         if let Some((old, new)) = string(&["sink_id"]).zip(self.sink_id())
             && old != new

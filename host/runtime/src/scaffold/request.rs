@@ -1,4 +1,4 @@
-//! From `--from`, `--to` and the other flags to a valid configuration.
+//! Derives a valid configuration from `--from`, `--to` and the other flags.
 
 use std::path::Path;
 use std::time::Instant;
@@ -18,35 +18,38 @@ use super::source::{SourceObject, View, keys_by_source};
 use super::{Overrides, Scaffold, URL, bad_flag, bad_flag_with, grants, portable_name, variable};
 use crate::{Failure, load, state};
 
-/// The flags of a sink without a file. Internal.
+/// The command-line flags that describe a sink without a configuration file. Internal.
 #[doc(hidden)]
 pub struct Request<'a> {
-    /// The component.
+    /// The location of the sink's component.
     pub component: &'a ComponentPlace,
-    /// Each `--from`.
+    /// The values of `--from`.
     pub objects: &'a [String],
-    /// `--query` and `--name`, instead of objects.
+    /// The values of `--query` and `--name`, which are used instead of `objects`.
     pub query: Option<(&'a str, &'a str)>,
-    /// Each `--key`.
+    /// The values of `--key`.
     pub keys: &'a [String],
-    /// Supplies the key of an object that has none; empty if it cannot.
+    /// Asks for the key of an object that has none. Returns an empty list if it cannot ask.
     pub ask_key: fn(&SourceObject) -> Result<Vec<String>, Failure>,
-    /// `--to`.
+    /// The value of `--to`.
     pub target: &'a str,
-    /// The other flags.
+    /// The flags that edit the configuration, such as `--set`.
     pub overrides: &'a Overrides,
-    /// The file that the configuration stands for.
+    /// The path of the configuration file, which need not exist. Relative paths are resolved
+    /// against it.
     pub path: &'a Path,
-    /// Whether that file will be written.
+    /// Whether the configuration will be written to `path`.
     pub is_saved: bool,
 }
 
 impl Request<'_> {
-    /// Derives the configuration. The preset's privileges include those in Materialize.
+    /// Derives the configuration. The returned preset lists the privileges needed both in
+    /// Materialize and in the target.
     #[doc(hidden)]
     pub async fn derive(&self) -> Result<(Configured, Preset), Failure> {
         self.check_conflicts()?;
-        // Otherwise `--to` would be blamed, because what it accepts depends on the sink.
+        // Report an unknown sink first. Otherwise the error would blame `--to`, whose valid values
+        // depend on the sink.
         if let ComponentPlace::File(path) = self.component
             && self.builtin().is_none()
             && load::is_unknown(path)
@@ -58,7 +61,7 @@ impl Request<'_> {
             None => (
                 self.objects
                     .iter()
-                    .map(|it| ObjectRef::from_released(it))
+                    .map(|object| ObjectRef::from_released(object))
                     .collect(),
                 "--from",
             ),
@@ -66,7 +69,8 @@ impl Request<'_> {
         if variable(URL).is_none() && !self.overrides.sets("materialize") {
             return Err(missing_url(flag));
         }
-        // Flags can say how Materialize and the component are reached, so they are parsed first.
+        // Parse the flags with example views first, because they can configure how to reach
+        // Materialize and the component.
         let draft = self.draft(&self.scaffold(vec![View::example(); objects.len()], None)?)?;
         let config = draft.parse(&draft.edited(None)?)?;
         let resolved = self.resolve(&config, &objects).await?;
@@ -80,7 +84,10 @@ impl Request<'_> {
             None
         };
         let inspection = inspection.as_ref();
-        let envelope = config.source.envelope.or(inspection.map(|it| it.envelope));
+        let envelope = config
+            .source
+            .envelope
+            .or(inspection.map(|inspection| inspection.envelope));
         let mut views = Vec::new();
         for (source, given) in sources.iter().zip(keys) {
             views.push(source.view(match source.key(&given) {
@@ -90,16 +97,18 @@ impl Request<'_> {
             }));
         }
         let scaffold = self.scaffold(views, inspection)?;
-        // Built-in sinks start in the working directory, which may be all that a container persists.
+        // Built-in sinks keep a new checkpoint file in the working directory, which may be the only
+        // directory that a container persists.
         let may_create = !self.is_saved && self.builtin().is_none();
         let (draft, mut configured) = self.configure(&scaffold, inspection, may_create)?;
         self.check_names(&configured.config, &scaffold.views)?;
-        // These take a snapshot after lost history, which a large view makes slow.
+        // By default, the `postgres` and `redis` sinks take a new snapshot after lost history. That
+        // is slow for a large view, so configure a resync instead.
         let setting = ["source", "on_history_loss"];
         if self.is_saved
             && self
                 .builtin()
-                .is_some_and(|it| matches!(it.name, "postgres" | "redis"))
+                .is_some_and(|builtin| matches!(builtin.name, "postgres" | "redis"))
             && envelope != Some(Envelope::Diff)
             && configured.document.get(&setting).is_none()
             && SourceObject::is_any_large(&sources, &configured.config).await
@@ -151,7 +160,7 @@ impl Request<'_> {
         preset.needs_file.take_if(|_| {
             identities
                 .iter()
-                .any(|it| configured.document.flag_for(it).is_some())
+                .any(|key| configured.document.flag_for(key).is_some())
         });
         Ok((configured, preset))
     }
@@ -210,7 +219,7 @@ impl Request<'_> {
         let urls = grants
             .into_iter()
             .flatten()
-            .filter_map(|it| it.get("url").unwrap_or(it).as_str());
+            .filter_map(|grant| grant.get("url").unwrap_or(grant).as_str());
         Ok(Draft {
             targets: urls.map(String::from).collect(),
             base,
@@ -220,7 +229,7 @@ impl Request<'_> {
         })
     }
 
-    /// Refuses `--set` for what the sink id is derived from.
+    /// Rejects a `--set` of a setting that the sink id is derived from, and an empty `--name`.
     fn check_conflicts(&self) -> Result<(), Failure> {
         let keys = [
             "source.object",
@@ -240,7 +249,7 @@ impl Request<'_> {
         }
     }
 
-    /// Checks the names under which the sink sees its views.
+    /// Rejects two views that the sink would see under the same name.
     fn check_names(&self, config: &Config, views: &[View]) -> Result<(), Failure> {
         let mut names = Vec::new();
         for (index, (configured, view)) in config.source.views().into_iter().zip(views).enumerate()
@@ -266,7 +275,7 @@ impl Request<'_> {
             }
         }
         lines.extend_from_slice(&configured.summary);
-        // Releases accept such a name, so it cannot be an error.
+        // A dot in `--name` is only a warning, because released versions accept such a name.
         if let Some((_, name)) = self.query
             && let Some((schema, table)) = name.rsplit_once('.')
             && configured.config.postgres_for_sink().next().is_some()
@@ -279,14 +288,14 @@ impl Request<'_> {
         if scaffold
             .declaration
             .as_ref()
-            .is_some_and(|it| it.setting.is_none())
+            .is_some_and(|declaration| declaration.setting.is_none())
         {
             lines.push(
                 "note     the component declares no setting for --to, so it is only granted".into(),
             );
         }
         let output = ["sink", "source.name", "source.views", "source.envelope"];
-        if self.overrides.sink_id().is_none() && output.iter().any(|it| self.overrides.sets(it)) {
+        if self.overrides.sink_id().is_none() && output.iter().any(|key| self.overrides.sets(key)) {
             lines.push(
                 "note     commands that differ only in --set have the same sink id and may share a \
                  checkpoint; give each its own --sink-id"
@@ -297,11 +306,12 @@ impl Request<'_> {
     }
 }
 
-/// The preset's privileges, for the schema, index or namespace that `--set` has chosen.
+/// Returns the preset's privileges, adjusted to the schema, index or namespace that `--set` has
+/// chosen.
 fn target_privileges(scaffold: &Scaffold, config: &Config) -> String {
     let setting = |name: &str| config.sink[name].as_str();
     let mut privileges = scaffold.preset.privileges.clone();
-    if let Some(schema) = setting("schema").filter(|it| *it != "public") {
+    if let Some(schema) = setting("schema").filter(|schema| *schema != "public") {
         privileges = privileges.replacen(
             "SCHEMA public",
             &format!("SCHEMA {}", identifier(schema)),

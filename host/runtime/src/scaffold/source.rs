@@ -1,4 +1,4 @@
-//! The objects of `--from` and `--query`, and their keys.
+//! Describes the objects that `--from` and `--query` name, and determines their keys.
 
 use std::time::Duration;
 
@@ -16,10 +16,11 @@ use crate::deployment::connect_options;
 use crate::failure::Failure;
 use crate::materialize::Materialize;
 
-/// A source as it is written to a configuration.
+/// A view or query as it is written to the `[source]` section of a configuration.
 #[derive(Clone)]
 pub(super) struct View {
-    /// For a query, it ends in `--name`: an edited query is a schema change of the same sink.
+    /// The database, schema and name. For a query, the last part is `--name`, so an edited query is
+    /// a schema change of the same sink.
     pub(super) full_name: [String; 3],
     pub(super) sql: Option<String>,
     pub(super) key: Vec<String>,
@@ -46,10 +47,10 @@ pub(super) fn quoted(parts: &[String]) -> String {
     Vec::from_iter(parts.iter().map(|part| identifier(part))).join(".")
 }
 
-/// Quotes the name only if it needs that.
+/// Joins `parts` to a SQL name, with quotes only if they are needed.
 pub(super) fn sql_name(parts: &[String]) -> String {
     let plain = parts.join(".");
-    let is_plain = split_name(&plain).is_some_and(|it| it == parts);
+    let is_plain = split_name(&plain).is_some_and(|parsed| parsed == parts);
     if is_plain { plain } else { quoted(parts) }
 }
 
@@ -60,7 +61,7 @@ pub struct SourceObject {
     role: String,
     /// The SQL and the name of a query.
     pub(super) query: Option<(String, String)>,
-    /// Set if the object is missing now.
+    /// The key from an earlier run. Set only if the object no longer exists.
     earlier_key: Option<Vec<String>>,
 }
 
@@ -75,7 +76,8 @@ impl SourceObject {
         }
     }
 
-    /// Only the names of such an object are known.
+    /// Reconstructs an object that no longer exists. Only its name, column names and key are known,
+    /// so the other fields are placeholders.
     pub(super) fn missing(earlier: Resolution, cluster: &str, role: &str) -> Self {
         let column = |name| Column {
             name,
@@ -91,7 +93,7 @@ impl SourceObject {
             index: None,
             frontiers: None,
             has_own_timeline: false,
-            columns: columns.map(|it| (column(it), String::new())).collect(),
+            columns: columns.map(|name| (column(name), String::new())).collect(),
         };
         Self {
             earlier_key: Some(earlier.key),
@@ -107,7 +109,7 @@ impl SourceObject {
         &self.resolved.object.full_name
     }
 
-    /// Looks up an object and its proved keys.
+    /// Looks up an object, together with the keys that Materialize can prove unique.
     ///
     /// # Errors
     /// Returns an error if Materialize is unreachable, or the object cannot be subscribed to.
@@ -117,7 +119,11 @@ impl SourceObject {
 
     async fn find(object: ObjectRef, flag: &str) -> Result<Self, Failure> {
         let mut catalog = Catalog::connect(options_from_environment(flag)?, None).await?;
-        let found = match catalog.find(&[object]).await.map(|mut it| it.remove(0)) {
+        let found = match catalog
+            .find(&[object])
+            .await
+            .map(|mut results| results.remove(0))
+        {
             Ok(Ok(found)) => Ok(found),
             Ok(Err(error)) => Err(catalog.explain(error).await),
             Err(failure) => Err(failure),
@@ -126,8 +132,8 @@ impl SourceObject {
         found
     }
 
-    /// Looks up the objects of `new --from` with their element types. Returns the SQL name, the catalog
-    /// entry and the key of each. `keys` has the values of `--key`. Internal.
+    /// Looks up the objects of `new --from` with their element types. Returns the SQL name, the
+    /// catalog entry and the key of each. `keys` has the values of `--key`. Internal.
     #[doc(hidden)]
     pub async fn describe(
         names: &[String],
@@ -160,7 +166,8 @@ impl SourceObject {
         described.collect()
     }
 
-    /// Whether one of them needs slices. The check that follows reports errors.
+    /// Returns whether the snapshot of any of `sources` must be read in slices. Errors are ignored,
+    /// because the preflight check that runs afterwards reports them.
     pub(super) async fn is_any_large(sources: &[Self], config: &Config) -> bool {
         let Ok(options) = connect_options(config) else {
             return false;
@@ -170,7 +177,7 @@ impl SourceObject {
             .await
             .is_ok()
         {
-            for found in sources.iter().filter(|it| !it.is_missing()) {
+            for found in sources.iter().filter(|found| !found.is_missing()) {
                 is_large =
                     is_large || plan::is_large(&mut source, &found.resolved.object, config).await;
             }
@@ -179,7 +186,7 @@ impl SourceObject {
         is_large
     }
 
-    /// [`Self::look_up`] for a query, which the sink sees under `name`. Internal.
+    /// Like [`Self::look_up`], but for a query, which the sink sees under `name`. Internal.
     ///
     /// # Errors
     /// Returns an error if Materialize is unreachable, or the query cannot be subscribed to.
@@ -209,13 +216,14 @@ impl SourceObject {
         own[2] == name || split_name(name).is_some_and(|parts| own.ends_with(&parts))
     }
 
-    /// The names of its columns.
+    /// Returns the names of the object's columns.
     pub fn columns(&self) -> Vec<&str> {
         let columns = self.resolved.object.columns.iter();
         columns.map(|(column, _)| column.name.as_str()).collect()
     }
 
-    /// The `given` columns as the catalog spells them, or the proved key if there are none.
+    /// Returns the `given` key columns as the catalog spells them. If `given` is empty, returns the
+    /// key that Materialize has proved unique.
     ///
     /// # Errors
     /// Returns an error if a column does not exist, or there is no key.
@@ -235,7 +243,7 @@ impl SourceObject {
         let find = |name: &String| {
             let similar: Vec<_> = columns
                 .iter()
-                .filter(|it| it.eq_ignore_ascii_case(name))
+                .filter(|column| column.eq_ignore_ascii_case(name))
                 .collect();
             match similar[..] {
                 [column] => Ok((*column).to_owned()),
@@ -251,7 +259,7 @@ impl SourceObject {
         }
     }
 
-    /// The statements that let the connected role subscribe to it.
+    /// Returns the `GRANT` statements that let the connected role subscribe to this object.
     pub fn privileges(&self) -> String {
         let (cluster, role) = (identifier(&self.cluster), identifier(&self.role));
         let mut grants =
@@ -267,7 +275,7 @@ impl SourceObject {
         grants
     }
 
-    /// [`Self::privileges`] for several objects, without repeats.
+    /// Returns the [`Self::privileges`] of several objects, without duplicate statements.
     pub(super) fn privileges_of(sources: &[Self]) -> String {
         let all: String = sources.iter().map(Self::privileges).collect();
         let mut seen = std::collections::BTreeSet::new();
@@ -277,7 +285,8 @@ impl SourceObject {
     }
 }
 
-/// The columns that `--key [VIEW=]COLUMNS` gives each source. Those without a view are the default.
+/// Returns the key columns that the `--key [VIEW=]COLUMNS` flags give each source. A flag without
+/// `VIEW=` applies to the sources that have no flag of their own.
 pub(super) fn keys_by_source(
     sources: &[SourceObject],
     flags: &[String],
@@ -285,11 +294,12 @@ pub(super) fn keys_by_source(
     let (mut keys, mut default) = (vec![Vec::new(); sources.len()], Vec::new());
     let all = Vec::from_iter(sources.iter().flat_map(SourceObject::columns));
     for flag in flags {
-        // The name of a column may contain `=`.
+        // A column name may contain `=`, so read the flag as `VIEW=COLUMNS` only if it is not a
+        // list of known columns.
         let names = split_key(flag, &all);
         let scoped = flag
             .split_once('=')
-            .filter(|_| !names.iter().all(|it| all.contains(&it.as_str())));
+            .filter(|_| !names.iter().all(|name| all.contains(&name.as_str())));
         let Some((view, columns)) = scoped else {
             default.extend(names);
             continue;
@@ -297,11 +307,11 @@ pub(super) fn keys_by_source(
         let mut matches = sources
             .iter()
             .zip(&mut keys)
-            .filter(|(it, _)| it.is_named(view) || it.is_named(view.trim()));
+            .filter(|(source, _)| source.is_named(view) || source.is_named(view.trim()));
         let (Some((source, key)), None) = (matches.next(), matches.next()) else {
             let names: Vec<_> = sources
                 .iter()
-                .map(|it| it.view(Vec::new()).label())
+                .map(|source| source.view(Vec::new()).label())
                 .collect();
             let problem = format!("--key: {view:?} does not name exactly one source");
             return Err(bad_flag(problem).advise(format!("use one of {}", names.join(", "))));

@@ -44,10 +44,14 @@ fn resolver(name: &str) -> Vec<IpAddr> {
         "metadata" => &["fd00:ec2::254", "169.254.169.254"],
         _ => &[],
     };
-    addresses.iter().map(|it| it.parse().unwrap()).collect()
+    addresses
+        .iter()
+        .map(|address| address.parse().unwrap())
+        .collect()
 }
 
-/// Connects to nothing. PATH stands in for the variable of a secret.
+/// Derives a configuration from `flags` without connecting to anything. Tests use `PATH` as a
+/// secret's environment variable, because it is always set.
 fn derive(inspection: &Inspection, target: &str, flags: &str) -> Result<Configured, Failure> {
     let flags = format!("--set materialize.url=postgres://u@localhost {flags}");
     let words: Vec<_> = flags.split_whitespace().collect();
@@ -121,7 +125,7 @@ fn the_target_fills_the_declared_setting_and_a_password_stays_in_the_host() {
 #[test]
 fn the_sink_id_survives_a_rebuild_and_a_new_login() {
     let id = |sink: &Inspection, target, flags| derive(sink, target, flags).unwrap().config.sink_id;
-    // Stored checkpoints depend on this derivation.
+    // This id must never change, because existing checkpoints are stored under derived ids.
     const ID: &str = "orders-my-sink-b0be8015";
     let rebuilt = Inspection {
         version: "2".into(),
@@ -241,7 +245,10 @@ fn an_error_names_the_flag_and_not_its_value() {
         "http://metadata",
     ];
     let flags = flags.map(|(flags, start)| (STORE, flags, start));
-    for (target, flags, start) in flags.into_iter().chain(targets.map(|it| (it, "", "--to"))) {
+    for (target, flags, start) in flags
+        .into_iter()
+        .chain(targets.map(|target| (target, "", "--to")))
+    {
         let error = derive(&http(), target, flags).err().expect(flags);
         let text = error.text();
         assert!(

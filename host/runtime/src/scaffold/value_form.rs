@@ -1,4 +1,4 @@
-//! Chooses the form of values where no setting does.
+//! Chooses between typed and text values when `source.typed_values` is not set.
 
 use mz_sink_config::{ComponentPlace, Config, Document};
 use mz_sink_core::checkpoint::Checkpoint;
@@ -12,8 +12,9 @@ use super::{Configured, Request, bad_flag_with};
 use crate::{Deployment, Failure, previous_rows};
 
 impl Request<'_> {
-    /// Whether the flags leave the form open, and the checkpoint records typed values. A checkpoint that
-    /// cannot be read now still refuses the other form later.
+    /// Returns whether `source.typed_values` is unset and the stored checkpoint records typed
+    /// values. If the checkpoint cannot be read, returns false; the run itself still rejects a
+    /// change of form.
     pub(super) async fn continues_typed(
         &self,
         config: &Config,
@@ -33,7 +34,8 @@ impl Request<'_> {
     }
 }
 
-/// The form of the delivered rows, or typed values if the pending snapshot was requested with them.
+/// Returns the value form that a checkpoint records: typed if the delivered rows are typed or a
+/// pending snapshot was requested with typed values, and text otherwise.
 fn form_in(checkpoint: &str, sink_id: &str) -> Option<ValueForm> {
     let delivered = ValueForm::of(&Checkpoint::parse(checkpoint, sink_id).ok()?);
     let claimed = Claimed::of(checkpoint);
@@ -46,8 +48,9 @@ fn form_in(checkpoint: &str, sink_id: &str) -> Option<ValueForm> {
 }
 
 impl Configured {
-    /// Turns typed values on if the component supports them, unless a flag has chosen the form or a
-    /// checkpoint records text. A checkpoint that cannot be read now still refuses the switch later.
+    /// Enables typed values if the component supports them, unless a flag has chosen the form or
+    /// the checkpoint records text values. If the checkpoint cannot be read here, the run itself
+    /// still rejects a change of form.
     #[doc(hidden)]
     pub async fn prefer_typed_values(
         &mut self,
@@ -57,10 +60,10 @@ impl Configured {
         if self.config.typed_values().is_some() {
             return Ok(());
         }
-        // A sink may create its target when it is opened, so it is opened in the preferred form.
+        // Open the sink with typed values enabled, because opening may create the target.
         let mut config = self.config.clone();
         config.enable_typed_values();
-        // The check that follows reports why it cannot be loaded.
+        // Ignore a load error, because the preflight check that runs afterwards reports it.
         let Ok(deployment) = Deployment::load(component, config, None).await else {
             return Ok(());
         };

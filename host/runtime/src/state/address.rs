@@ -1,4 +1,5 @@
-//! Digests of where a configuration leads. They are only hints: the checkpoint says whose state is whose.
+//! Computes digests of the servers and locations that a configuration points to. The digests are
+//! only hints: the checkpoint decides which sink owns which state.
 
 use std::path::{Path, PathBuf};
 
@@ -11,8 +12,8 @@ use mz_sink_core::owner::{
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-/// Besides URLs, the settings that conventionally say where a sink stores its checkpoint.
-const LOCATING: [&str; 9] = [
+/// The settings, besides URLs, that conventionally say where a sink stores its checkpoint.
+const LOCATION_SETTINGS: [&str; 9] = [
     "bucket",
     "connection",
     "database",
@@ -24,8 +25,9 @@ const LOCATING: [&str; 9] = [
     "store",
 ];
 
-/// Those that conventionally name where events go, including the tables of such names.
-const RECEIVING: [&str; 13] = [
+/// The settings that conventionally name where events are sent. Each may also be a table of such
+/// names.
+const RECEIVER_SETTINGS: [&str; 13] = [
     "address", "channel", "endpoint", "exchange", "path", "port", "queue", "room", "stream",
     "streams", "subject", "table", "topic",
 ];
@@ -39,14 +41,15 @@ pub(super) fn typed_digest<const N: usize, const KIND: char>(text: &str) -> Hex<
     Hex(std::array::from_fn(|at| digest[at]))
 }
 
-/// The same for every way to name a file in an existing folder.
+/// Makes `path` absolute and canonicalizes its folder if that exists, so that all spellings of the
+/// path compare equal.
 pub(super) fn absolute(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let resolved = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     resolved().unwrap_or(path.clone())
 }
 
-/// `checkpoint.store` with an absolute path.
+/// Returns `checkpoint.store` as a string, with a file path made absolute.
 pub(super) fn checkpoint_store(config: &Config) -> Option<String> {
     config.checkpoint.store.as_ref().map(|store| match store {
         CheckpointStore::File(path) => CheckpointStore::File(absolute(path)).to_string(),
@@ -58,10 +61,11 @@ fn server(url: &str) -> String {
     address(url.split('?').next().unwrap_or(url))
 }
 
-/// The servers of connections with a `url_secret`. Finding a file is no reason to run a secret's command.
+/// Returns the database servers whose URLs are kept in secrets. Secrets that come from a command
+/// are skipped, because locating state does not justify running it.
 fn secret_servers(config: &Config) -> Vec<String> {
     let sources = config.secret_sources.iter();
-    let readable = sources.filter(|(_, it)| it.hosts.is_none() && it.command.is_none());
+    let readable = sources.filter(|(_, source)| source.hosts.is_none() && source.command.is_none());
     let values = readable.filter_map(|(name, _)| config.secret(name).ok());
     let is_database = |url: &String| {
         url.contains("://") && (url.starts_with("postgres") || url.starts_with("redis"))
@@ -69,18 +73,19 @@ fn secret_servers(config: &Config) -> Vec<String> {
     values.filter(is_database).map(|url| server(&url)).collect()
 }
 
-/// The strings among the sink's settings for which `selects` is true, without credentials.
+/// Collects, as sorted `name=value` strings, every URL in the sink's settings (without credentials)
+/// and every other string whose setting name `selects` accepts.
 fn strings(name: &str, value: &Value, selects: fn(&str) -> bool) -> Vec<String> {
     let mut found = match value {
         Value::String(url) if url.contains("://") => vec![format!("{name}={}", address(url))],
         Value::String(text) if selects(name) => vec![format!("{name}={text}")],
         Value::Array(values) => values
             .iter()
-            .flat_map(|it| strings(name, it, selects))
+            .flat_map(|value| strings(name, value, selects))
             .collect(),
         Value::Object(values) => values
             .iter()
-            .flat_map(|(name, it)| strings(name, it, selects))
+            .flat_map(|(name, value)| strings(name, value, selects))
             .collect(),
         _ => Vec::new(),
     };
@@ -88,13 +93,13 @@ fn strings(name: &str, value: &Value, selects: fn(&str) -> bool) -> Vec<String> 
     found
 }
 
-/// The settings that conventionally locate a target.
+/// Returns the server addresses and the settings that conventionally locate the sink's target.
 pub(crate) fn destination(config: &Config) -> Value {
-    let settings = strings("", &config.sink, |name| LOCATING.contains(&name));
+    let settings = strings("", &config.sink, |name| LOCATION_SETTINGS.contains(&name));
     json!([config.target_addresses(), secret_servers(config), settings])
 }
 
-/// Where the checkpoint is.
+/// Returns a digest of where the checkpoint is stored.
 pub(crate) fn of_checkpoint(config: &Config) -> AddressDigest {
     let place = match &config.checkpoint.store {
         None => destination(config),
@@ -110,7 +115,8 @@ pub(crate) fn of_checkpoint(config: &Config) -> AddressDigest {
     typed_digest(&place.to_string())
 }
 
-/// The server and the database of a connection, or its name if only a command could reveal them.
+/// Returns the server and the database of the PostgreSQL connection `name`. Falls back to `name` if
+/// the URL is unavailable without running a secret's command.
 pub(super) fn database(config: &Config, name: &str) -> String {
     let url = config.postgres.get(name).and_then(|connection| {
         let secret = connection.url_secret.as_ref();
@@ -121,8 +127,9 @@ pub(super) fn database(config: &Config, name: &str) -> String {
     url.map_or(name.into(), |url| server(&url))
 }
 
-/// Where the checkpoint is, apart from the URL of the database that has the dead letters.
-pub(super) fn relative_to(config: &Config, database_of_letters: &str) -> RelativeAddressDigest {
+/// Returns a digest of where the checkpoint is stored, leaving out the URL of the dead letters'
+/// database. The digest stays the same if only that URL changes.
+pub(super) fn relative_to(config: &Config, dead_letter_database: &str) -> RelativeAddressDigest {
     let store = config.checkpoint.store.as_ref();
     let mut parts = Vec::from_iter(store.map(|store| match store {
         CheckpointStore::Postgres(name) if config.postgres.contains_key(name) => {
@@ -134,13 +141,16 @@ pub(super) fn relative_to(config: &Config, database_of_letters: &str) -> Relativ
         parts.push("target".into());
         parts.extend(config.target_addresses().into_values());
         parts.extend(secret_servers(config));
-        parts.extend(strings("", &config.sink, |name| LOCATING.contains(&name)));
+        parts.extend(strings("", &config.sink, |name| {
+            LOCATION_SETTINGS.contains(&name)
+        }));
     }
-    parts.retain(|part| part != database_of_letters);
+    parts.retain(|part| part != dead_letter_database);
     typed_digest(&json!(parts).to_string())
 }
 
-/// The result of [`relative_to`] for a `checkpoint.store` in that same database.
+/// Returns the digest that [`relative_to`] yields if `checkpoint.store` is in the dead letters'
+/// database.
 pub(super) fn same_database() -> RelativeAddressDigest {
     typed_digest("[]")
 }
@@ -149,23 +159,26 @@ pub(crate) fn of_query(sql: &str) -> QueryDigest {
     typed_digest(sql)
 }
 
-/// Where the rows go. Any string may name a table or a queue.
+/// Returns a digest of the target. It covers all string settings, because any of them may name a
+/// table or a queue.
 pub(crate) fn of_target(config: &Config) -> TargetDigest {
-    // Sinks of several environments can send their events to one receiver.
+    // If the host stores the checkpoint, include the Materialize server, because sinks of several
+    // environments can send their events to one receiver.
     let source = (config.checkpoint.store.as_ref()).map(|_| server(&config.materialize.url));
     let settings = strings("", &config.sink, |_| true);
     let (addresses, secrets) = (config.target_addresses(), secret_servers(config));
     typed_digest(&json!([source, addresses, secrets, settings]).to_string())
 }
 
-/// Where the rows go, whichever Materialize they come from.
+/// Like [`of_target`], but independent of the Materialize server that the rows come from.
 pub(super) fn of_location(config: &Config) -> LocationDigest {
     let (settings, port) = (strings("", &config.sink, |_| true), &config.sink["port"]);
     let (addresses, secrets) = (config.target_addresses(), secret_servers(config));
     typed_digest(&json!([addresses, secrets, settings, port]).to_string())
 }
 
-/// Where events go. `None` if no setting says so.
+/// Returns a digest of where an event sink sends its events, or `None` if no setting identifies
+/// that.
 pub(crate) fn of_receiver(config: &Config) -> Option<ReceiverDigest> {
     fn collect(path: &str, value: &Value, is_locating: bool, found: &mut Vec<String>) {
         match value {
@@ -181,10 +194,11 @@ pub(crate) fn of_receiver(config: &Config) -> Option<ReceiverDigest> {
                 }
             }
             Value::Object(values) => {
-                // A URL in a template is content.
+                // A URL in a body or header template is payload, not a destination.
                 let is_content = |name: &str| ["body", "headers"].contains(&name);
-                for (name, value) in values.iter().filter(|it| !is_content(it.0)) {
-                    let is_named = LOCATING.contains(&&**name) || RECEIVING.contains(&&**name);
+                for (name, value) in values.iter().filter(|(name, _)| !is_content(name)) {
+                    let is_named = LOCATION_SETTINGS.contains(&&**name)
+                        || RECEIVER_SETTINGS.contains(&&**name);
                     let path = format!("{path}.{name}");
                     collect(&path, value, is_locating || is_named, found);
                 }
@@ -194,41 +208,46 @@ pub(crate) fn of_receiver(config: &Config) -> Option<ReceiverDigest> {
     }
     let mut found = Vec::new();
     collect("", &config.sink, false, &mut found);
-    // A checkpoint in the target already ties the sink to its server.
+    // Server addresses matter only if the host stores the checkpoint. A checkpoint in the target
+    // already ties the sink to its server.
     if config.checkpoint.store.is_some() {
         found.extend(config.target_addresses().into_values());
     }
     found.sort();
-    // A sink that only has a connection writes to its default streams or tables.
+    // A connection alone identifies the receiver, because the sink then writes to its default
+    // streams or tables.
     let is_known = !found.is_empty() || !config.target_addresses().is_empty();
     is_known.then(|| typed_digest(&json!(found).to_string()))
 }
 
-/// Which Materialize the URL leads to, as far as that is known without a connection.
+/// Returns a digest that identifies the Materialize server by its URL, without connecting.
 pub(crate) fn of_server(config: &Config) -> ServerDigest {
     let url = &config.materialize.url;
     let query = url.split_once('?').unwrap_or_default().1;
-    let options = query.split('&').find(|it| it.starts_with("options="));
+    let options = query
+        .split('&')
+        .find(|parameter| parameter.starts_with("options="));
     typed_digest(&json!([server(url), options]).to_string())
 }
 
-/// The secrets that HTTP requests carry, which can select an account. It is too short to confirm a guess.
+/// Returns a digest of the secrets sent in HTTP requests, since they can select an account. The
+/// digest has only two bytes, so it cannot be used to confirm a guessed secret.
 pub(super) fn of_credentials(config: &Config) -> Option<Hex<2>> {
     let sources = config.secret_sources.iter();
-    let readable = sources.filter(|(_, it)| it.hosts.is_some() && it.command.is_none());
+    let readable = sources.filter(|(_, source)| source.hosts.is_some() && source.command.is_none());
     let values: Vec<_> = readable
         .filter_map(|(name, _)| config.secret(name).ok())
         .collect();
     (!values.is_empty()).then(|| typed_digest(&json!(values).to_string()))
 }
 
-/// The digest in the name that releases without identities gave to the file of dead letters.
-pub(super) fn of_released_dead_letters(config: &Config) -> Hex<8> {
+/// Returns the digest in the dead-letter file name of older releases, which had no sink identities.
+pub(super) fn of_legacy_dead_letters(config: &Config) -> Hex<8> {
     let origins: Vec<_> = config
         .grants
         .http
         .iter()
-        .map(|it| it.url.to_string())
+        .map(|grant| grant.url.to_string())
         .collect();
     digest(&json!([origins, config.target_addresses()]).to_string())
 }

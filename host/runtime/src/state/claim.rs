@@ -1,4 +1,5 @@
-//! What a writer does with the state: it identifies the sink, and makes the state its own with its claim.
+//! Implements [`SinkState`] for workers and commands: identifies the sink from its checkpoint, and
+//! takes ownership of its ledger and dead letters when the sink is claimed.
 
 use std::io;
 use std::path::Path;
@@ -41,7 +42,8 @@ impl State {
         facts
             .complete(&self.config, &home, self.database(), opening)
             .await?;
-        // An import is identified twice: without a checkpoint, and then with the one that it brings.
+        // A checkpoint import calls this twice: first with no checkpoint, then with the imported
+        // one. So a previously missing checkpoint marks an import.
         let is_import =
             opening.intent == Intent::Steer && self.selected().facts.checkpoint == Stored::Missing;
         facts.keeps_owner = matches!(opening.intent, Intent::Repair | Intent::Steer)
@@ -83,19 +85,19 @@ impl State {
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = LedgerKeys {
             own: decision.ledger.own.key(id),
-            borrowed: decision.ledger.borrowed.map(|it| it.key(id)),
+            borrowed: decision.ledger.borrowed.map(|partition| partition.key(id)),
         };
         *self.selected() = selected;
         Ok(identity)
     }
 
-    /// The error of the first conflict that stops `intent`.
+    /// Returns the error for the first conflict in `selected` that forbids `intent`, if any.
     pub(super) fn refuse(&self, selected: &Selection, intent: Intent) -> Result<(), SessionError> {
         let (facts, mut conflicts) = (&selected.facts, selected.decision.conflicts.iter());
         let quoted = |name: Option<&String>| {
-            name.map_or("of an earlier release".into(), |it| format!("{it:?}"))
+            name.map_or("of an earlier release".into(), |name| format!("{name:?}"))
         };
-        Err(match conflicts.find(|it| it.stops(intent)) {
+        Err(match conflicts.find(|conflict| conflict.stops(intent)) {
             None => return Ok(()),
             Some(Conflict::Component(then)) => CatalogError::OtherComponent {
                 then: quoted(then.as_ref()),
@@ -106,7 +108,7 @@ impl State {
             Some(Conflict::Ledger) => SessionError::ForeignState(self.location_of(selected)),
             Some(Conflict::Receiver) => SessionError::ReceiverOverridden(facts.sink.id.clone()),
             Some(Conflict::Inputs) => {
-                let names = facts.origin.inputs.iter().map(|it| it.join("."));
+                let names = facts.origin.inputs.iter().map(|input| input.join("."));
                 CatalogError::OtherInputs(Vec::from_iter(names).join(", ")).into()
             }
             Some(Conflict::Superseded(_)) => {
@@ -115,20 +117,24 @@ impl State {
         })
     }
 
-    /// What an operator should know about a start that is not refused.
+    /// Returns the warnings that an operator should see when the sink is allowed to start.
     pub(crate) fn warnings(&self) -> Vec<Message> {
         let selected = self.selected();
         let decision = &selected.decision;
-        let mut ids: Vec<_> = decision.rivals.iter().map(|it| &it.sink_id).collect();
+        let mut ids: Vec<_> = decision
+            .other_writers
+            .iter()
+            .map(|writer| &writer.sink_id)
+            .collect();
         ids.dedup();
-        let rival = |id: &String| {
+        let warning = |id: &String| {
             Message::new(one_line(&format!(
                 "the sink {id} has also written this view to this target, and readers may still get \
                  its rows. To continue that sink instead, use its id; if it is no longer needed, run \
                  `mz-wasm-sink retire` with its flags or file"
             )))
         };
-        let mut warnings: Vec<_> = ids.into_iter().map(rival).collect();
+        let mut warnings: Vec<_> = ids.into_iter().map(warning).collect();
         if decision.has_new_receiver {
             warnings.push(Message::with(
                 "the receiver has changed since the last run: the new one gets only the changes \
@@ -176,7 +182,7 @@ impl State {
         let (sink, decision) = (&selected.facts.sink, &selected.decision);
         let (earlier, given) = (&decision.record, &self.config.provenance.names);
         let mut names = earlier.names.clone();
-        names.retain(|it| given.iter().all(|given| given.scope != it.scope));
+        names.retain(|recorded| given.iter().all(|given| given.scope != recorded.scope));
         names.extend_from_slice(given);
         Record {
             path: home.record_file(decision.owner),
@@ -202,7 +208,8 @@ impl State {
         }
     }
 
-    /// Copies borrowed state. Only the writer that has claimed the checkpoint may do that.
+    /// Copies the ledger and dead-letter files that are borrowed from another address to the sink's
+    /// own paths. Only the writer that has claimed the checkpoint may call this.
     pub(crate) fn take_files(&self) -> Result<(), SessionError> {
         let selected = &mut *self.selected();
         let is_borrowed = selected.is_borrowed();
@@ -245,10 +252,11 @@ impl State {
         Ok(())
     }
 
-    /// Marks the first partition of a named store of dead letters as this sink's.
+    /// Stamps the configured dead-letter store with this sink's owner, if the sink uses the store's
+    /// first partition.
     fn stamp_dead_letters(&self, selected: &mut Selection) {
         let stamp = selected.facts.stamp(selected.decision.owner);
-        let Some(store) = &mut selected.facts.named_letters else {
+        let Some(store) = &mut selected.facts.named_dead_letters else {
             return;
         };
         if selected.decision.dead_letters.own.is_own() || store.stamp.as_ref() == Some(&stamp) {
@@ -256,20 +264,22 @@ impl State {
         }
         match ownership::set_stamp(&self.config, store.stamp.as_ref(), &stamp) {
             Ok(()) => store.stamp = Some(stamp),
-            // The records and the checkpoints still tell copies apart.
+            // A missing stamp is tolerable, because records and checkpoints still distinguish
+            // copies of a sink.
             Err(error) => tracing::debug!(%error, "the store of dead letters was not stamped"),
         }
     }
 
-    /// Leaves a mark for each leased sink whose ledger the rows of this worker will make wrong.
-    fn supersede_rivals(&self, selected: &Selection) {
+    /// If this sink is leased, marks the other sinks that write the same views to its target as
+    /// superseded, because this worker's writes will invalidate their ledgers.
+    fn supersede_other_writers(&self, selected: &Selection) {
         let (id, is_leased) = (&self.config.sink_id, selected.facts.sink.is_leased);
-        for rival in selected.decision.rivals.iter().filter(|_| is_leased) {
-            if let Err(error) = rival.set_superseded_by(Some(id)) {
+        for writer in selected.decision.other_writers.iter().filter(|_| is_leased) {
+            if let Err(error) = writer.set_superseded_by(Some(id)) {
                 tracing::warn!(
                     sink_id = %id,
                     "cannot record that {} needs `resnapshot` before it runs again: {error}",
-                    one_line(&rival.sink_id)
+                    one_line(&writer.sink_id)
                 );
             }
         }
@@ -277,22 +287,26 @@ impl State {
 }
 
 impl State {
-    /// Whether its checkpoint is outside its target. Internal.
+    /// Returns whether the sink is leased, which means that the host stores its checkpoint.
+    /// Internal.
     #[doc(hidden)]
     pub fn is_leased(&self) -> bool {
         self.selected().facts.sink.is_leased
     }
 
-    /// Removes this worker's marks, because its sink has refused the snapshot without writing a row.
+    /// Removes the "superseded" marks that this worker put on other sinks. Called when its sink has
+    /// refused the snapshot without writing a row.
     pub(crate) fn withdraw(&self, has_committed: bool) {
         let selected = &mut *self.selected();
-        // The records are as they were before the claim.
-        let rivals = selected.decision.rivals.iter();
-        let mut marked = rivals.filter(|it| it.superseded_by.is_none());
-        let mut result = marked.try_for_each(|it| it.set_superseded_by(None));
+        // These records were read before the claim, so those without a mark are the ones that this
+        // worker marked.
+        let other_writers = selected.decision.other_writers.iter();
+        let mut marked = other_writers.filter(|writer| writer.superseded_by.is_none());
+        let mut result = marked.try_for_each(|writer| writer.set_superseded_by(None));
         let record = &mut selected.decision.record;
         if !has_committed {
-            // It is nobody's rival yet.
+            // This sink has never committed, so other sinks must not count it as a writer of the
+            // target.
             record.views.clear();
             record.location = None;
             result = result.and(record.write());
@@ -319,8 +333,9 @@ impl SinkState for State {
     fn reserve(&self) -> Result<(), SessionError> {
         let mut selected = self.selected();
         let (id, letters) = (&self.config.sink_id, selected.decision.dead_letters);
-        // The claim fails if a worker commits after this copy, so a partition is complete once a checkpoint
-        // names it, on whichever machine the sink continues.
+        // Copy borrowed dead letters before the claim. The claim fails if a worker commits after
+        // the copy, so a partition is complete once a checkpoint names it, on whichever machine the
+        // sink continues.
         if let Some(borrowed) = letters.borrowed {
             let (own, borrowed) = (letters.own.key(id), borrowed.key(id));
             let outdated =
@@ -349,12 +364,13 @@ impl SinkState for State {
         self.stamp_dead_letters(&mut selected);
         let mut record = self.record(&home, &selected, views);
         if intent == Intent::Run {
-            self.supersede_rivals(&selected);
+            self.supersede_other_writers(&selected);
             if selected.decision.superseded_by().is_none() {
                 record.location = Some(selected.facts.sink.location);
             }
         }
-        // Without it, the names of the default files still follow from the owner.
+        // A write error is tolerable, because the default file names can be derived from the owner
+        // without the record.
         if home.records.first() != Some(&record)
             && let Err(error) = record.write()
         {
@@ -375,7 +391,7 @@ impl SinkState for State {
         }
         let record = &mut selected.decision.record;
         (record.location, record.superseded_by) = (Some(selected.facts.sink.location), None);
-        // A failure only costs another snapshot.
+        // If the record cannot be updated, the next start merely takes another snapshot.
         if let Err(error) = record.write().and_then(|()| record.set_superseded_by(None)) {
             tracing::debug!(%error, "the snapshot was not recorded in the state directory");
         }
@@ -393,7 +409,8 @@ impl SinkState for State {
             .keeps_ledger()
             .then(|| LedgerOptions::boxed(self.ledger_store()))?;
         options.max_bytes = self.config.ledger.max_size;
-        // A copied configuration could name the same ledger. `serve` gives each sink its own.
+        // A copied configuration could name the same `ledger.store`, except under `serve`, which
+        // gives each sink its own.
         options.may_be_shared =
             self.config.ledger.store.is_some() && !self.selected().facts.sink.is_served;
         let state = self.clone();

@@ -1,11 +1,16 @@
-//! Decides which sink a start or a command acts on. [`decide`] is pure, and its tests list every case.
+//! Decides which sink a start or a command acts on. [`decide`] is pure, and its tests list every
+//! case.
 //!
-//! | the checkpoint | the sink |
-//! | --- | --- |
-//! | names an owner | is that owner; a worker in another environment, or at another address than its state, makes a copy |
-//! | names none, because an older worker wrote it | is the one whose ledger lists its tag, or that of its address |
-//! | is missing | is the one with the same target or checkpoint store, environment, credentials and component, or else new |
-//! | has not been read | is presumed to be the last one that ran with this configuration |
+//! The sink's identity depends on what its checkpoint says:
+//!
+//! - If the checkpoint names an owner, the sink is that owner. A worker copies the owner's state if
+//!   it runs in another environment, or at another address than that state.
+//! - If the checkpoint names no owner, because an older release wrote it, the sink is the one whose
+//!   ledger lists the checkpoint's tag, or else the one recorded at this address.
+//! - If the checkpoint is missing, the sink is the one with the same target or checkpoint store,
+//!   environment, credentials and component. If there is none, the sink is new.
+//! - If the checkpoint has not been read, the sink is presumed to be the last one that ran with
+//!   this configuration.
 
 mod partitions;
 #[cfg(test)]
@@ -24,22 +29,24 @@ pub(super) use partitions::Partitions;
 pub(super) enum Verdict {
     Continues,
     New,
-    /// It has moved or was cloned, and continues with a copy of its state.
+    /// The sink has moved or was cloned, and continues with a copy of its state.
     Copy,
 }
 
-/// Why a sink must not simply continue.
+/// A reason why a sink cannot simply continue from its checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Conflict {
-    /// Another component, whose name older releases do not record, has run under this id.
+    /// Another component has run under this sink id. Holds its name, which older releases do not
+    /// record.
     Component(Option<String>),
     /// `ledger.store` holds another sink's ledger.
     Ledger,
-    /// A flag overrides the recorded receiver.
+    /// A flag sends the events to a different receiver than the checkpoint records.
     Receiver,
-    /// The names in an unchanged query resolve to other objects.
+    /// The query text is unchanged, but the names in it resolve to different objects.
     Inputs,
-    /// The sink with this id has written to a leased sink's target since.
+    /// Another sink, whose id is given, has written to this leased sink's target since its last
+    /// run.
     Superseded(String),
 }
 
@@ -49,7 +56,8 @@ impl Conflict {
             Self::Ledger => true,
             Self::Receiver => intent != Intent::Read,
             Self::Component(_) | Self::Inputs => !matches!(intent, Intent::Read | Intent::Steer),
-            // A worker takes a snapshot instead.
+            // Only a repair is forbidden. A superseded worker may run, because it takes a new
+            // snapshot.
             Self::Superseded(_) => intent == Intent::Repair,
         }
     }
@@ -61,29 +69,31 @@ pub(super) struct Decision {
     pub(super) conflicts: Vec<Conflict>,
     pub(super) owner: Owner,
     pub(super) binding: Binding,
-    /// Where its state was last; empty for a new sink.
+    /// The record that says where the sink's state was last stored. Empty for a new sink.
     pub(super) record: Record,
-    /// Its part of `ledger.store`.
+    /// The sink's partitions in `ledger.store`.
     pub(super) ledger: Partitions,
-    /// Whether that holds another sink's ledger, which matters only to a sink that keeps one.
+    /// Whether the selected partition holds another sink's ledger. This is a conflict only if this
+    /// sink keeps a ledger.
     pub(super) has_foreign_ledger: bool,
-    /// Its part of a named store of dead letters.
+    /// The sink's partitions in the configured dead-letter store.
     pub(super) dead_letters: Partitions,
-    /// The other ids that write the same views to the same place.
-    pub(super) rivals: Vec<Record>,
-    /// Whether the changes from now on go to another receiver than those before.
+    /// The records of other sink ids that write the same views to the same target.
+    pub(super) other_writers: Vec<Record>,
+    /// Whether future events go to a different receiver than earlier ones did.
     pub(super) has_new_receiver: bool,
 }
 
 impl Decision {
-    /// Whether the files of the record are those of another address.
+    /// Returns whether the files that the record names belong to another address, and must be
+    /// copied.
     pub(super) fn borrows_record(&self) -> bool {
-        let is_elsewhere = |it: Owner| it.address != self.owner.address;
+        let is_elsewhere = |owner: Owner| owner.address != self.owner.address;
         self.record.is_borrowed || self.record.owner.is_some_and(is_elsewhere)
     }
 
     pub(super) fn superseded_by(&self) -> Option<&String> {
-        self.conflicts.iter().find_map(|it| match it {
+        self.conflicts.iter().find_map(|conflict| match conflict {
             Conflict::Superseded(id) => Some(id),
             _ => None,
         })
@@ -96,10 +106,10 @@ pub(super) fn decide(facts: &Facts) -> Decision {
     let known = (claimed.and_then(|claimed| claimed.owner)).or_else(|| facts.last_owner(&record));
     let former = facts.former_component().filter(|_| known.is_none());
     let owner = Owner {
-        identity: known.map_or(sink.drawn, |it| it.identity),
+        identity: known.map_or(sink.fresh_identity, |known| known.identity),
         address: facts.address(known, &record, former.is_some()),
     };
-    let verdict = if record.is_borrowed || known.is_some_and(|it| it != owner) {
+    let verdict = if record.is_borrowed || known.is_some_and(|known| known != owner) {
         Verdict::Copy
     } else if known.is_some() || claimed.is_some() || record.files().next().is_some() {
         Verdict::Continues
@@ -109,7 +119,9 @@ pub(super) fn decide(facts: &Facts) -> Decision {
     let (ledger, has_foreign_ledger) = facts.ledger(owner, known.is_some());
     let dead_letters = facts.dead_letters(owner, known, &record, verdict);
 
-    let recorded = claimed.and_then(|it| it.binding).unwrap_or_default();
+    let recorded = claimed
+        .and_then(|claimed| claimed.binding)
+        .unwrap_or_default();
     let binding = Binding {
         receiver: facts.receiver(),
         query: facts.query_names(recorded.query),
@@ -129,17 +141,19 @@ pub(super) fn decide(facts: &Facts) -> Decision {
         .is_some_and(|(then, now)| then.digest != now.digest);
     let has_other_inputs = (recorded.query.zip(binding.query))
         .is_some_and(|(then, now)| then.text == now.text && then.inputs != now.inputs);
-    let mut rivals = facts.possible_rivals();
-    // Another number or API key may select another table.
-    rivals.retain(|other| {
+    let mut other_writers = facts.possible_other_writers();
+    // A sink with other numeric settings or another API key may write to a different table, so do
+    // not count it.
+    other_writers.retain(|other| {
         !differ(other.numbers.as_ref(), sink.numbers.as_ref())
             && !differ(other.credentials, sink.credentials)
     });
-    // A record without this location does not say which of the two has written last.
-    let unordered = rivals
+    // If this sink's record lacks the current location, it is unknown which sink wrote last, so
+    // assume that the other one did.
+    let unordered = other_writers
         .first()
         .filter(|_| record.location != Some(sink.location));
-    let successor = (record.superseded_by.as_ref()).or(unordered.map(|it| &it.sink_id));
+    let successor = (record.superseded_by.as_ref()).or(unordered.map(|writer| &writer.sink_id));
 
     let conflicts = [
         former.map(Conflict::Component),
@@ -150,7 +164,8 @@ pub(super) fn decide(facts: &Facts) -> Decision {
     ];
     Decision {
         conflicts: conflicts.into_iter().flatten().collect(),
-        has_new_receiver: has_new_receiver && claimed.is_some_and(|it| !it.awaits_snapshot),
+        has_new_receiver: has_new_receiver
+            && claimed.is_some_and(|claimed| !claimed.awaits_snapshot),
         verdict,
         owner,
         binding,
@@ -158,11 +173,12 @@ pub(super) fn decide(facts: &Facts) -> Decision {
         ledger,
         has_foreign_ledger,
         dead_letters,
-        rivals,
+        other_writers,
     }
 }
 
-/// A fact that is unknown, as in the state of older releases, differs from nothing.
+/// Returns whether both values are known and unequal. State from older releases lacks some values,
+/// which must not count as a difference.
 fn differ<T: PartialEq>(one: Option<T>, other: Option<T>) -> bool {
     one.zip(other).is_some_and(|(one, other)| one != other)
 }
@@ -187,8 +203,9 @@ impl Facts {
         differ(component, self.sink.component.as_ref())
     }
 
-    /// Whether an empty target may be that of another account at the same URL. A keyed sink starts with
-    /// a snapshot then, so it loses nothing by leaving state alone.
+    /// Returns whether the missing checkpoint may mean that the credentials select another account
+    /// at the same URL. A keyed sink then starts with a snapshot, so it loses nothing by ignoring
+    /// the existing state.
     fn may_be_other_account(&self) -> bool {
         let sink = &self.sink;
         self.checkpoint == Stored::Missing
@@ -196,18 +213,22 @@ impl Facts {
             && !(sink.has_store || sink.sends_events)
     }
 
-    /// Whether a record is that of another deployment of the same configuration.
+    /// Returns whether `record` belongs to another deployment of the same configuration: one in
+    /// another Materialize environment, or possibly with another account.
     fn is_other_deployment(&self, record: &Record) -> bool {
         self.is_other_environment(record.environment.as_ref())
             || (self.may_be_other_account() && record.credentials != self.sink.credentials)
     }
 
     fn record_of(&self, stamp: &Stamp) -> Option<&Record> {
-        self.records.iter().find(|it| it.owner == Some(stamp.owner))
+        self.records
+            .iter()
+            .find(|record| record.owner == Some(stamp.owner))
     }
 
-    /// Whether another `serve`, with its own directory and another target, has left a stamp. An edit of
-    /// the target changes only the latter, and a standby only the former.
+    /// Returns whether `stamp` was written by another `serve`, which differs in both its state
+    /// directory and its target. One difference is not enough: an edit changes only the target, and
+    /// a standby has only another directory.
     fn is_of_other_server(&self, stamp: &Stamp) -> bool {
         self.sink.is_served
             && stamp.sink_id == self.sink.id
@@ -216,82 +237,85 @@ impl Facts {
             && self.record_of(stamp).is_none()
     }
 
-    /// [`Self::is_other_deployment`] for a stamp.
+    /// Like [`Self::is_other_deployment`], but for a stamp.
     fn is_stamped_elsewhere(&self, stamp: &Stamp) -> bool {
         self.is_other_environment(stamp.environment.as_ref())
             || (self.may_be_other_account() && stamp.environment.is_none())
             || self.is_of_other_server(stamp)
-            || (self.record_of(stamp)).is_some_and(|it| self.is_other_deployment(it))
+            || (self.record_of(stamp)).is_some_and(|record| self.is_other_deployment(record))
     }
 
     fn component_of<'a>(&'a self, stamp: &'a Stamp) -> Option<&'a String> {
-        let recorded = || self.record_of(stamp).map(|it| &it.component);
+        let recorded = || self.record_of(stamp).map(|record| &record.component);
         stamp.component.as_ref().or_else(recorded)
     }
 
-    /// `serve` has one sink for each name, whatever its address.
+    /// Returns whether `record` has this sink's checkpoint address. Always true under `serve`,
+    /// which has one sink per name whatever its address.
     fn is_here(&self, record: &Record) -> bool {
         self.sink.is_served || record.address() == Some(self.sink.address)
     }
 
-    /// The records with this target or checkpoint store, the likeliest first.
+    /// Returns the records with this sink's target or checkpoint address, the best match first.
     fn records_at_address(&self) -> Vec<&Record> {
         let sink = &self.sink;
-        // Without a checkpoint, this may be a new sink on the same server.
+        // If the target stores the checkpoint and none was found, a matching address is not enough:
+        // this may be a new sink on the same server.
         let is_exact = self.checkpoint != Stored::Missing || sink.has_store;
-        let has_target = |it: &Record| it.target == Some(sink.target);
+        let has_target = |record: &Record| record.target == Some(sink.target);
         let mut records: Vec<_> = self.records.iter().collect();
-        records.retain(|it| has_target(it) || (is_exact && self.is_here(it)));
-        records.retain(|it| !self.is_other_deployment(it));
-        records.sort_by_key(|it| {
+        records.retain(|record| has_target(record) || (is_exact && self.is_here(record)));
+        records.retain(|record| !self.is_other_deployment(record));
+        records.sort_by_key(|record| {
             (
-                !self.is_here(it),
-                differ(it.server, Some(sink.server)),
-                differ(it.credentials, sink.credentials),
-                !has_target(it),
+                !self.is_here(record),
+                differ(record.server, Some(sink.server)),
+                differ(record.credentials, sink.credentials),
+                !has_target(record),
             )
         });
         records
     }
 
     fn record(&self) -> Record {
-        let mut released = self.released.clone();
+        let mut legacy = self.legacy.clone();
         let mut nearby = self.records_at_address().into_iter();
         let claimed = match &self.checkpoint {
             Stored::Found(claimed) => claimed,
             Stored::Missing => {
-                // Their name does not depend on the environment, as that of the entry does.
-                if released.ledger.is_none() && released.objects.is_empty() {
-                    released.dead_letters = None;
+                // The name of a legacy dead-letter file does not depend on the Materialize
+                // environment, so adopt the file only together with a legacy record or ledger.
+                if legacy.ledger.is_none() && legacy.objects.is_empty() {
+                    legacy.dead_letters = None;
                 }
-                let own = nearby.find(|it| !self.is_other_component(Some(&it.component)));
-                return own.cloned().unwrap_or(released);
+                let own = nearby.find(|record| !self.is_other_component(Some(&record.component)));
+                return own.cloned().unwrap_or(legacy);
             }
             Stored::Unread => {
                 let is_only = |last: &&Record| {
                     let mut records = self.records.iter();
-                    released.files().next().is_none()
-                        && records.all(|it| it.identity() == last.identity())
+                    legacy.files().next().is_none()
+                        && records.all(|record| record.identity() == last.identity())
                 };
                 let own = nearby.next().or(self.records.first().filter(is_only));
-                return own.cloned().unwrap_or(released);
+                return own.cloned().unwrap_or(legacy);
             }
         };
         let own = match claimed.owner {
             Some(owner) => (self.records.iter())
-                .filter(|it| it.identity() == Some(owner.identity))
-                .filter(|it| {
-                    it.owner == Some(owner)
-                        || !differ(it.environment.as_ref(), claimed.environment.as_ref())
+                .filter(|record| record.identity() == Some(owner.identity))
+                .filter(|record| {
+                    record.owner == Some(owner)
+                        || !differ(record.environment.as_ref(), claimed.environment.as_ref())
                 })
-                .min_by_key(|it| (it.owner != Some(owner), !self.is_here(it))),
+                .min_by_key(|record| (record.owner != Some(owner), !self.is_here(record))),
             None => nearby.next(),
         };
-        let mut found = own.cloned().unwrap_or(released);
+        let mut found = own.cloned().unwrap_or(legacy);
         if let Some(tagged) = self
             .tagged
             .iter()
-            .min_by_key(|it| it.ledger != found.ledger)
+            .min_by_key(|record| record.ledger != found.ledger)
             && tagged.ledger != found.ledger
         {
             if tagged.owner.is_some() {
@@ -302,36 +326,48 @@ impl Facts {
         found
     }
 
-    /// The stamps of this id, each with whether it is about this target.
+    /// Returns the stamps with this sink id, each with whether it belongs to this sink's target.
     fn stamps(&self) -> impl Iterator<Item = (&Stamp, bool)> {
-        let ledgers = self.ledgers.iter().map(|(_, it)| it);
-        let ledgers =
-            ledgers.filter_map(|it| Some((it.stamp.as_ref()?, it.belongs_to(self.tag()))));
-        let letters = self.named_letters.iter().flat_map(|it| &it.stamp);
-        let default = self.default_stamp.iter().map(|it| (it, true));
-        (ledgers.chain(default).chain(letters.map(|it| (it, false))))
-            .filter(|(it, _)| it.sink_id == self.sink.id)
-            .map(|(it, is_sure)| {
-                let has_target = self.sink.is_served || it.target == self.sink.target;
-                (it, is_sure || has_target)
-            })
+        let ledgers = self.ledgers.iter().map(|(_, ledger)| ledger);
+        let ledgers = ledgers
+            .filter_map(|ledger| Some((ledger.stamp.as_ref()?, ledger.belongs_to(self.tag()))));
+        let letters = self
+            .named_dead_letters
+            .iter()
+            .flat_map(|store| &store.stamp);
+        let default = self.default_stamp.iter().map(|stamp| (stamp, true));
+        (ledgers
+            .chain(default)
+            .chain(letters.map(|stamp| (stamp, false))))
+        .filter(|(stamp, _)| stamp.sink_id == self.sink.id)
+        .map(|(stamp, is_sure)| {
+            let has_target = self.sink.is_served || stamp.target == self.sink.target;
+            (stamp, is_sure || has_target)
+        })
     }
 
     fn stamps_at_address(&self) -> impl Iterator<Item = &Stamp> {
         let stamps = self.stamps();
-        stamps.filter_map(|(it, is_near)| (is_near && !self.is_stamped_elsewhere(it)).then_some(it))
+        stamps.filter_map(|(stamp, is_near)| {
+            (is_near && !self.is_stamped_elsewhere(stamp)).then_some(stamp)
+        })
     }
 
-    /// The owner of a sink that has moved between machines, or whose record is gone.
+    /// Returns the owner according to the stamps in the stores. This identifies a sink that has
+    /// moved between machines or has lost its record.
     fn stamped_owner(&self) -> Option<Owner> {
-        let is_own = |it: &&Stamp| {
-            self.claimed().is_some() || !self.is_other_component(self.component_of(it))
+        let is_own = |stamp: &&Stamp| {
+            self.claimed().is_some() || !self.is_other_component(self.component_of(stamp))
         };
-        let owners = self.stamps_at_address().filter(is_own).map(|it| it.owner);
-        owners.min_by_key(|it| !self.is_own_address(it.address))
+        let owners = self
+            .stamps_at_address()
+            .filter(is_own)
+            .map(|stamp| stamp.owner);
+        owners.min_by_key(|owner| !self.is_own_address(owner.address))
     }
 
-    /// The owner of a sink whose checkpoint names none. The stores outrank this machine's record.
+    /// Infers the owner if the checkpoint names none. Stamps in the stores take precedence over
+    /// this machine's record.
     fn last_owner(&self, record: &Record) -> Option<Owner> {
         let stamped = self.stamped_owner();
         // A record is outdated if another machine has since stamped a new sink at its address.
@@ -340,34 +376,40 @@ impl Facts {
                 || self.stamps().any(|(stamp, _)| stamp.owner == *owner)
         };
         let owner = record.owner.filter(is_current).or(stamped)?;
-        // A database has one checkpoint for an id, so the newest ledger beside it is the live one.
+        // A database holds one checkpoint per sink id, so if it has several copies of the ledger,
+        // the newest one is in use.
         let copies = self.ledgers.iter().filter_map(|(_, ledger)| {
             let stamp = ledger.stamp.as_ref()?;
             let is_copy =
                 stamp.owner.identity == owner.identity && !self.is_stamped_elsewhere(stamp);
-            (is_copy && self.has_same_letters() && self.sink.has_one_database)
+            (is_copy && self.has_same_dead_letters() && self.sink.has_one_database)
                 .then_some((ledger.latest, stamp.owner))
         });
         let newest = copies.max_by_key(|(latest, copy)| (*latest, *copy == owner));
         Some(newest.map_or(owner, |(_, copy)| copy))
     }
 
-    /// Another component that has run here, and whose checkpoint this one does not see.
+    /// Detects that the checkpoint is missing because a different component ran under this sink id.
+    /// Returns that component's name, which is `Some(None)` if it was not recorded.
     fn former_component(&self) -> Option<Option<String>> {
         if self.checkpoint != Stored::Missing {
             return None;
         }
         let records = self.records_at_address().into_iter();
-        let stamps = self.stamps_at_address().map(|it| self.component_of(it));
-        let mut names = records.map(|it| Some(&it.component)).chain(stamps);
-        let named = names.find(|it| self.is_other_component(*it));
+        let stamps = self
+            .stamps_at_address()
+            .map(|stamp| self.component_of(stamp));
+        let mut names = records.map(|record| Some(&record.component)).chain(stamps);
+        let named = names.find(|name| self.is_other_component(*name));
         let unused = self.unused_checkpoint.as_ref();
-        let unused = unused.filter(|it| !self.is_other_environment(it.environment.as_ref()));
-        let former = named.or(unused.map(|it| it.component.as_ref()))?;
+        let unused =
+            unused.filter(|claimed| !self.is_other_environment(claimed.environment.as_ref()));
+        let former = named.or(unused.map(|claimed| claimed.component.as_ref()))?;
         Some(former.cloned())
     }
 
-    /// What tells this deployment from another one with the same address.
+    /// Returns an address digest that also covers the Materialize environment and, under `serve`,
+    /// the component. It separates deployments that have the same checkpoint address.
     fn distinct_address(&self) -> AddressDigest {
         let sink = &self.sink;
         let component = sink.component.as_ref().filter(|_| sink.is_served);
@@ -379,25 +421,28 @@ impl Facts {
     }
 
     fn is_own_address(&self, address: AddressDigest) -> bool {
-        let is_cloned = |it: &Stamp| it.owner.address == address && self.is_of_other_server(it);
+        let is_cloned =
+            |stamp: &Stamp| stamp.owner.address == address && self.is_of_other_server(stamp);
         self.is_derived_address(address)
-            || (self.sink.is_served && !self.stamps().any(|(it, _)| is_cloned(it)))
+            || (self.sink.is_served && !self.stamps().any(|(stamp, _)| is_cloned(stamp)))
     }
 
-    /// Whether only the URL of the dead letters' database can have changed since the last claim. They have
-    /// then moved or been cloned together with the checkpoint.
-    pub(super) fn has_same_letters(&self) -> bool {
+    /// Returns whether the checkpoint's location is unchanged since the last claim, apart from the
+    /// URL of the dead letters' database. If so, the dead letters have moved or been cloned
+    /// together with the checkpoint.
+    pub(super) fn has_same_dead_letters(&self) -> bool {
         let recorded = self
             .claimed()
             .and_then(|claimed| claimed.binding?.relative_address);
         self.sink.relative_address == Some(recorded.unwrap_or_else(same_database))
     }
 
-    /// Whether the state stays under the address of its last owner, instead of being copied.
+    /// Returns whether the state stays under the address of its last owner, instead of being
+    /// copied.
     fn stays_with(&self, owner: Owner, record: &Record) -> bool {
         let sink = &self.sink;
         let has_same_state =
-            self.has_same_letters() && (sink.has_one_database || !sink.keeps_ledger);
+            self.has_same_dead_letters() && (sink.has_one_database || !sink.keeps_ledger);
         self.is_own_address(owner.address)
             || match &self.checkpoint {
                 Stored::Unread => self.is_here(record),
@@ -408,9 +453,11 @@ impl Facts {
             }
     }
 
-    /// The address in the next claim.
+    /// Returns the owner address to record with the next claim.
     fn address(&self, known: Option<Owner>, record: &Record, replaces: bool) -> AddressDigest {
-        let environment = self.claimed().and_then(|it| it.environment.as_ref());
+        let environment = self
+            .claimed()
+            .and_then(|claimed| claimed.environment.as_ref());
         if self.is_other_environment(environment) || (replaces && self.sink.is_served) {
             return self.distinct_address();
         }
@@ -418,8 +465,10 @@ impl Facts {
             return known.address;
         }
         let mut records = self.records.iter();
-        let is_taken = records.any(|it| self.is_here(it) && self.is_other_deployment(it))
-            || self.stamps().any(|(it, _)| self.is_stamped_elsewhere(it));
+        let is_taken = records.any(|other| self.is_here(other) && self.is_other_deployment(other))
+            || self
+                .stamps()
+                .any(|(stamp, _)| self.is_stamped_elsewhere(stamp));
         if is_taken {
             self.distinct_address()
         } else {
@@ -433,13 +482,17 @@ impl Facts {
             digest: sink.receiver.filter(|_| sink.sends_events)?,
             is_from_flag: sink
                 .overrides
-                .is_some_and(|it| it.receiver != sink.receiver),
+                .is_some_and(|overrides| overrides.receiver != sink.receiver),
         })
     }
 
     fn overrides_receiver(&self, recorded: Option<Receiver>, record: &Record) -> bool {
-        let now = self.receiver().filter(|it| it.is_from_flag);
-        let Some((now, file)) = now.zip(self.sink.overrides.filter(|it| !it.has_sink_id)) else {
+        let now = self.receiver().filter(|receiver| receiver.is_from_flag);
+        let Some((now, file)) = now.zip(
+            self.sink
+                .overrides
+                .filter(|overrides| !overrides.has_sink_id),
+        ) else {
             return false;
         };
         match recorded {
@@ -447,14 +500,15 @@ impl Facts {
                 then.digest != now.digest
                     && (!then.is_from_flag || Some(then.digest) == file.receiver)
             }
-            // A release has recorded its target only on this machine.
+            // The checkpoint of an older release has no receiver, so compare with the target in
+            // this machine's record.
             None => self.claimed().is_some() && record.target == Some(file.target),
         }
     }
 
     fn query_names(&self, recorded: Option<QueryNames>) -> Option<QueryNames> {
         let text = self.sink.query?;
-        // An input is missing.
+        // The inputs are unknown while one of them is missing, so keep the recorded digest.
         if self.origin.inputs.is_empty() {
             return recorded;
         }
@@ -462,14 +516,22 @@ impl Facts {
         Some(QueryNames { text, inputs })
     }
 
-    /// The other ids that write the same views with the same component, URLs and strings.
-    pub(super) fn possible_rivals(&self) -> Vec<Record> {
+    /// Returns the records of other sink ids that write one of this sink's views with the same
+    /// component, URLs and string settings.
+    pub(super) fn possible_other_writers(&self) -> Vec<Record> {
         let sink = &self.sink;
-        let is_rival = |it: &&Record| {
-            Some(&it.component) == sink.component.as_ref()
-                && (it.location == Some(sink.location) || it.target == Some(sink.target))
-                && it.views.iter().any(|view| self.views.contains(&view.name))
+        let is_other_writer = |other: &&Record| {
+            Some(&other.component) == sink.component.as_ref()
+                && (other.location == Some(sink.location) || other.target == Some(sink.target))
+                && other
+                    .views
+                    .iter()
+                    .any(|view| self.views.contains(&view.name))
         };
-        self.neighbors.iter().filter(is_rival).cloned().collect()
+        self.neighbors
+            .iter()
+            .filter(is_other_writer)
+            .cloned()
+            .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! Gathers what [the decision](super::decision) is made from. Nothing here changes anything.
+//! Gathers the inputs of [the decision](super::decision) about which sink a configuration refers
+//! to. This module only reads.
 
 use std::path::PathBuf;
 
@@ -24,11 +25,11 @@ use super::unreachable_store;
 use crate::dead_letters::ownership;
 use crate::{checkpoints, random_seed};
 
-/// What a configuration and its component say about a sink.
+/// The properties of a sink that follow from its configuration and its component.
 #[derive(Clone, Debug)]
 pub(super) struct Configured {
     pub(super) id: String,
-    /// `None` until the component is loaded.
+    /// The component's name, or `None` until the component is loaded.
     pub(super) component: Option<String>,
     pub(super) sends_events: bool,
     pub(super) has_typed_values: bool,
@@ -37,7 +38,8 @@ pub(super) struct Configured {
     pub(super) is_served: bool,
     pub(super) has_store: bool,
     pub(super) address: AddressDigest,
-    /// `None` unless the dead letters are in a table.
+    /// The checkpoint's address relative to the dead letters' database, or `None` if the dead
+    /// letters are not in a table.
     pub(super) relative_address: Option<RelativeAddressDigest>,
     /// Whether the ledger is in the same database as the dead letters.
     pub(super) has_one_database: bool,
@@ -49,8 +51,8 @@ pub(super) struct Configured {
     pub(super) receiver: Option<ReceiverDigest>,
     pub(super) query: Option<QueryDigest>,
     pub(super) overrides: Option<Overridden>,
-    /// The identity that it gets if it is new.
-    pub(super) drawn: Hex<16>,
+    /// A random identity, which the sink gets if it turns out to be new.
+    pub(super) fresh_identity: Hex<16>,
 }
 
 impl Configured {
@@ -60,11 +62,12 @@ impl Configured {
             _ => None,
         };
         let database = |name: &String| address::database(config, name);
-        let of_letters =
+        let dead_letter_database =
             (config.dead_letter_store.as_ref()).map(|store| database(&store.connection));
         Self {
-            has_one_database: config.ledger.connection().map(database) == of_letters,
-            relative_address: of_letters.map(|database| address::relative_to(config, &database)),
+            has_one_database: config.ledger.connection().map(database) == dead_letter_database,
+            relative_address: dead_letter_database
+                .map(|database| address::relative_to(config, &database)),
             numbers: None,
             id: config.sink_id.clone(),
             component: None,
@@ -82,14 +85,16 @@ impl Configured {
             receiver: address::of_receiver(config),
             query,
             overrides: config.provenance.overrides,
-            drawn: Hex((u128::from(random_seed()) << 64 | u128::from(random_seed())).to_be_bytes()),
+            fresh_identity: Hex(
+                (u128::from(random_seed()) << 64 | u128::from(random_seed())).to_be_bytes(),
+            ),
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stored {
-    /// Neither the target nor Materialize has been contacted.
+    /// The checkpoint has not been read, and neither the target nor Materialize has been contacted.
     Unread,
     Missing,
     Found(Claimed),
@@ -97,12 +102,13 @@ pub(super) enum Stored {
 
 /// The file or the table that the configuration names for dead letters.
 #[derive(Clone, Debug)]
-pub(super) struct NamedLetters {
-    /// `None` for a table.
+pub(super) struct NamedDeadLetters {
+    /// The path of the dead-letter file, or `None` if the store is a table.
     pub(super) file: Option<PathBuf>,
     /// The owner of the dead letters that are stored under the plain sink id.
     pub(super) stamp: Option<Stamp>,
-    /// Whether there are some that no stamp and no checkpoint accounts for, as a release leaves them.
+    /// Whether the store has dead letters that no stamp or checkpoint accounts for, as older
+    /// releases leave behind.
     pub(super) has_unclaimed: bool,
 }
 
@@ -111,34 +117,39 @@ pub(super) struct Facts {
     pub(super) sink: Configured,
     pub(super) origin: Origin,
     pub(super) views: Vec<String>,
-    /// Whether the writer is a command that leaves the state at the address that the checkpoint names.
+    /// Whether the writer is a command that leaves the state at the address that the checkpoint
+    /// names.
     pub(super) keeps_owner: bool,
     /// The numeric settings of a leased sink that differ from those in the checkpoint.
     pub(super) changed_numbers: Vec<String>,
     /// The attributes whose stored embeddings come from another endpoint.
     pub(super) changed_endpoints: Vec<String>,
     pub(super) checkpoint: Stored,
-    /// What another component has left in a `checkpoint.store` that this one does not use.
+    /// A checkpoint that another component has left in `checkpoint.store`, which this component
+    /// does not use.
     pub(super) unused_checkpoint: Option<Claimed>,
-    /// The records of this id, the latest first.
+    /// This machine's records for the sink id, the latest first.
     pub(super) records: Vec<Record>,
-    /// What a release without identities has left for this configuration.
-    pub(super) released: Record,
-    /// The records whose ledgers list the tag of a checkpoint that no record owns.
+    /// The state that an older release, which had no sink identities, left for this configuration.
+    pub(super) legacy: Record,
+    /// The records whose ledger lists the checkpoint's tag. Only collected if no record has the
+    /// checkpoint's identity.
     pub(super) tagged: Vec<Record>,
-    /// The ledgers in `ledger.store`.
+    /// The manifest of each ledger in `ledger.store`, with its partition.
     pub(super) ledgers: Vec<(Partition, Manifest)>,
-    /// Whether a release without stamps has run another sink with that store, and not this one.
-    pub(super) is_ledger_of_released_other: bool,
-    /// Of a default ledger that no record may name.
+    /// Whether an older release, which wrote no stamps, used the `ledger.store` file only for other
+    /// sinks.
+    pub(super) is_legacy_ledger_of_other_sink: bool,
+    /// The stamp of the ledger at the default location, which may have no record. Only read if the
+    /// checkpoint names no owner.
     pub(super) default_stamp: Option<Stamp>,
-    pub(super) named_letters: Option<NamedLetters>,
-    /// The records of other ids, of the same user or tenant.
+    pub(super) named_dead_letters: Option<NamedDeadLetters>,
+    /// The records of the same user's or tenant's other sink ids.
     pub(super) neighbors: Vec<Record>,
 }
 
 impl Facts {
-    /// What this machine knows without a connection.
+    /// Collects the facts that are available on this machine without a connection.
     pub(super) fn local(config: &Config, home: &Home<'_>, sink: Configured) -> Self {
         let path = config.dead_letter.path.as_deref();
         let file = path.filter(|_| !config.has_default_dead_letters());
@@ -153,12 +164,12 @@ impl Facts {
             checkpoint: Stored::Unread,
             unused_checkpoint: None,
             records: home.records.clone(),
-            released: home.released(true),
+            legacy: home.legacy(true),
             tagged: Vec::new(),
             ledgers: Vec::new(),
-            is_ledger_of_released_other: false,
+            is_legacy_ledger_of_other_sink: false,
             default_stamp: None,
-            named_letters: is_named.then(|| NamedLetters {
+            named_dead_letters: is_named.then(|| NamedDeadLetters {
                 file: file.map(absolute),
                 stamp: None,
                 has_unclaimed: false,
@@ -167,7 +178,8 @@ impl Facts {
         }
     }
 
-    /// Adds what a writer has found, and the stamps. Fails if a store cannot be read.
+    /// Adds what a writer found by opening the sink, and reads the stamps from the stores. Fails if
+    /// a store cannot be read.
     pub(super) async fn complete(
         &mut self,
         config: &Config,
@@ -176,18 +188,18 @@ impl Facts {
         opening: Opening<'_>,
     ) -> Result<(), SessionError> {
         let claimed = opening.stored.map(Claimed::of);
-        let owner = claimed.as_ref().and_then(|it| it.owner);
+        let owner = claimed.as_ref().and_then(|claimed| claimed.owner);
         self.origin = opening.origin.clone();
-        self.views = opening.views.iter().map(|it| it.name.clone()).collect();
-        self.released = home.released(claimed.is_some() && owner.is_none());
+        self.views = opening.views.iter().map(|view| view.name.clone()).collect();
+        self.legacy = home.legacy(claimed.is_some() && owner.is_none());
 
-        let has_identity = |it: &Record| it.identity() == owner.map(|it| it.identity);
-        if let Some(tag) = claimed.as_ref().and_then(|it| it.tag.as_deref())
+        let has_identity = |record: &Record| record.identity() == owner.map(|owner| owner.identity);
+        if let Some(tag) = claimed.as_ref().and_then(|claimed| claimed.tag.as_deref())
             && !self.records.iter().any(has_identity)
         {
-            for record in [home.released(false)].into_iter().chain(home.candidates()) {
+            for record in [home.legacy(false)].into_iter().chain(home.candidates()) {
                 let manifest = manifest_in(record.ledger.as_ref(), owner).await?;
-                if manifest.is_some_and(|it| it.belongs_to(Some(tag))) {
+                if manifest.is_some_and(|manifest| manifest.belongs_to(Some(tag))) {
                     self.tagged.push(record);
                 }
             }
@@ -202,25 +214,28 @@ impl Facts {
             }
             (None, Some(LedgerStore::File(path))) => {
                 let path = absolute(path);
-                self.is_ledger_of_released_other =
-                    claimed.is_none() && !home.is_served && home.is_released_by_other(&path);
+                self.is_legacy_ledger_of_other_sink = claimed.is_none()
+                    && !home.is_served
+                    && home.is_legacy_ledger_of_other_sink(&path);
                 for file in record::files(path.parent().unwrap_or(&path)) {
                     if let Some(partition) = Partition::of_file(&file, &path) {
                         let manifest = manifest_in(Some(&file), owner).await?;
-                        self.ledgers.extend(manifest.map(|it| (partition, it)));
+                        self.ledgers
+                            .extend(manifest.map(|manifest| (partition, manifest)));
                     }
                 }
             }
             (None, _) if owner.is_none() => {
-                let beside = home.ledger_beside_checkpoint().filter(|it| it.exists());
+                let beside = home.ledger_beside_checkpoint().filter(|file| file.exists());
                 let manifest =
-                    manifest_in(beside.as_ref().or(self.released.ledger.as_ref()), owner).await?;
-                self.default_stamp = manifest.and_then(|it| it.stamp);
+                    manifest_in(beside.as_ref().or(self.legacy.ledger.as_ref()), owner).await?;
+                self.default_stamp = manifest.and_then(|manifest| manifest.stamp);
             }
             (None, _) => {}
         }
-        if let Some(letters) = &mut self.named_letters {
-            // Only a claim would take them. An operator can still look at them.
+        if let Some(letters) = &mut self.named_dead_letters {
+            // Look for unclaimed dead letters only before a first claim, which would adopt them.
+            // Other commands may still read them.
             let may_take =
                 claimed.is_none() && matches!(opening.intent, Intent::Run | Intent::Steer);
             (letters.stamp, letters.has_unclaimed) = ownership::inspect(config, may_take).await?;
@@ -234,7 +249,9 @@ impl Facts {
             let stored = stored.map_err(|error| SessionError::of_sink("checkpoint", error))?;
             self.unused_checkpoint = stored.as_deref().map(Claimed::of);
         }
-        // A tenant can have thousands of sinks, and one that came later would have left its mark.
+        // Under `serve`, skip the other sinks' records if this sink's record is current. A tenant
+        // can have thousands of sinks, and any later writer would have marked this one as
+        // superseded.
         let is_current = |record: &Record| {
             (record.location, &record.numbers) == (Some(self.sink.location), &self.sink.numbers)
                 && record.superseded_by.is_none()
@@ -247,8 +264,9 @@ impl Facts {
     }
 }
 
-/// A damaged ledger is rebuilt. One that the sink may not use is reported by the worker, which then leaves
-/// it alone, so it matters here only if the checkpoint names no `owner`.
+/// Converts the result of reading a ledger, treating tolerable errors as an empty result. A corrupt
+/// ledger is rebuilt later. An unusable one is reported and ignored by the worker, so it is an
+/// error here only if the checkpoint names no `owner`.
 fn readable<T: Default>(
     read: Result<T, StoreError>,
     owner: Option<Owner>,

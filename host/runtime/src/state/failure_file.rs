@@ -1,7 +1,8 @@
-//! Where a sink's last failure and the record of its last run are.
+//! Locates and writes the files that hold a sink's last failure and the record of its last run.
 //!
-//! A sink can fail before its checkpoint has said which sink it is, so the name depends only on the
-//! configuration. A copy with another target or another Materialize has its own file.
+//! A sink can fail before its identity is read from the checkpoint, so the file name depends only
+//! on the configuration. A copy of the sink with another target or another Materialize has its own
+//! file.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -14,10 +15,10 @@ use super::{address, record};
 
 pub(crate) const EXTENSION: &str = "failure";
 
-/// The record of the last run has the name of the failure, with this extension.
+/// The extension of the last run's record, whose name is otherwise the same as the failure file's.
 pub(crate) const RUN_EXTENSION: &str = "run";
 
-/// The name under `serve`, where each sink has a folder of its own.
+/// The name of the failure file under `serve`, where each sink has a folder of its own.
 pub(crate) const SERVED: &str = "last.failure";
 
 pub(crate) fn path(config: &Config) -> PathBuf {
@@ -29,22 +30,25 @@ pub(crate) fn path(config: &Config) -> PathBuf {
     home.folder.join(format!("{target}-{server}.{EXTENSION}"))
 }
 
-/// The sink's own file, and those with its id that no recorded copy has, as after a corrected setting.
+/// Returns the files with `extension` that retiring the sink may delete: its own, and those in its
+/// folder whose target no record names, such as a file left by a mistyped setting.
 pub(crate) fn removable(config: &Config, extension: &str) -> Vec<PathBuf> {
     let (home, own) = (Home::read(config), path(config).with_extension(extension));
-    let targets = home.records.iter().filter_map(|it| it.target);
+    let targets = home.records.iter().filter_map(|record| record.target);
     let prefixes: Vec<_> = targets.map(|target| format!("{target}-")).collect();
     let is_of_copy = |file: &Path| {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        prefixes.iter().any(|it| name.starts_with(it.as_str()))
+        prefixes
+            .iter()
+            .any(|prefix| name.starts_with(prefix.as_str()))
     };
     record::files(&home.folder)
-        .filter(|file| file.extension().is_some_and(|it| it == extension))
+        .filter(|file| file.extension().is_some_and(|actual| actual == extension))
         .filter(|file| *file == own || !is_of_copy(file))
         .collect()
 }
 
-/// The records of the last runs of all this user's sinks.
+/// Returns the paths of the last-run records of all this user's sinks.
 pub(crate) fn all_runs() -> Vec<PathBuf> {
     let root = state_directory().unwrap_or_else(|| ".".into());
     let has_extension = |path: &Path, extension: &str| path.extension() == Some(extension.as_ref());
@@ -55,7 +59,8 @@ pub(crate) fn all_runs() -> Vec<PathBuf> {
         .collect()
 }
 
-/// [`write`] for a file that is locked from the moment it appears until the result is dropped.
+/// Like [`write`], but the file is locked from the moment it appears until the returned handle is
+/// dropped.
 pub(crate) fn write_locked(path: &Path, bytes: &[u8]) -> io::Result<File> {
     let mut file = record::temporary_in(path.parent().unwrap_or(path))?;
     file.as_file().lock()?;
@@ -63,7 +68,8 @@ pub(crate) fn write_locked(path: &Path, bytes: &[u8]) -> io::Result<File> {
     Ok(file.persist(path)?)
 }
 
-/// Replaces the file atomically, with mode 0600. It is not synced, because a sink waits for this.
+/// Replaces the file atomically, with mode 0600. Skips `fsync`, because the sink is blocked during
+/// the write.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = record::temporary_in(path.parent().unwrap_or(path))?;
     file.write_all(bytes)?;

@@ -1,8 +1,9 @@
-//! The folder of one tenant and sink id, and the default locations of its files.
+//! Locates the state folder of one tenant and sink id, and the default paths of its files. *Legacy*
+//! files were written by older releases, which had no sink identities.
 //!
 //! ```text
 //!  run:    STATE/SINK_ID.sink/IDENTITY-ADDRESS.{json,ledger,dead-letters.jsonl}
-//!          STATE/SINK_ID-DIGEST.{json,ledger,dead-letters.jsonl}     of releases; adopted in place
+//!          STATE/SINK_ID-DIGEST.{json,ledger,dead-letters.jsonl}     legacy; adopted in place
 //!  serve:  state_dir/TENANT/NAME/state.json                          the first sink with that name
 //!          state_dir/TENANT/NAME/IDENTITY-ADDRESS.json               another environment or component
 //! ```
@@ -25,7 +26,7 @@ pub(super) const DEAD_LETTERS: &str = "dead-letters.jsonl";
 
 pub(super) fn state_directory() -> Option<PathBuf> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
-    // systemd sets the first for a unit with `StateDirectory=`.
+    // systemd sets `STATE_DIRECTORY` for a unit with `StateDirectory=`.
     let of_unit = variable("STATE_DIRECTORY").and_then(|paths| env::split_paths(&paths).next());
     let of_user = variable("XDG_STATE_HOME")
         .map(PathBuf::from)
@@ -33,11 +34,11 @@ pub(super) fn state_directory() -> Option<PathBuf> {
     of_unit.or(of_user.map(|base| base.join("mz-wasm-sink")))
 }
 
-/// A file of a sink's state.
+/// The location of a sink's ledger file or dead-letter file.
 #[derive(Clone, Debug)]
 pub(super) struct Location {
     pub(super) own: PathBuf,
-    /// What stands in for it until the claim, after which it is copied.
+    /// A file of another address that is read instead of `own` until the claim copies it.
     pub(super) borrowed: Option<PathBuf>,
 }
 
@@ -54,6 +55,7 @@ impl Location {
     }
 }
 
+/// The state folder of one sink id, and the records found in it.
 pub(super) struct Home<'a> {
     config: &'a Config,
     root: PathBuf,
@@ -72,10 +74,10 @@ impl<'a> Home<'a> {
             .clone()
             .filter(|_| config.source_settings().runner == Runner::Supervisor);
         let is_served = served.is_some();
-        // The suffix keeps the ids `.` and `..` inside the directory.
+        // The `.sink` suffix keeps the sink ids `.` and `..` from escaping the state directory.
         let folder = served.unwrap_or_else(|| root.join(format!("{}.sink", config.sink_id)));
         let mut records = Record::all_in(&folder);
-        records.retain(|it| it.owner.is_some() && it.sink_id == config.sink_id);
+        records.retain(|record| record.owner.is_some() && record.sink_id == config.sink_id);
         Self {
             config,
             root,
@@ -91,31 +93,36 @@ impl<'a> Home<'a> {
     }
 
     pub(super) fn record_file(&self, owner: Owner) -> PathBuf {
-        match self.records.iter().find(|it| it.owner == Some(owner)) {
+        match self
+            .records
+            .iter()
+            .find(|record| record.owner == Some(owner))
+        {
             Some(record) => record.path.clone(),
             None if self.is_served && self.records.is_empty() => self.folder.join("state.json"),
             None => self.file(owner, "json"),
         }
     }
 
-    /// The records of the other ids of this user, or of the other sinks of this tenant.
+    /// Returns the records of this user's other sink ids, or under `serve` of this tenant's other
+    /// sinks.
     pub(super) fn neighbors(&self) -> Vec<Record> {
         let parent = self.folder.parent().unwrap_or(&self.root);
-        let folders = record::files(parent).filter(|it| *it != self.folder && it.is_dir());
-        let mut records: Vec<_> = folders.flat_map(|it| Record::all_in(&it)).collect();
-        records.retain(|it| it.owner.is_some() && it.sink_id != self.config.sink_id);
+        let folders =
+            record::files(parent).filter(|folder| *folder != self.folder && folder.is_dir());
+        let mut records: Vec<_> = folders.flat_map(|folder| Record::all_in(&folder)).collect();
+        records.retain(|record| record.owner.is_some() && record.sink_id != self.config.sink_id);
         records
     }
 
-    /// The files of releases with this id and extension that no record has adopted.
-    pub(super) fn released_files(&self, extension: &str) -> Vec<PathBuf> {
+    /// Returns the files with this sink id and `extension` that older releases wrote, and that no
+    /// record has adopted.
+    pub(super) fn legacy_files(&self, extension: &str) -> Vec<PathBuf> {
         if self.is_served {
             return Vec::new();
         }
         record::files(&self.root)
-            .filter(|file| {
-                record::released_extension(file, &self.config.sink_id) == Some(extension)
-            })
+            .filter(|file| record::legacy_extension(file, &self.config.sink_id) == Some(extension))
             .filter(|file| self.is_unclaimed(file))
             .collect()
     }
@@ -126,37 +133,39 @@ impl<'a> Home<'a> {
                 .records
                 .iter()
                 .flat_map(Record::files)
-                .all(|it| it != path)
+                .all(|file| file != path)
     }
 
-    fn released_file(&self, digest: Hex<8>, extension: &str) -> PathBuf {
+    fn legacy_file(&self, digest: Hex<8>, extension: &str) -> PathBuf {
         self.root
             .join(format!("{}-{digest}.{extension}", self.config.sink_id))
     }
 
-    /// What a release without identities has left for this configuration.
-    pub(super) fn released(&self, has_checkpoint: bool) -> Record {
+    /// Returns a record of the state that an older release, which had no sink identities, left for
+    /// this configuration.
+    pub(super) fn legacy(&self, has_checkpoint: bool) -> Record {
         if self.is_served {
             return Record::default();
         }
         let endpoints = address::digest(&self.config.endpoints());
-        let mut record = Record::read(self.released_file(endpoints, "json")).unwrap_or_default();
+        let mut record = Record::read(self.legacy_file(endpoints, "json")).unwrap_or_default();
         let ledgers = [
-            Some(self.released_file(endpoints, "ledger")),
+            Some(self.legacy_file(endpoints, "ledger")),
             record.ledger.take(),
             Some(self.root.join(format!("{}.ledger", self.config.sink_id))),
         ];
         record.ledger = ledgers
             .into_iter()
             .flatten()
-            .find(|it| self.is_unclaimed(it));
+            .find(|file| self.is_unclaimed(file));
         if self.checkpoint_file().is_none() {
-            let digest = address::of_released_dead_letters(self.config);
-            let exact = self.released_file(digest, DEAD_LETTERS);
-            // Every sink that has run here has such a file, so a single one is of an earlier address.
-            (record.dead_letters, record.is_borrowed) = match &self.released_files(DEAD_LETTERS)[..]
-            {
-                // Sinks with one id on one server share it.
+            let digest = address::of_legacy_dead_letters(self.config);
+            let exact = self.legacy_file(digest, DEAD_LETTERS);
+            // Every sink that ran here has a legacy dead-letter file. So if the only one has a
+            // different digest, it is this sink's file from an earlier address.
+            (record.dead_letters, record.is_borrowed) = match &self.legacy_files(DEAD_LETTERS)[..] {
+                // Sinks with the same id and server share this file, so it counts even if another
+                // record has adopted it.
                 all if all.contains(&exact) || (has_checkpoint && exact.exists()) => {
                     (Some(exact), false)
                 }
@@ -167,31 +176,36 @@ impl<'a> Home<'a> {
         record
     }
 
-    /// The records, and the entries of releases whose ledgers none of them has adopted.
+    /// Returns this sink id's records, and the records of older releases that name a file which
+    /// none of them has adopted.
     pub(super) fn candidates(&self) -> Vec<Record> {
         let entries = self
-            .released_files("json")
+            .legacy_files("json")
             .into_iter()
             .filter_map(Record::read);
-        let entries = entries.filter(|it| it.files().any(|it| self.is_unclaimed(it)));
+        let entries = entries.filter(|entry| entry.files().any(|file| self.is_unclaimed(file)));
         self.records.iter().cloned().chain(entries).collect()
     }
 
-    /// Whether a release has run another sink with this ledger, and not this one.
-    pub(super) fn is_released_by_other(&self, ledger: &PathBuf) -> bool {
+    /// Returns whether the records of older releases show that only other sinks have used `ledger`.
+    pub(super) fn is_legacy_ledger_of_other_sink(&self, ledger: &PathBuf) -> bool {
         let mut users = Record::all_in(&self.root);
-        users.retain(|it| it.ledger.as_deref().map(absolute).as_ref() == Some(ledger));
-        let own = self.released(false).path;
-        !users.is_empty() && users.iter().all(|it| it.path != own)
+        users.retain(|user| user.ledger.as_deref().map(absolute).as_ref() == Some(ledger));
+        let own = self.legacy(false).path;
+        !users.is_empty() && users.iter().all(|user| user.path != own)
     }
 
-    /// The files with this id that have content, wherever they belong.
+    /// Returns all non-empty ledger and dead-letter files with this sink id, whichever copy of the
+    /// sink owns them.
     pub(super) fn all_files(&self) -> Vec<PathBuf> {
-        let mut files = self.released_files(DEAD_LETTERS);
+        let mut files = self.legacy_files(DEAD_LETTERS);
         files.extend(self.candidates().iter().flat_map(Record::files).cloned());
-        let is_replaced = |it: &PathBuf| it.extension().is_some_and(|it| it == "replaced");
+        let is_replaced = |file: &PathBuf| {
+            file.extension()
+                .is_some_and(|extension| extension == "replaced")
+        };
         files.extend(record::files(&self.folder).filter(is_replaced));
-        files.retain(|it| it.metadata().is_ok_and(|it| it.len() > 0));
+        files.retain(|file| file.metadata().is_ok_and(|metadata| metadata.len() > 0));
         files.sort();
         files.dedup();
         files
@@ -217,7 +231,7 @@ impl<'a> Home<'a> {
         let known = decision.record.dead_letters.as_ref();
         let beside = self
             .checkpoint_file()
-            .map(|it| it.with_extension(DEAD_LETTERS));
+            .map(|checkpoint| checkpoint.with_extension(DEAD_LETTERS));
         self.locate(decision, known, beside, DEAD_LETTERS)
     }
 
@@ -229,17 +243,19 @@ impl<'a> Home<'a> {
         extension: &str,
     ) -> Location {
         let has_used = |file: &PathBuf| {
-            let is_here = |it: Owner| it.address == decision.owner.address;
+            let is_here = |owner: Owner| owner.address == decision.owner.address;
             let records = self.records.iter();
-            let own = records.filter(|it| !it.is_borrowed && it.owner.is_some_and(is_here));
-            own.flat_map(Record::files).any(|it| it == file)
+            let own =
+                records.filter(|record| !record.is_borrowed && record.owner.is_some_and(is_here));
+            own.flat_map(Record::files).any(|used| used == file)
         };
-        // An unknown file beside the checkpoint has moved with it.
+        // If a file exists beside the checkpoint and no record of this address names it, it was
+        // moved here together with the checkpoint.
         let has_moved = beside_checkpoint
             .as_ref()
-            .is_some_and(|it| it.exists() && !decision.record.is_borrowed && !has_used(it));
+            .is_some_and(|file| file.exists() && !decision.record.is_borrowed && !has_used(file));
         let own = beside_checkpoint.unwrap_or_else(|| self.file(decision.owner, extension));
-        let known = known.filter(|it| !has_moved && it.exists() && **it != own);
+        let known = known.filter(|file| !has_moved && file.exists() && **file != own);
         if decision.borrows_record() {
             Location {
                 own,
@@ -250,40 +266,48 @@ impl<'a> Home<'a> {
         }
     }
 
-    /// Sentences that name the earlier checkpoint of `own` and those of similar sinks, and say how to
-    /// continue them. `found` is the record that was selected for it.
+    /// Returns sentences that name the earlier checkpoint of this sink or of a similar sink, and
+    /// say how to continue from it. `own` describes this sink, and `found` is the record that was
+    /// selected for it.
     pub(super) fn describe_earlier(&self, own: &Record, found: &Record) -> String {
         if self.is_served {
             return String::new();
         }
         let folders = record::files(&self.root).chain([self.root.clone()]);
-        let mut similar: Vec<_> = folders.flat_map(|it| Record::all_in(&it)).collect();
-        similar.retain(|it| {
-            let reads_same = it.component == own.component && it.objects == own.objects;
-            (it.sink_id == own.sink_id || reads_same) && it.ledger.iter().all(|it| it.exists())
+        let mut similar: Vec<_> = folders.flat_map(|folder| Record::all_in(&folder)).collect();
+        similar.retain(|record| {
+            let reads_same = record.component == own.component && record.objects == own.objects;
+            (record.sink_id == own.sink_id || reads_same)
+                && record.ledger.iter().all(|file| file.exists())
         });
-        similar.retain(|it| it.path == found.path || !it.has_never_committed());
-        // Besides this sink, only the latest one is named.
-        similar.sort_by_cached_key(|it| {
-            let modified = it.path.metadata().and_then(|it| it.modified()).ok();
+        similar.retain(|record| record.path == found.path || !record.has_never_committed());
+        // Keep this sink's own record and one other: the latest, preferring the same sink id.
+        similar.sort_by_cached_key(|record| {
+            let modified = record
+                .path
+                .metadata()
+                .and_then(|metadata| metadata.modified())
+                .ok();
             (
-                it.path != found.path,
-                it.sink_id != own.sink_id,
+                record.path != found.path,
+                record.sink_id != own.sink_id,
                 Reverse(modified),
             )
         });
-        similar.truncate(1 + usize::from(similar.iter().any(|it| it.path == found.path)));
-        let describe = |it: &Record| {
-            let id = &it.sink_id;
-            match &it.checkpoint {
-                _ if it.path == found.path && it.checkpoint == own.checkpoint => String::new(),
-                Some(store) if it.path == found.path => {
+        similar.truncate(1 + usize::from(similar.iter().any(|record| record.path == found.path)));
+        let describe = |record: &Record| {
+            let id = &record.sink_id;
+            match &record.checkpoint {
+                _ if record.path == found.path && record.checkpoint == own.checkpoint => {
+                    String::new()
+                }
+                Some(store) if record.path == found.path => {
                     format!(". This sink last ran with checkpoint.store = {store:?}")
                 }
                 Some(store) => {
                     let store = shell_word(&format!("checkpoint.store={store}"));
                     let flags = format!("--sink-id {} --set {store}", shell_word(id));
-                    if it.target == own.target {
+                    if record.target == own.target {
                         format!(
                             ". A similar sink has run on this machine; to continue it instead, pass \
                              {flags}"
@@ -315,19 +339,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn released_dead_letters_stay_visible_to_every_sink_that_shared_them() {
+    fn legacy_dead_letters_stay_visible_to_every_sink_that_shared_them() {
         let root = tempfile::tempdir().unwrap();
         let text = "sink_id = 's'\nmaterialize.url = 'postgres://u@h/d'\nsource.object = 'o'";
         let config = Config::parse(text, &root.path().join("sink.toml"), |_| None).unwrap();
         let mut home = Home::read(&config);
         home.root = root.path().into();
-        let file = home.released_file(address::of_released_dead_letters(&config), DEAD_LETTERS);
+        let file = home.legacy_file(address::of_legacy_dead_letters(&config), DEAD_LETTERS);
         std::fs::write(&file, "").unwrap();
         home.records = vec![Record {
             dead_letters: Some(file.clone()),
             ..Record::default()
         }];
-        assert_eq!(home.released(true).dead_letters, Some(file));
-        assert_eq!(home.released(false).dead_letters, None);
+        assert_eq!(home.legacy(true).dead_letters, Some(file));
+        assert_eq!(home.legacy(false).dead_letters, None);
     }
 }

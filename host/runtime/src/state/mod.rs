@@ -1,13 +1,17 @@
-//! Which sink a configuration stands for, and where its ledger and dead letters are. Internal to the host;
-//! not a stable API.
+//! Determines which sink a configuration refers to, and where its ledger and dead letters are.
+//! Internal to the host; not a stable API.
 //!
 //! ```text
 //!  configuration, records, checkpoint, stamps ─> Facts ─decide─> Decision ─> Selection ─> claim
 //! ```
 //!
-//! A checkpoint at a new address has moved, was cloned, or is only reached by another route, and nothing
-//! says which. So a worker *borrows* the state of the old address, and copies it with its claim. A command
-//! leaves the owner as it is. State in the checkpoint's own database needs no copy.
+//! A sink's *address* is a digest of where its checkpoint is stored. A *record* is a file on this
+//! machine that lists a sink's state, and a *stamp* names the owner inside a store.
+//!
+//! A checkpoint at a new address may have moved, been cloned, or merely be reached by another
+//! route, and these cases look the same. So a worker *borrows* the state of the old address, and
+//! copies it with its claim. A command leaves the owner as it is. State in the checkpoint's own
+//! database needs no copy.
 
 pub(crate) mod address;
 mod claim;
@@ -45,18 +49,19 @@ use decision::Verdict;
 use home::Home;
 use selection::{Selection, as_configured};
 
-/// As much of a component's name as a checkpoint records.
+/// The maximum length of a component's name in a checkpoint.
 const MAX_NAME_CHARS: usize = 128;
 
-/// Sets `dead_letter.path`, if the configuration names no place, to the most likely default file. If its
-/// folder cannot be written, it stays unset.
+/// Sets `dead_letter.path` to the most likely default file, unless the configuration names a file
+/// or a table. The path stays unset if the file's folder is not writable.
 pub fn keep_by_default(config: &mut Config) {
     if config.dead_letter.path.is_none() && config.dead_letter_store.is_none() {
         let home = Home::read(config);
         let location = home.default_dead_letters(&Selection::presumed(config).decision);
         let path = location.readable().clone();
         let folder = path.parent().unwrap_or(&path);
-        // A mistyped folder of the checkpoint must not be created.
+        // Create only the sink's own state folder. A missing folder of the checkpoint file may be a
+        // typo.
         let may_exist = home.folder == folder || folder.exists();
         if path.exists() || (may_exist && record::temporary_in(folder).is_ok()) {
             config.set_default_dead_letters(Some(path));
@@ -64,13 +69,13 @@ pub fn keep_by_default(config: &mut Config) {
     }
 }
 
-/// The dead letters that a configuration stands for while its checkpoint is unknown.
+/// The best guess at a sink's dead letters, made without reading its checkpoint.
 pub(crate) struct Presumed {
-    /// With their file or key.
+    /// The configuration with the guessed dead-letter file or table key filled in.
     pub(crate) config: Config,
-    /// Whether there are no other candidates.
+    /// Whether the guessed dead letters are the only candidates.
     pub(crate) is_certain: bool,
-    /// Whether they may well be those of another copy or environment.
+    /// Whether there are signs that the guessed dead letters belong to another copy or environment.
     pub(crate) is_doubtful: bool,
     /// Whether any sink with this id has run on this machine.
     pub(crate) has_records: bool,
@@ -87,15 +92,17 @@ pub(crate) fn presume(config: &Config) -> Presumed {
     }
 }
 
-/// [`presume`], unless `config` already says where the dead letters are. Status pages call this often.
+/// Returns `config` with the dead letters that [`presume`] finds, or `None` if `config` already
+/// locates them. Avoids the search where possible, because status pages call this often.
 pub(crate) fn relocated(config: &Config) -> Option<Config> {
-    let has_partitions = || (Home::read(config).records.iter()).any(|it| it.partition.is_own());
+    let has_partitions =
+        || (Home::read(config).records.iter()).any(|record| record.partition.is_own());
     let is_open = config.provenance.dead_letters.is_none()
         && (config.has_default_dead_letters() || has_partitions());
     is_open.then(|| presume(config).config)
 }
 
-/// The error for a store that may respond to a retry.
+/// Creates a retryable error for a ledger or dead-letter store that is temporarily unreachable.
 pub(crate) fn unreachable_store(code: &str, message: String) -> SessionError {
     let failure = batch::Failure {
         code: code.into(),
@@ -105,16 +112,18 @@ pub(crate) fn unreachable_store(code: &str, message: String) -> SessionError {
     SessionError::of_sink("open", SinkError::Retryable(failure))
 }
 
-/// The file that replaces a derived checkpoint file that does not exist here: the one that the sink
-/// has used from another directory, or with `may_create` a new one in the state directory.
+/// Returns a replacement for a derived checkpoint file that does not exist in the working
+/// directory: the file that the sink has used from another directory or, with `may_create`, a new
+/// one in the state directory.
 pub(crate) fn derived_checkpoint(config: &Config, may_create: bool) -> Option<PathBuf> {
     let home = Home::read(config);
-    let local = home.checkpoint_file().filter(|it| !it.exists())?;
+    let local = home.checkpoint_file().filter(|file| !file.exists())?;
     let default = home.folder.join(local.file_name()?);
     let mut facts = Selection::presumed(config).facts;
     let target = Some(facts.sink.target);
-    (facts.records)
-        .retain(|it| it.target == target && it.checkpoint_file().is_some_and(Path::exists));
+    (facts.records).retain(|record| {
+        record.target == target && record.checkpoint_file().is_some_and(Path::exists)
+    });
     let record = decision::decide(&facts).record;
     let used = record.checkpoint_file().filter(|_| record.owner.is_some());
     let is_usable =
@@ -122,33 +131,35 @@ pub(crate) fn derived_checkpoint(config: &Config, may_create: bool) -> Option<Pa
     (used.map(PathBuf::from)).or_else(|| is_usable().then(|| default.clone()))
 }
 
-/// What the names of flags have resolved to on this machine, the latest of each sink first.
+/// Returns how `--from` and `--query` names have resolved on this machine, with each sink's latest
+/// record first.
 pub(crate) fn resolutions(config: &Config) -> Vec<Resolution> {
     let home = Home::read(config);
     let records = home.records.iter().cloned().chain(home.neighbors());
-    records.flat_map(|it| it.names).collect()
+    records.flat_map(|record| record.names).collect()
 }
 
-/// The file that a `run --once` of this sink locks.
+/// Returns the path of the file that a `run --once` of this sink locks.
 pub(crate) fn once_file(config: &Config) -> PathBuf {
     let home = Home::read(config);
     let beside = home
         .checkpoint_file()
-        .map(|it| it.with_added_extension("once"));
+        .map(|checkpoint| checkpoint.with_added_extension("once"));
     let (address, server) = (address::of_checkpoint(config), address::of_server(config));
     beside.unwrap_or_else(|| {
-        // Opening the file reports a folder that cannot be created.
+        // Create the folder. An error is ignored here, because opening the lock file reports it.
         drop(record::temporary_in(&home.folder));
         home.folder.join(format!("{address}-{server}.once"))
     })
 }
 
-/// The state of one deployment. Until a sink of that deployment has been opened, it is only presumed.
+/// Locates the ledger and the dead letters of one deployment. Until the sink is opened and its
+/// checkpoint is read, the locations are a best guess.
 #[derive(Clone)]
 pub struct State {
     config: Arc<Config>,
     spec: SinkSpec,
-    /// Follows the selection.
+    /// The ledger file, whose path is updated whenever `selection` changes.
     ledger_file: FileLedger,
     ledger_keys: Arc<Mutex<LedgerKeys>>,
     ledger_database: Option<(String, ConnectSource)>,
@@ -191,7 +202,10 @@ impl State {
         sink.numbers = Some(spec.settings().schema.settings.numbers_digest());
         sink.is_leased = checkpoints::is_leased(inspection);
         sink.keeps_ledger = spec.keeps_ledger();
-        let path = selection.ledger.as_ref().map(|it| it.readable().clone());
+        let path = selection
+            .ledger
+            .as_ref()
+            .map(|location| location.readable().clone());
         Ok(Self {
             ledger_keys: Arc::new(Mutex::new(LedgerKeys {
                 own: config.sink_id.clone(),
@@ -213,7 +227,7 @@ impl State {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses what a conflict of the last decision rules out.
+    /// Checks that no conflict found while identifying the sink forbids `intent`.
     ///
     /// # Errors
     /// Returns the error that a writer with this intent would get.
@@ -221,62 +235,68 @@ impl State {
         self.refuse(&self.selected(), intent)
     }
 
-    /// The configuration with the selected file or key of dead letters.
+    /// Returns the configuration with the selected dead-letter file or table key filled in.
     pub fn config(&self) -> Config {
         self.selected().locate(&self.config)
     }
 
-    /// The file of dead letters, unless they are in a table or not stored.
+    /// Returns the dead-letter file, or `None` if dead letters are stored in a table or not at all.
     pub fn dead_letter_file(&self) -> Option<PathBuf> {
         Some(self.selected().dead_letters.as_ref()?.readable().clone())
     }
 
-    /// The sink's value of `sink_id` in a table of dead letters.
+    /// Returns this sink's value for the `sink_id` column of the dead-letter table.
     pub(crate) fn dead_letter_key(&self) -> String {
         let partition = self.selected().decision.dead_letters.readable();
         partition.key(&self.config.sink_id)
     }
 
-    /// Whether the state is that of another address, which this sink must not change.
+    /// Returns whether the selected state belongs to another address, so that this sink must copy
+    /// it before changing it.
     pub fn is_borrowed(&self) -> bool {
         self.selected().is_borrowed()
     }
 
-    /// Whether the dead letters are those of another address, and this checkpoint may be a clone.
+    /// Returns whether the dead letters belong to another address, of whose checkpoint this sink's
+    /// may be a clone.
     pub(crate) fn borrows_dead_letters(&self) -> bool {
         let selected = self.selected();
         let is_same =
-            selected.decision.verdict == Verdict::Copy && selected.facts.has_same_letters();
+            selected.decision.verdict == Verdict::Copy && selected.facts.has_same_dead_letters();
         selected.borrows_dead_letters() && !is_same
     }
 
-    /// Lets a command move the sink to this address, because no worker uses its state.
+    /// Allows a command to move the sink to the current address. The caller must ensure that no
+    /// worker uses the state.
     pub(crate) fn allow_move(&self) {
         self.may_move.store(true, Ordering::Relaxed);
     }
 
-    /// Whether an older release may have run this id at another address with the same dead letters.
+    /// Returns whether a sink with this id at another address may use the same dead letters, as was
+    /// possible in older releases.
     pub fn shares_dead_letters(&self) -> bool {
         let (home, file) = (Home::read(&self.config), self.dead_letter_file());
         let selected = self.selected();
         let (decision, checkpoint) = (&selected.decision, home.checkpoint_file());
-        let mut others = home.records.iter().filter(|it| {
-            let is_elsewhere = it
+        let mut others = home.records.iter().filter(|record| {
+            let is_elsewhere = record
                 .owner
-                .is_some_and(|it| it.address != decision.owner.address);
+                .is_some_and(|owner| owner.address != decision.owner.address);
             let has_checkpoint =
-                checkpoint.is_some() && it.checkpoint_file() == checkpoint.as_deref();
-            is_elsewhere && !(it.is_borrowed || has_checkpoint || home.is_served)
+                checkpoint.is_some() && record.checkpoint_file() == checkpoint.as_deref();
+            is_elsewhere && !(record.is_borrowed || has_checkpoint || home.is_served)
         });
         let is_unproved =
-            decision.verdict == Verdict::New && selected.facts.named_letters.is_some();
+            decision.verdict == Verdict::New && selected.facts.named_dead_letters.is_some();
         is_unproved
             || !selected.borrows_dead_letters()
-                && others
-                    .any(|it| it.dead_letters == file && it.partition == decision.dead_letters.own)
+                && others.any(|record| {
+                    record.dead_letters == file && record.partition == decision.dead_letters.own
+                })
     }
 
-    /// Where the checkpoint is that the state belongs to, if that is elsewhere and may still exist.
+    /// Returns the location of the checkpoint that the borrowed state belongs to, if the sink is a
+    /// copy and that checkpoint may still exist.
     pub fn original_checkpoint(&self) -> Option<String> {
         let selected = self.selected();
         let record = &selected.decision.record;
@@ -287,46 +307,54 @@ impl State {
         }
     }
 
-    /// [`Self::original_checkpoint`] as a path.
+    /// Returns [`Self::original_checkpoint`] as a path.
     pub fn lender(&self) -> Option<PathBuf> {
         self.original_checkpoint().map(PathBuf::from)
     }
 
-    /// The id of the sink whose rows a leased sink's target holds now, if that is another one.
+    /// Returns the id of another sink that has overwritten this leased sink's target, if any.
     pub fn successor(&self) -> Option<String> {
         let decision = &self.selected().decision;
         let id = decision.superseded_by()?;
-        let rivals = decision.rivals.iter().map(|it| &it.sink_id);
-        rivals.min_by_key(|it| *it != id).cloned()
+        let other_writers = decision.other_writers.iter().map(|writer| &writer.sink_id);
+        other_writers
+            .min_by_key(|other_id| *other_id != id)
+            .cloned()
     }
 
-    /// Why a leased sink's target may hold rows that it has not written. Blocks.
+    /// Returns a reason why this leased sink's target may hold rows that it has not written, if
+    /// there is one. Does blocking I/O.
     pub fn doubt_about_rows(&self) -> Option<String> {
         let mut facts = Some(self.selected().facts.clone()).filter(|facts| facts.sink.is_leased)?;
         if let Some(name) = facts.changed_numbers.first() {
             return Some(format!("{name} has changed, and may select another table"));
         }
         facts.neighbors = Home::read(&self.config).neighbors();
-        // A rival has been marked, and takes a snapshot before it continues.
-        let rivals = decision::decide(&facts).rivals;
+        // Leave out the sinks that are known to write to this target. They were marked as
+        // superseded, and take a snapshot before they continue.
+        let other_writers = decision::decide(&facts).other_writers;
         let others = facts
-            .possible_rivals()
+            .possible_other_writers()
             .into_iter()
-            .filter(|other| !rivals.contains(other));
+            .filter(|other| !other_writers.contains(other));
         let ids = BTreeSet::from_iter(others.map(|other| other.sink_id));
         let ids = ids.into_iter().reduce(|ids, id| format!("{ids} or {id}"))?;
         Some(format!("the sink {ids} may write to the same table"))
     }
 
-    /// Whether the selected ledger is this sink's to delete.
+    /// Returns whether the selected ledger belongs to this sink, which may therefore delete it.
     pub(crate) fn owns_ledger(&self) -> bool {
         !self.selected().decision.has_foreign_ledger
     }
 
-    /// The files of this sink id that belong to other addresses or sinks.
+    /// Returns the state files with this sink id that belong to other addresses or sinks.
     pub fn other_files(&self) -> Vec<PathBuf> {
         let (mut files, selected) = (Home::read(&self.config).all_files(), self.selected());
-        files.retain(|file| selected.locations().all(|it| it.readable() != file));
+        files.retain(|file| {
+            selected
+                .locations()
+                .all(|location| location.readable() != file)
+        });
         files
     }
 
@@ -355,36 +383,41 @@ impl State {
     }
 
     fn location_of(&self, selected: &Selection) -> String {
-        let file = selected.ledger.as_ref().map(|it| it.readable().as_path());
+        let file = selected
+            .ledger
+            .as_ref()
+            .map(|location| location.readable().as_path());
         match &self.ledger_database {
             Some((name, _)) => format!("postgres:{name}"),
             None => format!("file:{}", file.unwrap_or(Path::new("")).display()),
         }
     }
 
-    /// Deletes the sink's record and stamp, so that it gets a new identity if it starts again. Blocks.
+    /// Deletes the sink's record and stamp, so that it gets a new identity if it starts again. Does
+    /// blocking I/O.
     pub fn forget(&self) {
         let (home, selected) = (Home::read(&self.config), self.selected());
-        let (decision, store) = (&selected.decision, &selected.facts.named_letters);
-        // A record whose files are gone does no harm.
+        let (decision, store) = (&selected.decision, &selected.facts.named_dead_letters);
+        // Errors are ignored, because a leftover record is harmless once its files are gone.
         drop(fs::remove_file(&decision.record.path));
         drop(decision.record.set_superseded_by(None));
         drop(fs::remove_file(
             decision.record.path.with_extension(verification::EXTENSION),
         ));
-        drop(fs::remove_file(home.released(false).path));
+        drop(fs::remove_file(home.legacy(false).path));
         if store.is_some() && !decision.dead_letters.readable().is_own() {
             ownership::remove_stamp(&self.config);
         }
     }
 
-    /// Whether the sink has run with the objects that it names now.
+    /// Returns whether the sink has run before with the objects that are configured.
     pub(crate) fn has_read_objects(&self) -> bool {
         self.config.provenance.has_read_objects
             || self.selected().decision.record.objects == self.objects()
     }
 
-    /// Sentences that say how to continue this sink's earlier checkpoint, or that of a similar sink.
+    /// Returns sentences that tell the operator how to continue from this sink's earlier
+    /// checkpoint, or from a similar sink's.
     pub(crate) fn earlier_sinks(&self) -> String {
         let (home, selected) = (Home::read(&self.config), self.selected());
         let own = self.record(&home, &selected, &[]);
@@ -396,7 +429,7 @@ impl State {
             .source
             .views()
             .into_iter()
-            .map(|it| it.object)
+            .map(|view| view.object)
             .collect()
     }
 }

@@ -1,19 +1,21 @@
-//! The stores that a configuration names, which a copy of that configuration names too.
+//! Partitions a ledger or dead-letter store that a configuration names explicitly. Copies of that
+//! configuration name the same store, so each copy needs its own partition.
 //!
 //! | | the first sink | each other one |
 //! | --- | --- | --- |
 //! | a file | `PATH` | `PATH.ADDRESS` |
 //! | the column `sink_id` of a table | `ID` | `ID@ADDRESS` |
 //!
-//! A stamp says which sink is the first. A ledger contains its stamp. That of dead letters is in the file
-//! `PATH.ID.owner`, or in a table of its own.
+//! A stamp records which sink is the first. A ledger contains its stamp. The stamp for dead letters
+//! is in the file `PATH.ID.owner`, or in a separate table.
 
 use std::path::{Path, PathBuf};
 
 use mz_sink_core::owner::{AddressDigest, Hex, Owner};
 use serde::{Deserialize, Serialize};
 
-/// One sink's part of a store.
+/// One sink's part of a shared store: the first partition (`None`), or the one named after the
+/// sink's address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Partition(Option<AddressDigest>);
 
@@ -30,22 +32,22 @@ impl Partition {
 
     pub(super) fn key(self, sink_id: &str) -> String {
         self.0
-            .map_or_else(|| sink_id.into(), |it| format!("{sink_id}@{it}"))
+            .map_or_else(|| sink_id.into(), |address| format!("{sink_id}@{address}"))
     }
 
     pub(super) fn file(self, named: &Path) -> PathBuf {
         self.0.map_or_else(
             || named.into(),
-            |it| named.with_added_extension(it.to_string()),
+            |address| named.with_added_extension(address.to_string()),
         )
     }
 
-    /// The inverse of [`Self::key`].
+    /// Parses a table key that [`Self::key`] produced.
     pub(super) fn of_key(key: &str, sink_id: &str) -> Option<Self> {
         Self::parse(key.strip_prefix(sink_id)?, '@')
     }
 
-    /// The inverse of [`Self::file`].
+    /// Parses a path that [`Self::file`] produced.
     pub(super) fn of_file(file: &Path, named: &Path) -> Option<Self> {
         let (file, named) = (file.to_string_lossy(), named.to_string_lossy());
         Self::parse(file.strip_prefix(&*named)?, '.')

@@ -1,4 +1,4 @@
-//! The file that says whose a ledger and dead letters are.
+//! Reads and writes records: the JSON files that say which sink owns a ledger and dead letters.
 
 use std::cmp::Reverse;
 use std::fs;
@@ -16,22 +16,25 @@ use serde::{Deserialize, Serialize};
 use super::address::absolute;
 use super::named::Partition;
 
-/// Of the file beside a record that names its successor. Another process writes it.
+/// The extension of the marker file beside a record, which holds the id of the sink that superseded
+/// it. The marker is a separate file because that sink's process writes it.
 const SUPERSEDED: &str = "superseded";
 
-/// One sink at one address. Entries of releases without identities parse as records without an owner.
+/// The stored description of one sink at one address. Files from older releases, which had no sink
+/// identities, parse as records without an owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Record {
-    /// Where it was read from.
+    /// The path of the record's file.
     #[serde(skip)]
     pub(super) path: PathBuf,
     pub(super) sink_id: String,
     pub(super) owner: Option<Owner>,
-    /// That of the configuration, which the owner's can be derived from.
+    /// The digest of the configured checkpoint location. The address in `owner` can be derived from
+    /// it, and so may differ.
     pub(super) address: Option<AddressDigest>,
     pub(super) target: Option<TargetDigest>,
-    /// Set once a worker is known to be the last that has written there.
+    /// The digest of the target, set once this sink is known to be the last one that wrote to it.
     pub(super) location: Option<LocationDigest>,
     pub(super) environment: Option<String>,
     pub(super) server: Option<ServerDigest>,
@@ -46,11 +49,11 @@ pub(super) struct Record {
     pub(super) checkpoint: Option<String>,
     pub(super) ledger: Option<PathBuf>,
     pub(super) dead_letters: Option<PathBuf>,
-    /// In a named store of dead letters.
+    /// The sink's partition in the configured dead-letter store.
     pub(super) partition: Partition,
-    /// Whether the files are still those of another address, which must be copied before any write.
+    /// Whether the files still belong to another address, and must be copied before any write.
     pub(super) is_borrowed: bool,
-    /// The id of a sink that has written to the same place since.
+    /// The id of another sink that has written to the same target since this one last ran.
     #[serde(skip)]
     pub(super) superseded_by: Option<String>,
 }
@@ -61,7 +64,8 @@ impl Record {
         let folder = path.parent()?;
         let local = |file: &Path| local_copy(file, folder, &record.sink_id);
         let checkpoint = record.checkpoint_file().and_then(local);
-        // Under `run`, releases that record no numbers kept writing to the original of a copied directory.
+        // After a state directory was copied, `run` of older releases (which record no `numbers`)
+        // kept writing to the original files, so the copies may be outdated.
         let may_be_outdated = record.numbers.is_none()
             && checkpoint.is_none()
             && folder.extension() == Some("sink".as_ref());
@@ -85,10 +89,13 @@ impl Record {
         })
     }
 
-    /// The records in a folder, the one that was claimed last first.
+    /// Reads all records in `folder`, the most recently written first.
     pub(super) fn all_in(folder: &Path) -> Vec<Self> {
         let mut paths: Vec<_> = files(folder).collect();
-        paths.retain(|path| path.extension().is_some_and(|it| it == "json"));
+        paths.retain(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == "json")
+        });
         paths.sort_by_cached_key(|path| Reverse(modified(path)));
         paths.into_iter().filter_map(Self::read).collect()
     }
@@ -112,22 +119,22 @@ impl Record {
     }
 
     pub(super) fn address(&self) -> Option<AddressDigest> {
-        self.address.or(self.owner.map(|it| it.address))
+        self.address.or(self.owner.map(|owner| owner.address))
     }
 
     pub(super) fn checkpoint_file(&self) -> Option<&Path> {
         Some(Path::new(self.checkpoint.as_ref()?.strip_prefix("file:")?))
     }
 
-    /// Whether its checkpoint file shows that there is nothing to continue.
+    /// Returns whether the sink's checkpoint file exists but has no committed frontier.
     pub(super) fn has_never_committed(&self) -> bool {
         let text = self
             .checkpoint_file()
-            .and_then(|it| fs::read_to_string(it).ok());
-        // The first line is the file's header.
-        let stored = text.as_deref().and_then(|it| it.lines().nth(1));
-        let found = stored.and_then(|it| Checkpoint::parse(it, &self.sink_id).ok());
-        found.is_some_and(|it| it.frontier.is_none())
+            .and_then(|file| fs::read_to_string(file).ok());
+        // The checkpoint is on the second line, after the file's header.
+        let stored = text.as_deref().and_then(|text| text.lines().nth(1));
+        let found = stored.and_then(|stored| Checkpoint::parse(stored, &self.sink_id).ok());
+        found.is_some_and(|checkpoint| checkpoint.frontier.is_none())
     }
 
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
@@ -139,13 +146,14 @@ fn modified(file: &Path) -> Option<SystemTime> {
     file.metadata().ok()?.modified().ok()
 }
 
-/// Finds a file of another state directory in the copy of that directory that `folder` is part of.
+/// Maps `file`, a path in the original of a copied state directory, to its counterpart in the copy
+/// that contains `folder`. Returns `None` if there is no such counterpart.
 fn local_copy(file: &Path, folder: &Path, sink_id: &str) -> Option<PathBuf> {
     let name = file.file_name()?;
-    let is_released =
-        released_extension(file, sink_id).is_some() || *name == *format!("{sink_id}.ledger");
+    let is_legacy =
+        legacy_extension(file, sink_id).is_some() || *name == *format!("{sink_id}.ledger");
     let in_folder = (file.parent()?.file_name() == folder.file_name()).then_some(folder);
-    let in_root = folder.parent().filter(|_| is_released);
+    let in_root = folder.parent().filter(|_| is_legacy);
     let mut copies = in_folder
         .into_iter()
         .chain(in_root)
@@ -153,8 +161,9 @@ fn local_copy(file: &Path, folder: &Path, sink_id: &str) -> Option<PathBuf> {
     copies.find(|copy| copy.exists() && absolute(copy) != absolute(file))
 }
 
-/// The extension of `SINK_ID-DIGEST.EXTENSION`, which is how releases without identities name files.
-pub(super) fn released_extension<'a>(file: &'a Path, sink_id: &str) -> Option<&'a str> {
+/// Returns the extension of a file named `SINK_ID-DIGEST.EXTENSION`, as older releases name their
+/// files, or `None` for any other name.
+pub(super) fn legacy_extension<'a>(file: &'a Path, sink_id: &str) -> Option<&'a str> {
     let name = file.file_name()?.to_str()?.strip_prefix(sink_id)?;
     let (digest, extension) = name.strip_prefix('-')?.split_once('.')?;
     Hex::<8>::try_from(digest.to_owned())
@@ -167,7 +176,8 @@ pub(super) fn files(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     files.map(|file| file.path())
 }
 
-/// Creates a temporary file in a folder, which is created if necessary. Only the user can read either.
+/// Creates a temporary file in `folder`, creating the folder if necessary. Only the current user
+/// can read the file or a new folder.
 pub(super) fn temporary_in(folder: &Path) -> io::Result<tempfile::NamedTempFile> {
     fs::DirBuilder::new()
         .recursive(true)

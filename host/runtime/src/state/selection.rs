@@ -1,4 +1,4 @@
-//! The files and keys that follow from a decision.
+//! Derives the paths and table keys of a sink's ledger and dead letters from a [`Decision`].
 
 use std::path::{Path, PathBuf};
 
@@ -17,14 +17,15 @@ pub(super) struct Selection {
     pub(super) decision: Decision,
     pub(super) ledger: Option<Location>,
     pub(super) dead_letters: Option<Location>,
-    /// What an older worker has rejected since the last claim.
+    /// A file of dead letters that a worker of an older release has written since the last claim.
     pub(super) stray_dead_letters: Option<PathBuf>,
-    /// The ids that an earlier run at this address has left in the table, as found before the claim.
+    /// The ids of dead letters that an earlier run at this address left in the table, as found
+    /// before the claim.
     pub(super) outdated_ids: Vec<String>,
 }
 
 impl Selection {
-    /// The likeliest state while the checkpoint is unknown.
+    /// Selects the most likely state without reading the checkpoint.
     pub(super) fn presumed(config: &Config) -> Self {
         let home = Home::read(config);
         let facts = Facts::local(config, &home, Configured::of(config, &home));
@@ -36,7 +37,8 @@ impl Selection {
         let ledger = match &config.ledger.store {
             Some(LedgerStore::File(path)) => {
                 let (path, mut partitions) = (absolute(path), decision.ledger);
-                // Their stamps have not been read.
+                // The ledgers' stamps are read only with the checkpoint, so take the partition from
+                // the record.
                 if let Some(file) = &decision.record.ledger
                     && facts.checkpoint == Stored::Unread
                 {
@@ -47,18 +49,18 @@ impl Selection {
             Some(_) => None,
             None => Some(home.default_ledger(&decision)),
         };
-        let dead_letters = match &facts.named_letters {
+        let dead_letters = match &facts.named_dead_letters {
             Some(store) => {
-                (store.file.as_ref()).map(|it| Location::in_store(it, decision.dead_letters))
+                (store.file.as_ref()).map(|file| Location::in_store(file, decision.dead_letters))
             }
             None => {
                 (config.dead_letter.path.as_ref()).map(|_| home.default_dead_letters(&decision))
             }
         };
-        let has_older_worker = matches!(&facts.checkpoint, Stored::Found(it) if it.owner.is_none())
+        let has_older_worker = matches!(&facts.checkpoint, Stored::Found(claimed) if claimed.owner.is_none())
             && decision.record.owner.is_some();
         let stray = (has_older_worker && config.has_default_dead_letters())
-            .then(|| home.released(false).dead_letters);
+            .then(|| home.legacy(false).dead_letters);
         Self {
             stray_dead_letters: stray.flatten(),
             outdated_ids: Vec::new(),
@@ -75,7 +77,10 @@ impl Selection {
 
     pub(super) fn borrows_dead_letters(&self) -> bool {
         self.decision.dead_letters.borrowed.is_some()
-            || self.dead_letters.iter().any(|it| it.borrowed.is_some())
+            || self
+                .dead_letters
+                .iter()
+                .any(|location| location.borrowed.is_some())
     }
 
     pub(super) fn borrows_files(&self) -> bool {
@@ -86,28 +91,34 @@ impl Selection {
         self.borrows_dead_letters() || self.borrows_files()
     }
 
-    /// Whether the checkpoint already names this state, so that a command has nothing to record.
+    /// Returns whether the checkpoint already names this state's owner and nothing is borrowed, so
+    /// that a command has nothing to record.
     pub(super) fn is_settled(&self) -> bool {
         let owner = self.facts.claimed().and_then(|claimed| claimed.owner);
         owner == Some(self.decision.owner) && !self.is_borrowed()
     }
 
-    /// Whether presumed dead letters may well be those of another copy or environment.
+    /// Returns whether there are signs that the presumed dead letters belong to another copy or
+    /// environment.
     pub(super) fn is_doubtful(&self) -> bool {
         let (facts, record) = (&self.facts, &self.decision.record);
         self.borrows_dead_letters()
-            || record.server.is_some_and(|it| it != facts.sink.server)
+            || record
+                .server
+                .is_some_and(|server| server != facts.sink.server)
             || (self.decision.verdict == Verdict::New && self.decision.dead_letters.own.is_own())
     }
 
-    /// Whether presumed dead letters are the only candidates, and match the whole configuration.
+    /// Returns whether the presumed dead letters are the only candidates, and match the whole
+    /// configuration.
     pub(super) fn is_certain(&self) -> bool {
         let (facts, sink) = (&self.facts, &self.facts.sink);
         let is_only = match &facts.records[..] {
             [] => sink.is_served && sink.relative_address.is_none(),
             [_] if sink.is_served => true,
-            // A record is only a hint about a store that another machine may use.
-            [only] if facts.named_letters.is_none() => {
+            // A local record is conclusive only for the default file, because another machine may
+            // also use a configured store.
+            [only] if facts.named_dead_letters.is_none() => {
                 only.target == Some(sink.target) && only.credentials == sink.credentials
             }
             _ => false,
@@ -115,7 +126,7 @@ impl Selection {
         is_only && self.decision.verdict != Verdict::Copy && !self.is_doubtful()
     }
 
-    /// `config` with the file or the key of these dead letters.
+    /// Returns `config` with the selected dead-letter file or table key filled in.
     pub(super) fn locate(&self, config: &Config) -> Config {
         let (mut config, partition) = (config.clone(), self.decision.dead_letters.readable());
         let is_default = config.has_default_dead_letters();
@@ -126,13 +137,16 @@ impl Selection {
         });
         if is_default || partition.is_own() {
             config.set_default_dead_letters(None);
-            config.dead_letter.path = self.dead_letters.as_ref().map(|it| it.readable().clone());
+            config.dead_letter.path = self
+                .dead_letters
+                .as_ref()
+                .map(|location| location.readable().clone());
         }
         config
     }
 }
 
-/// The inverse of [`Selection::locate`].
+/// Undoes [`Selection::locate`], restoring the dead-letter path that was configured.
 pub(super) fn as_configured(config: &Config) -> Config {
     let mut config = config.clone();
     match config.provenance.dead_letters.take() {
@@ -147,7 +161,7 @@ impl Location {
     fn in_store(named: &Path, partitions: Partitions) -> Self {
         Self {
             own: partitions.own.file(named),
-            borrowed: partitions.borrowed.map(|it| it.file(named)),
+            borrowed: partitions.borrowed.map(|partition| partition.file(named)),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Stores the result of a worker's last comparison beside its record, so that each copy of a sink has its
-//! own.
+//! Stores the result of a worker's last comparison beside the sink's record, so that each copy of a
+//! sink has its own result.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -25,9 +25,10 @@ impl State {
         record.with_extension(EXTENSION)
     }
 
-    /// The stored result of a sink whose component is not loaded, unless its comparisons are off. Blocks.
+    /// Reads the last comparison result without loading the component. Returns `None` if
+    /// comparisons are disabled. Does blocking I/O.
     pub fn presumed_verification(config: &Config) -> Option<Verification> {
-        // Only the component knows whether it is compared at startup by default.
+        // An unset `on_start` counts as enabled, because its default depends on the component.
         if config.verify.interval.is_none() && config.verify.on_start == Some(false) {
             return None;
         }
@@ -37,17 +38,19 @@ impl State {
         read(&record.with_extension(EXTENSION))
     }
 
-    /// The stored result. A damaged one counts as missing, which only causes a comparison. Blocks.
+    /// Reads the last comparison result. A corrupt file counts as missing, which only causes
+    /// another comparison. Does blocking I/O.
     pub fn verification(&self) -> Option<Verification> {
         read(&self.verification_file())
     }
 
-    /// Blocks.
+    /// Stores `result` as the last comparison result. Does blocking I/O.
     pub(crate) fn store_verification(&self, result: &Verification) -> io::Result<()> {
         record::replace(&self.verification_file(), &serde_json::to_vec(result)?[..])
     }
 
-    /// Removes a stored alert that a later comparison has disproved. Blocks.
+    /// Deletes the stored result if it reports a problem. Called after a later comparison has found
+    /// no differences. Does blocking I/O.
     pub(crate) fn clear_verification_alert(&self) -> io::Result<()> {
         match self
             .verification()
@@ -60,16 +63,18 @@ impl State {
         }
     }
 
-    /// Whether this machine or tenant has another sink that writes the same rows, or whose rows a
-    /// repair that `deletes` could take for extra ones. Blocks.
+    /// Returns whether another sink of this machine or tenant writes the same rows. If the repair
+    /// `deletes` rows, also counts a sink whose rows could be mistaken for extra ones. Does
+    /// blocking I/O.
     pub(crate) fn has_other_writer(&self, deletes: bool) -> bool {
         let mut facts = self.selected().facts.clone();
-        // A sink may have started since this one did.
+        // Read the records again, because another sink may have started after this one.
         facts.neighbors = Home::read(&self.config).neighbors();
         let sink = &facts.sink;
-        // Nothing says that a leased sink keeps the rows of different views apart.
-        let shares_target = |it: &Record| it.location == Some(sink.location);
+        // A leased sink may mix the rows of different views in its target, so any sink with the
+        // same target counts.
+        let shares_target = |neighbor: &Record| neighbor.location == Some(sink.location);
         (deletes && sink.is_leased && facts.neighbors.iter().any(shares_target))
-            || !facts.possible_rivals().is_empty()
+            || !facts.possible_other_writers().is_empty()
     }
 }

@@ -1,4 +1,5 @@
-//! One round of a worker's own verification: it compares, confirms, repairs and checks the repair.
+//! Runs one round of a worker's verification: compares the target with its views, confirms the
+//! differences, repairs them, and checks the repair.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 
 use super::pacing::ReadPacer;
 use super::repair::{
-    lacks_nothing, rows_to_repair, split_deletes, withhold_unsafe_deletes, write_rows,
+    has_no_missing_rows, rows_to_repair, split_deletes, withhold_unsafe_deletes, write_rows,
 };
 use super::settle::{is_right, lasting_differences, settle_time};
 use super::{TOO_LARGE, VerifyRequest, boxed};
@@ -24,10 +25,12 @@ use crate::deployment::{Accounting, Deployment, LoadedComponent};
 use crate::state::{State, address};
 use crate::{Failure, checkpoints, dead_letters};
 
-/// With less history than this, a worker that waits for a repair may be unable to resume.
+/// The minimum history margin for a repair. With less, a worker that pauses for the repair may be
+/// unable to resume.
 const MIN_MARGIN_MS: i64 = 60_000;
 
-/// What a round needs of its worker. Its methods block, so it needs a thread of its own.
+/// The worker's resources that a verification round uses. The methods do blocking I/O, so they must
+/// run on a blocking thread.
 #[derive(Clone)]
 pub(super) struct Cycle {
     pub(super) config: Arc<Config>,
@@ -37,7 +40,7 @@ pub(super) struct Cycle {
     pub(super) state: State,
     pub(super) progress: Arc<Progress>,
     pub(super) shutdown: watch::Receiver<bool>,
-    /// Whether the session has ended, as under `--once`.
+    /// Whether the worker's session has already ended, as it has for the comparison after `--once`.
     pub(super) is_stopped: bool,
     pub(super) pacer: Arc<ReadPacer>,
 }
@@ -54,8 +57,8 @@ pub(super) fn now_ms() -> u64 {
 }
 
 impl Cycle {
-    /// Runs a round and records its result. Returns false if the worker has invalidated the round, which
-    /// must then be repeated.
+    /// Runs a round and records its result. Returns false if the worker has invalidated the round,
+    /// which must then be repeated.
     pub(super) async fn run(&self, max_view_bytes: Option<u64>) -> bool {
         let baseline = Baseline {
             at: Instant::now(),
@@ -96,7 +99,8 @@ impl Cycle {
         true
     }
 
-    /// Repairs confirmed differences as far as that is safe. Returns false if the round is outdated.
+    /// Repairs the confirmed differences that can be repaired safely. Returns false if the worker
+    /// has invalidated the round.
     async fn correct(
         &self,
         found: &[Verified],
@@ -116,7 +120,7 @@ impl Cycle {
         if refusal.is_some() {
             return Ok(true);
         }
-        if first.is_empty() && lacks_nothing(found) {
+        if first.is_empty() && has_no_missing_rows(found) {
             first = std::mem::take(&mut deletes);
         }
 
@@ -137,8 +141,9 @@ impl Cycle {
 
         let still_wrong = self.keys(&later);
         deletes.retain(|entry| still_wrong.contains(&digest(entry)));
-        if !deletes.is_empty() && lacks_nothing(&later) {
-            // The first write has taken an epoch, and the worker may have claimed the next one since.
+        if !deletes.is_empty() && has_no_missing_rows(&later) {
+            // The first repair write has used the epoch after the baseline, and the worker may have
+            // claimed a later one since.
             let epoch = || (!*self.shutdown.borrow()).then(|| self.epoch().max(baseline.epoch + 1));
             let Some(has_waiting) = self.write(deletes, &epoch, result).await? else {
                 return Ok(false);
@@ -151,14 +156,15 @@ impl Cycle {
         set_findings(result, &later, cause);
         match cause {
             None => result.verdict = Verdict::Repaired,
-            // The next round has to try these keys again.
+            // Forget the repaired keys, so that the next round tries them again after the refresh.
             Some(Unrepaired::AwaitsRefresh) => result.repaired_keys.clear(),
             Some(_) => {}
         }
         Ok(true)
     }
 
-    /// Why the target still differs after a repair. `must_wait` says that the repair has skipped keys.
+    /// Determines why the target still differs after a repair. `must_wait` means that the repair
+    /// skipped keys that must wait for the next commit.
     fn cause(
         &self,
         before: &[Verified],
@@ -176,15 +182,16 @@ impl Cycle {
             Unrepaired::AwaitsRefresh
         } else if must_wait {
             Unrepaired::AwaitsCommit
-        } else if checkpoints::is_leased(&self.loaded.1) && !lacks_nothing(after) {
+        } else if checkpoints::is_leased(&self.loaded.1) && !has_no_missing_rows(after) {
             Unrepaired::NotListed
         } else {
-            // The advice for an ineffective repair is a snapshot, which would clear the other rows.
+            // Prefer the reason for withholding deletes: the remedy for `Ineffective` is a
+            // snapshot, which would delete other writers' rows.
             withheld.unwrap_or(Unrepaired::Ineffective)
         }
     }
 
-    /// The digests of the keys that differ.
+    /// Returns the digests of the keys that differ.
     fn keys(&self, found: &[Verified]) -> HashSet<u64> {
         let wrong = rows_to_repair(&self.config.sink_id, found).unwrap_or_default();
         wrong.iter().map(digest).collect()
@@ -194,18 +201,25 @@ impl Cycle {
         self.progress.snapshot().epoch.unwrap_or_default()
     }
 
-    /// Reads the stored result, once the claim has shown whose state this is.
+    /// Loads the stored result of the last comparison. Call this after the claim, which determines
+    /// the state that belongs to this sink.
     pub(super) fn load(&self) {
         let stored = self.state.verification();
-        // A served sink can have a later one from the pod that ran it last.
+        // Under `serve`, keep a newer result that was inherited from the pod that last ran the
+        // sink.
         let is_served = self.config.source_settings().runner == Runner::Supervisor;
         let known = self.progress.verification().filter(|_| is_served);
-        if known.is_none_or(|known| stored.as_ref().is_some_and(|it| it.time >= known.time)) {
+        if known.is_none_or(|known| {
+            stored
+                .as_ref()
+                .is_some_and(|stored| stored.time >= known.time)
+        }) {
             self.progress.set_verification(stored);
         }
     }
 
-    /// The previous result, as the start of the next one.
+    /// Returns the previous result with its repair count reset, as the starting point for the next
+    /// result.
     pub(super) fn last(&self) -> Verification {
         Verification {
             repaired: 0,
@@ -213,8 +227,8 @@ impl Cycle {
         }
     }
 
-    /// Whether the worker may have written rows of another object or snapshot than was compared, or no
-    /// longer owns the sink.
+    /// Returns whether the round's results are invalid, because since `baseline` the worker may
+    /// have written rows of another object or snapshot, or has stopped or lost the sink.
     fn is_outdated(&self, baseline: &Baseline) -> bool {
         let elapsed = baseline.at.elapsed();
         let seen = self.progress.snapshot().seen;
@@ -224,7 +238,8 @@ impl Cycle {
             || (self.epoch(), self.progress.gaps()) != (baseline.epoch, baseline.gaps)
     }
 
-    /// The differences that at least two comparisons find, or an earlier result that `is_final`.
+    /// Compares repeatedly, and returns the differences that at least two comparisons find. Stops
+    /// early at a result that `is_final` accepts.
     async fn differences(
         &self,
         max_view_bytes: Option<u64>,
@@ -241,9 +256,11 @@ impl Cycle {
         .await
     }
 
-    /// Writes the rows as `verify --repair` does, unless another worker has the sink by now. Returns
-    /// whether some keys must wait for the next commit, or `None` if the round is outdated. `owner_epoch`
-    /// decides that once delivery has paused.
+    /// Rewrites the `wrong` rows as `verify --repair` does. Returns whether some keys must wait for
+    /// the next commit, or `None` if the round is outdated.
+    ///
+    /// `owner_epoch` is called once delivery has paused. It returns the epoch that must still own
+    /// the sink, or `None` if the round is outdated.
     async fn write(
         &self,
         wrong: Vec<Entry>,
@@ -268,7 +285,8 @@ impl Cycle {
         let earlier = std::mem::take(&mut result.repaired_keys);
         result.remember(tried.iter().map(|(_, entry)| digest(entry)).chain(earlier));
         result.repaired += replayed.iter().map(Replayed::rows_written).sum::<usize>() as u64;
-        // If the worker stops now, the next one has another epoch, and so checks the repair.
+        // Store the result before checking the repair. If the worker stops here, its successor sees
+        // a result from another epoch and compares again.
         self.store(&Verification {
             time: now_ms(),
             epoch,
@@ -277,7 +295,8 @@ impl Cycle {
         Ok(Some(!waiting.is_empty()))
     }
 
-    /// A deployment with a state of its own, as a command has, because opening a sink replaces it.
+    /// Creates a separate deployment for the round, as a command would. Opening a sink replaces the
+    /// deployment's selected state, so the worker's deployment cannot be reused.
     fn deployment(&self) -> Result<Deployment, Failure> {
         let mut deployment = Deployment::with(self.loaded.clone(), Config::clone(&self.config))?;
         deployment.accounting.clone_from(&self.accounting);
@@ -316,15 +335,17 @@ impl Cycle {
             deletes,
             max_deletes: self.config.verify.max_deletes.into(),
             deletes_referenced: differing()
-                .any(|it| it.counts.extra > 0 && it.form.is_referenced()),
+                .any(|view| view.counts.extra > 0 && view.form.is_referenced()),
             has_other_sink: self.state.has_other_writer(deletes > 0),
-            has_short_history: !self.is_stopped && margin_ms.is_some_and(|it| it < MIN_MARGIN_MS),
+            has_short_history: !self.is_stopped
+                && margin_ms.is_some_and(|margin| margin < MIN_MARGIN_MS),
             withheld_deletes,
             keys: first.iter().chain(deferred).map(digest).collect(),
         }
     }
 
-    /// Records that the views are too large for the check at startup. A scheduled result stays.
+    /// Records that the views are too large for the comparison at startup. The result of an earlier
+    /// scheduled comparison is kept.
     fn skip(&self, mut result: Verification) {
         result.large_at = Some(now_ms());
         if self.config.verify.interval.is_some() && self.progress.verification().is_some() {
@@ -387,7 +408,8 @@ impl Cycle {
     }
 }
 
-/// Removes the deletes that a worker must leave to an operator, and returns why.
+/// Removes the deletes that an automatic repair must leave to an operator, and returns the reason
+/// if it removed any.
 async fn withhold_deletes(
     deployment: &Deployment,
     found: &[Verified],
@@ -400,7 +422,7 @@ async fn withhold_deletes(
     withhold_unsafe_deletes(deployment, deletes).await
 }
 
-/// Whether a comparison has found rows that may belong to another writer.
+/// Returns whether a comparison has found rows that may belong to another writer.
 pub(super) fn has_other_rows(deployment: &Deployment, found: &[Verified]) -> bool {
     deployment.has_unknown_writers() && found.iter().any(|view| view.counts.extra > 0)
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use mz_sink_driver::Progress;
 
-/// The shortest and the longest pause before a page, once there is one.
+/// The minimum and the maximum pause, in milliseconds, that an overload sets before reading a page.
 const PAUSE_MS: (u64, u64) = (250, 8000);
 
-/// The pause before each page of the target. It carries over from one round to the next.
+/// Adapts the pause before each page that a comparison reads from the target. The pause carries
+/// over from one round to the next.
 pub(super) struct ReadPacer {
     progress: Arc<Progress>,
     pause_ms: AtomicU64,
-    /// The worker's number of retries when it was last looked at.
+    /// The worker's retry count at the last check, used to detect new retries.
     retries: AtomicU64,
     /// How often the target was overloaded in this round.
     overloads: AtomicU64,
@@ -30,7 +31,8 @@ impl ReadPacer {
         }
     }
 
-    /// Halves the pause if the previous round has overloaded nothing.
+    /// Starts a new round, and halves the pause if the target was not overloaded in the previous
+    /// one.
     pub(super) fn begin_round(&self) {
         self.retries
             .store(self.progress.snapshot().retries, Relaxed);
@@ -49,7 +51,7 @@ impl ReadPacer {
             .store(doubled.clamp(PAUSE_MS.0, PAUSE_MS.1), Relaxed);
     }
 
-    /// Whether the target has refused a read or a write during this round.
+    /// Returns whether the target has refused a read or a write during this round.
     pub(super) fn was_overloaded(&self) -> bool {
         self.check_worker();
         self.overloads.load(Relaxed) > 0

@@ -17,10 +17,10 @@ use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys};
 use crate::dead_letters::WorkerDeadLetters;
 use crate::{Deployment, Failure, checkpoints, dead_letters, random_seed};
 
-/// The rows that differ, as dead letters for [`repair`].
+/// Converts the differences to dead-letter entries, which [`repair`] replays.
 ///
 /// # Errors
-/// When a view has no key.
+/// Returns an error if a view has no key.
 pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>, Failure> {
     if verified.iter().any(|view| !view.form.has_key()) {
         let problem = "rows without a key cannot be repaired individually";
@@ -33,7 +33,8 @@ pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>
             let key = key.map(|(name, text)| (name.to_owned(), text.map(str::to_owned)));
             let mut entry = wrong_row(sink_id, &view.view, key.collect())?;
             if difference.fault != Fault::Extra {
-                // This lets the replay find the exact key in the view.
+                // The row exists in the view. Marking it as a `put` lets the replay find its exact
+                // key there.
                 entry.change.op = "put".into();
             }
             Some(entry)
@@ -51,10 +52,11 @@ pub struct Repaired {
     pub left: BTreeMap<String, usize>,
 }
 
-/// Writes rows as the views have them at the committed frontier.
+/// Rewrites the `wrong` rows with the values that the views have at the committed frontier.
 ///
 /// # Errors
-/// When they cannot be read or written, or a leased sink cannot safely delete the extra rows.
+/// Returns an error if the rows cannot be read or written, or a leased sink cannot safely delete
+/// the extra rows.
 pub async fn repair(
     deployment: &Deployment,
     wrong: Vec<Entry>,
@@ -73,8 +75,9 @@ pub async fn repair(
                 VerifyRequest::of_all_keys(&deployment.config),
                 VerifyProgress::default(),
             );
-            let later = compare_settled(deployment, &request, &progress, lacks_nothing).await?;
-            if !lacks_nothing(&later) {
+            let later =
+                compare_settled(deployment, &request, &progress, has_no_missing_rows).await?;
+            if !has_no_missing_rows(&later) {
                 deletes.clear();
                 withheld = Some(Unrepaired::NotListed);
             }
@@ -107,8 +110,9 @@ impl Repaired {
     }
 }
 
-/// Separates the deletes of a leased sink, which wait until the missing rows have appeared. If the target
-/// normalises keys, an extra row and a missing one are the same record.
+/// Splits `wrong` into the entries to write first and the deletes to defer. A leased sink defers
+/// its deletes until the missing rows have appeared: if the target normalises keys, an extra row
+/// and a missing row can be the same record.
 pub(super) fn split_deletes(
     deployment: &Deployment,
     wrong: Vec<Entry>,
@@ -119,16 +123,18 @@ pub(super) fn split_deletes(
         .partition(|entry| !is_deferred || entry.change.op == "put")
 }
 
-pub(super) fn lacks_nothing(views: &[Verified]) -> bool {
+pub(super) fn has_no_missing_rows(views: &[Verified]) -> bool {
     views.iter().all(|view| view.counts.missing == 0)
 }
 
-/// Removes the deletes that even a command must not send, and returns why.
+/// Removes the deletes that are unsafe even in a repair that an operator requested, and returns the
+/// reason if it removed any.
 pub(super) async fn withhold_unsafe_deletes(
     deployment: &Deployment,
     deletes: &mut Vec<Entry>,
 ) -> Result<Option<Unrepaired>, Failure> {
-    // In a shared target, only a second copy of one of the view's rows is extra.
+    // In a shared target, a row counts as extra only if it duplicates one of the view's rows, so
+    // deleting its key could remove the correct row too.
     if !deletes.is_empty() && deployment.shares_target() {
         deletes.clear();
         return Ok(Some(Unrepaired::Duplicates));

@@ -1,4 +1,5 @@
-//! Runs a worker's own comparisons: beside its session, or under `--once` after it.
+//! Schedules a worker's comparisons of its target: concurrently with its session or, under
+//! `--once`, after the session has ended.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -19,10 +20,11 @@ use crate::deployment::Deployment;
 use crate::upstream::UpstreamSlot;
 use crate::{Failure, checkpoints, random_seed};
 
-/// The connections to Materialize that a comparison opens.
+/// The number of connections to Materialize that a comparison opens.
 const CONNECTIONS: usize = 2;
 
-/// How long a comparison waits for them. Sinks that start meanwhile wait behind it.
+/// How long a comparison waits for its connection permits. The wait is bounded because starting
+/// sinks queue behind it.
 const CONNECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The shortest and the longest time between two checks of whether a comparison is due.
@@ -31,24 +33,27 @@ const POLL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_s
 /// A worker that always has changes to write counts as caught up after running this long.
 const CATCH_UP: Duration = Duration::from_secs(30);
 
-/// So does one whose views do not advance, after this long.
+/// A worker with nothing to write, whose views do not advance, counts as caught up after running
+/// this long.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// The sinks of a server start together, so their overdue comparisons are spread over this time.
+/// The period over which overdue comparisons are spread under `serve`, where all sinks start
+/// together.
 const SPREAD: Duration = Duration::from_secs(600);
 
-/// Whether a worker compares its target after each start.
+/// Returns whether a worker compares its target after each start.
 pub(crate) fn checks_at_start(deployment: &Deployment) -> bool {
     let by_default = checkpoints::is_leased(&deployment.inspection) && deployment.can_read_back();
     deployment.config.verify.on_start.unwrap_or(by_default)
 }
 
-/// Whether a worker ever compares its target.
+/// Returns whether a worker compares its target at all, at startup or on a schedule.
 pub(crate) fn is_enabled(deployment: &Deployment) -> bool {
     deployment.config.verify.interval.is_some() || checks_at_start(deployment)
 }
 
-/// The settings as comments for a new file; empty if the sink cannot be compared. Internal.
+/// Returns a commented-out `[verify]` section for a new configuration file, or an empty string if
+/// the sink cannot read its target back. Internal.
 #[doc(hidden)]
 pub fn commented_settings(deployment: &Deployment) -> &'static str {
     if !deployment.can_read_back() {
@@ -58,21 +63,22 @@ pub fn commented_settings(deployment: &Deployment) -> &'static str {
      # [verify]\n# interval = \"24h\"\n# repair = true\n"
 }
 
-/// The comparisons of one worker.
+/// Schedules and runs the comparisons of one worker.
 pub(crate) struct Verifier {
     cycle: Cycle,
     can_read_back: bool,
-    /// Whether the check at startup has yet to run.
+    /// Whether the comparison at startup has yet to run.
     is_starting: bool,
     has_loaded: bool,
     not_before: Instant,
-    /// Lets one sink of the tenant compare at a time.
-    turns: Arc<Semaphore>,
+    /// Allows only one of the tenant's sinks to run a comparison at a time.
+    comparison_permits: Arc<Semaphore>,
     sessions: Option<Share>,
 }
 
 impl Verifier {
-    /// `None` if the worker makes no comparisons. `sessions` is the tenant's share of connections.
+    /// Creates the verifier, or returns `None` if comparisons are disabled. `sessions` is the
+    /// tenant's share of connections.
     pub(crate) fn new(
         deployment: &Deployment,
         progress: &Arc<Progress>,
@@ -85,14 +91,15 @@ impl Verifier {
         if !is_enabled(deployment) {
             return Ok(None);
         }
-        // Only the claim shows for certain whose state this is, but a failing worker makes none.
+        // Publish the stored result of the presumed state right away. Only the claim confirms which
+        // state is this sink's, but a failing worker never claims.
         if let Some(presumed) = state.verification() {
             progress.inherit_verification(presumed);
         }
         let is_served = config.source_settings().runner == Runner::Supervisor;
         let spread = config.verify.interval.filter(|_| is_served);
         let spread = spread.unwrap_or_default().min(SPREAD);
-        let (budget, turns) = upstream.comparisons();
+        let (budget, comparison_permits) = upstream.comparisons();
         Ok(Some(Self {
             cycle: Cycle {
                 config: Arc::new(config.clone()),
@@ -109,20 +116,22 @@ impl Verifier {
             is_starting: checks_at_start(deployment),
             has_loaded: false,
             not_before: Instant::now() + spread / 1000 * (random_seed() % 1000) as u32,
-            turns,
+            comparison_permits,
             sessions,
         }))
     }
 
-    /// Compares while `session` runs. Its end cancels a comparison, but waits for a repair, because the
-    /// next worker would wait a minute for an abandoned one.
+    /// Runs comparisons until `session` ends, and returns its output. A comparison in progress is
+    /// then cancelled, but a repair is awaited, because an abandoned repair would delay the next
+    /// worker by a minute.
     pub(crate) async fn beside<T>(&mut self, session: impl Future<Output = T>) -> T {
         let (progress, limit) = (self.cycle.progress.clone(), self.stop_within());
         let session = async {
             let outcome = session.await;
             (outcome, timeout(limit, progress.between_repairs()).await)
         };
-        // The guard outlives the round, which therefore starts no repair before it is cancelled.
+        // Hold the guard until the round is cancelled, so that the round cannot start another
+        // repair.
         let (outcome, _guard) = tokio::select! {
             biased;
             ended = session => ended,
@@ -131,10 +140,12 @@ impl Verifier {
         outcome
     }
 
-    /// Runs the comparison that is due at the end of `--once`. Returns false if a shutdown came first.
+    /// Runs the comparison that is due at the end of `--once`. Returns false if a shutdown came
+    /// first.
     ///
     /// # Errors
-    /// Returns an error if differences remain, unless the configuration has not asked for comparisons.
+    /// Returns an error if differences remain, unless the configuration has not asked for
+    /// comparisons.
     pub(crate) async fn before_exit(&mut self) -> Result<bool, Failure> {
         (self.cycle.is_stopped, self.not_before) = (true, Instant::now());
         let (progress, limit) = (self.cycle.progress.clone(), self.stop_within());
@@ -183,7 +194,7 @@ impl Verifier {
             && !*self.cycle.shutdown.borrow()
     }
 
-    /// Returns false if a round has to be repeated.
+    /// Runs a round if one is due. Returns false if the round was invalidated and must be repeated.
     async fn run_if_due(&mut self) -> bool {
         if !std::mem::replace(&mut self.has_loaded, true) {
             self.on_thread(async |cycle: Cycle| {
@@ -195,7 +206,8 @@ impl Verifier {
         let (interval, now) = (self.cycle.config.verify.interval, now_ms());
         let last = self.cycle.progress.verification();
         let is_due = last.as_ref().map_or(interval.is_some(), |last| {
-            // No run of `--once` may succeed over differences that it has not checked.
+            // Under `--once`, always recheck known differences, so that the run cannot succeed
+            // while they remain.
             last.is_due(interval, self.cycle.epoch(), now)
                 || (self.cycle.is_stopped && last.differences() > 0)
         });
@@ -215,8 +227,11 @@ impl Verifier {
             let error = super::failure(mz_sink_driver::VerifyFailure::NotReadable);
             return self.fail(error).await;
         }
-        let _turn = self.turns.acquire().await;
-        let permit = self.sessions.as_ref().map(|it| it.wait(CONNECTIONS));
+        let _comparison_permit = self.comparison_permits.acquire().await;
+        let permit = self
+            .sessions
+            .as_ref()
+            .map(|sessions| sessions.wait(CONNECTIONS));
         let _permit = match permit {
             None => None,
             Some(permit) => match timeout(CONNECTIONS_TIMEOUT, permit).await {
@@ -230,7 +245,7 @@ impl Verifier {
                 }
             },
         };
-        // The wait for other sinks may have been long.
+        // The worker may have stopped running during the wait for the permits.
         if !self.cycle.is_stopped && !self.cycle.progress.is_running() {
             return false;
         }
@@ -246,7 +261,7 @@ impl Verifier {
         .await
     }
 
-    /// Runs `work` on a blocking thread. Dropping the future cancels it.
+    /// Runs `work` on a blocking thread. Dropping the returned future cancels the work.
     async fn on_thread(&self, work: impl AsyncFnOnce(Cycle) -> bool + Send + 'static) -> bool {
         let cycle = self.cycle.clone();
         let (_waiting, abandoned) = oneshot::channel::<()>();

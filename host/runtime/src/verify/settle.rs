@@ -1,4 +1,5 @@
-//! Tells lasting differences from those of a target that lists its changes late.
+//! Separates lasting differences from temporary ones, which occur if a target's listing lags behind
+//! its writes.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,13 +12,14 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{Failure, checkpoints};
 
-/// Other sinks store their checkpoint in the target, and so need consistent reads anyway.
+/// The default settle time for leased sinks. Other sinks default to zero, because they store their
+/// checkpoint in the target and so need consistent reads anyway.
 const DEFAULT_FOR_LEASED: Duration = Duration::from_secs(10);
 
-/// A longer setting would overflow the clock.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// The maximum settle time, which keeps `Instant` arithmetic from overflowing.
+const MAX_SETTLE_TIME: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// How long a difference must last to count.
+/// Returns how long a difference must persist before it is reported.
 pub(super) fn settle_time(config: &Config, inspection: &Inspection) -> Duration {
     let default = checkpoints::is_leased(inspection).then_some(DEFAULT_FOR_LEASED);
     config
@@ -25,11 +27,12 @@ pub(super) fn settle_time(config: &Config, inspection: &Inspection) -> Duration 
         .settle_time
         .or(default)
         .unwrap_or_default()
-        .min(LONGEST)
+        .min(MAX_SETTLE_TIME)
 }
 
-/// Returns the differences that last for `time`, or an earlier result that `is_final`. `compare` lists at
-/// most `max_listed` differences for each view.
+/// Repeats `compare`, and returns the differences in `found` that persist for `time`. Stops early
+/// at a result that `is_final` accepts. `compare` lists at most `max_listed` differences for each
+/// view.
 pub(super) async fn lasting_differences<F: Future<Output = Result<Vec<Verified>, Failure>>>(
     mut found: Vec<Verified>,
     (time, max_listed): (Duration, usize),
@@ -58,8 +61,8 @@ pub(super) fn is_right(views: &[Verified]) -> bool {
     views.iter().all(|view| view.counts.is_right())
 }
 
-/// The differences of `later` whose keys also differ in `earlier`. Truncated lists have few keys in
-/// common, so they count as a whole.
+/// Keeps the differences in `later` whose keys also differ in `earlier`. A view with a truncated
+/// list is kept unfiltered, because truncated lists have few keys in common.
 fn confirmed(mut later: Vec<Verified>, earlier: &[Verified], max_listed: usize) -> Vec<Verified> {
     let is_truncated = |view: &Verified| view.differences.len() >= max_listed;
     for (view, earlier) in later.iter_mut().zip(earlier) {
@@ -71,7 +74,8 @@ fn confirmed(mut later: Vec<Verified>, earlier: &[Verified], max_listed: usize) 
             .iter()
             .map(|then| (&then.key, then))
             .collect();
-        // A busy key that has changed on both sides is being delivered, although its listing never catches up.
+        // Drop a key whose row has changed in both the view and the target. Such a key is being
+        // delivered, but changes too often for the listing to catch up.
         view.differences.retain(|now| {
             by_key
                 .get(&now.key)

@@ -12,7 +12,8 @@ use tracing::Instrument;
 
 use super::pacing::ReadPacer;
 
-/// A sink whose [`ReadBack::rows`] runs on a blocking thread. Dropping that call cancels it.
+/// Wraps a sink so that [`ReadBack::rows`] runs on a blocking thread. Dropping the call's future
+/// cancels the read.
 pub(super) struct SpawnedReadBack<S> {
     state: Option<Arc<dyn SinkState>>,
     sink: Arc<Mutex<S>>,
@@ -54,7 +55,8 @@ impl<S: ReadBack> ReadBack for SpawnedReadBack<S> {
                 page
             }
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The runtime is shutting down, and drops the caller next.
+            // The task was cancelled because the runtime is shutting down, so wait to be dropped
+            // too.
             _ => std::future::pending().await,
         }
     }

@@ -6,7 +6,7 @@ use mz_sink_core::owner::{Hex, Origin};
 use mz_sink_core::types::View;
 
 use super::*;
-use crate::state::facts::{Configured, NamedLetters};
+use crate::state::facts::{Configured, NamedDeadLetters};
 use crate::state::named::Partition;
 
 const HERE: [u8; 8] = [1; 8];
@@ -18,7 +18,8 @@ const OWNER: Owner = Owner {
 
 type Edit = fn(&mut Facts);
 
-/// A keyed sink of a query, which has run here and has both stores in PostgreSQL.
+/// Builds the baseline facts: a keyed sink that reads a query, has run on this machine, and keeps
+/// its ledger and dead letters in PostgreSQL.
 fn production() -> Facts {
     let mut facts = Facts {
         sink: Configured {
@@ -41,7 +42,7 @@ fn production() -> Facts {
             receiver: Some(Hex(HERE)),
             query: Some(Hex(HERE)),
             overrides: None,
-            drawn: Hex([2; 16]),
+            fresh_identity: Hex([2; 16]),
         },
         origin: Origin {
             environment: Some("production".into()),
@@ -68,19 +69,19 @@ fn production() -> Facts {
             views: Vec::from_iter(View::with_key("t", Vec::new(), &[])),
             ..Record::default()
         }],
-        released: Record::default(),
+        legacy: Record::default(),
         tagged: Vec::new(),
         ledgers: Vec::new(),
-        is_ledger_of_released_other: false,
+        is_legacy_ledger_of_other_sink: false,
         default_stamp: None,
-        named_letters: None,
+        named_dead_letters: None,
         neighbors: Vec::new(),
     };
     let mut ledger = Manifest::new(0);
     ledger.stamp = Some(facts.stamp(OWNER));
     ledger.tags.push("tag".into());
     ledger.tables.insert("t".into(), Default::default());
-    facts.named_letters = Some(NamedLetters {
+    facts.named_dead_letters = Some(NamedDeadLetters {
         file: None,
         stamp: ledger.stamp.clone(),
         has_unclaimed: false,
@@ -124,7 +125,7 @@ fn other_target(facts: &mut Facts) {
     facts.sink.relative_address = Some(Hex(OTHER));
 }
 
-/// The checkpoint is in the database of the other stores.
+/// Puts the checkpoint into the same database as the ledger and the dead letters.
 fn one_database(facts: &mut Facts) {
     (facts.sink.relative_address, facts.sink.has_store) = (Some(same_database()), true);
     claim(facts);
@@ -142,8 +143,9 @@ fn command(facts: &mut Facts) {
     facts.keeps_owner = true;
 }
 
-/// Release 87fa72b has moved the sink to the partition of another address.
-fn released_partition(facts: &mut Facts) {
+/// Simulates the state after release 87fa72b has moved the sink to the partition of another
+/// address.
+fn legacy_partition(facts: &mut Facts) {
     let owner = Owner {
         address: Hex(OTHER),
         ..OWNER
@@ -195,12 +197,12 @@ fn served(facts: &mut Facts) {
 }
 
 fn without_stores(facts: &mut Facts) {
-    (facts.ledgers, facts.named_letters) = (Vec::new(), None);
+    (facts.ledgers, facts.named_dead_letters) = (Vec::new(), None);
 }
 
 fn only_dead_letters(facts: &mut Facts) {
     facts.ledgers.clear();
-    facts.named_letters.as_mut().unwrap().has_unclaimed = true;
+    facts.named_dead_letters.as_mut().unwrap().has_unclaimed = true;
 }
 
 fn checkpoint_of_webhook(facts: &mut Facts) {
@@ -239,7 +241,7 @@ fn leased(facts: &mut Facts) {
     facts.sink.is_leased = true;
 }
 
-fn rival(facts: &mut Facts) {
+fn other_writer(facts: &mut Facts) {
     facts.neighbors.push(Record {
         sink_id: "rival".into(),
         ..production().records.remove(0)
@@ -255,15 +257,19 @@ fn other_view(facts: &mut Facts) {
 }
 
 /// Removes the facts that release 8e1675f does not record.
-fn released(facts: &mut Facts) {
+fn legacy(facts: &mut Facts) {
     for record in &mut facts.records {
         (record.address, record.location, record.server) = (None, None, None);
         (record.environment, record.credentials) = (None, None);
     }
-    for stamp in facts.ledgers.iter_mut().flat_map(|it| &mut it.1.stamp) {
+    for stamp in facts
+        .ledgers
+        .iter_mut()
+        .flat_map(|(_, ledger)| &mut ledger.stamp)
+    {
         (stamp.environment, stamp.component) = (None, None);
     }
-    facts.named_letters.as_mut().unwrap().stamp = None;
+    facts.named_dead_letters.as_mut().unwrap().stamp = None;
     if let Stored::Found(claimed) = &mut facts.checkpoint {
         claimed.binding = None;
     }
@@ -277,17 +283,23 @@ fn unread(facts: &mut Facts) {
     (facts.checkpoint, facts.origin) = (Stored::Unread, Origin::default());
 }
 
-/// The verdict, the partitions of the ledger and the dead letters, and what else there is to report.
+/// Summarises a decision as its verdict, the partitions of the ledger and the dead letters, and any
+/// conflicts and warnings.
 fn outcome(decision: &Decision) -> String {
-    let store = |it: Partitions| match (it.own.is_own(), it.borrowed) {
+    let store = |partitions: Partitions| match (partitions.own.is_own(), partitions.borrowed) {
         (false, None) => "first",
         (true, None) => "own",
         (_, Some(_)) => "copied",
     };
     let (ledger, letters) = (store(decision.ledger), store(decision.dead_letters));
     let mut words = vec![format!("{:?} {ledger} {letters}", decision.verdict)];
-    words.extend(decision.conflicts.iter().map(|it| format!("{it:?}")));
-    words.extend((!decision.rivals.is_empty()).then(|| "warns of a rival".into()));
+    words.extend(
+        decision
+            .conflicts
+            .iter()
+            .map(|conflict| format!("{conflict:?}")),
+    );
+    words.extend((!decision.other_writers.is_empty()).then(|| "warns of a rival".into()));
     words.extend(
         decision
             .has_new_receiver
@@ -304,7 +316,7 @@ fn every_start_has_one_outcome() {
     const REPLACED: &str = r#"New own own, Component(Some("search"))"#;
     const OVERRIDDEN: &str = "Continues first first, Receiver, warns of the receiver";
     const REDIRECTED: &str = "Continues first first, warns of the receiver";
-    const RIVAL: &str = "Continues first first, warns of a rival";
+    const OTHER_WRITER: &str = "Continues first first, warns of a rival";
     const SUPERSEDED: &str = r#"Continues first first, Superseded("rival"), warns of a rival"#;
     #[rustfmt::skip]
     let cases: &[(&str, &[Edit], &str)] = &[
@@ -317,20 +329,20 @@ fn every_start_has_one_outcome() {
         ("a flushed target", &[flushed], SAME),
         ("a flushed target on another machine", &[flushed, second_machine], SAME),
         ("a first start", &[flushed, second_machine, without_stores], "New first first"),
-        ("an upgrade", &[released], SAME),
+        ("an upgrade", &[legacy], SAME),
 
         ("staging", &[flushed, staging, other_key], APART),
         ("staging with the same key", &[flushed, staging], APART),
         ("staging on another machine", &[flushed, staging, second_machine], APART),
-        ("staging before production is upgraded", &[released, flushed, staging], APART),
-        ("the same on another machine", &[released, flushed, staging, second_machine], APART),
-        ("the same without a ledger", &[released, flushed, staging, second_machine, only_dead_letters], "New first own"),
+        ("staging before production is upgraded", &[legacy, flushed, staging], APART),
+        ("the same on another machine", &[legacy, flushed, staging, second_machine], APART),
+        ("the same without a ledger", &[legacy, flushed, staging, second_machine, only_dead_letters], "New first own"),
         ("staging under serve", &[served, flushed, staging], APART),
         ("another account", &[flushed, other_key], APART),
         ("a copied configuration", &[flushed, other_target], "New first own, Ledger"),
         ("a move or a clone", &[other_target], COPY),
         ("a clone on another machine", &[other_target, second_machine], COPY),
-        ("a clone before its original is upgraded", &[released, other_target], COPY),
+        ("a clone before its original is upgraded", &[legacy, other_target], COPY),
         ("an accepted environment", &[staging], COPY),
         ("an accepted environment under serve", &[served, staging], COPY),
         ("another target under serve", &[served, flushed, other_target], SAME),
@@ -340,14 +352,14 @@ fn every_start_has_one_outcome() {
 
         ("one database at another address", &[one_database, port_forward], SAME),
         ("the same on another machine", &[one_database, port_forward, second_machine], SAME),
-        ("the same after an upgrade", &[one_database, released, port_forward], SAME),
+        ("the same after an upgrade", &[one_database, legacy, port_forward], SAME),
         ("the same without a checkpoint", &[one_database, port_forward, flushed, second_machine], SAME),
         ("the same with a ledger elsewhere", &[one_database, port_forward, ledger_elsewhere], COPY),
         ("another schema of that database", &[one_database, other_target], COPY),
         ("another environment in that database", &[one_database, port_forward, staging], COPY),
-        ("a partition of a release", &[one_database, released_partition], "Continues own own"),
-        ("the same without a checkpoint", &[one_database, released_partition, flushed], "Continues own own"),
-        ("the same on another machine", &[one_database, released_partition, flushed, second_machine], "Continues own own"),
+        ("a partition of a release", &[one_database, legacy_partition], "Continues own own"),
+        ("the same without a checkpoint", &[one_database, legacy_partition, flushed], "Continues own own"),
+        ("the same on another machine", &[one_database, legacy_partition, flushed, second_machine], "Continues own own"),
         ("a command at another address", &[other_target, command], SAME),
         ("a command that accepts an environment", &[staging, command], COPY),
         ("a record of another partition", &[record_of_other_partition], SAME),
@@ -355,7 +367,7 @@ fn every_start_has_one_outcome() {
 
         ("a component with its own checkpoint", &[served, flushed, other_component], REPLACED),
         ("the same on another machine", &[served, flushed, other_component, second_machine], REPLACED),
-        ("the same after an upgrade", &[served, released, flushed, other_component], REPLACED),
+        ("the same after an upgrade", &[served, legacy, flushed, other_component], REPLACED),
         (
             "the same with only the former checkpoint",
             &[served, flushed, second_machine, without_stores, checkpoint_of_webhook],
@@ -366,24 +378,24 @@ fn every_start_has_one_outcome() {
         ("a query in another schema", &[other_schema], "Continues first first, Inputs"),
         ("the same on another machine", &[other_schema, second_machine], "Continues first first, Inputs"),
         ("an edited query", &[other_schema, edited_query], SAME),
-        ("a query of a release", &[released, other_schema], SAME),
+        ("a query of a release", &[legacy, other_schema], SAME),
 
         ("a receiver from a flag", &[events, edited_receiver, by_flag], OVERRIDDEN),
-        ("the same after an upgrade", &[events, released, edited_receiver, by_flag], "Continues first first, Receiver"),
+        ("the same after an upgrade", &[events, legacy, edited_receiver, by_flag], "Continues first first, Receiver"),
         ("the same with --sink-id", &[events, edited_receiver, by_flag, with_sink_id], REDIRECTED),
         ("an edited receiver", &[events, edited_receiver], REDIRECTED),
         ("a flag that was always given", &[edited_receiver, by_flag, events], SAME),
         ("a change of that flag", &[edited_receiver, by_flag, events, third_receiver], REDIRECTED),
         ("a flag for a keyed sink", &[edited_receiver, by_flag], SAME),
 
-        ("another id", &[rival, marked], RIVAL),
-        ("a leased sink that ran last", &[leased, rival], RIVAL),
-        ("a superseded leased sink", &[leased, rival, marked], SUPERSEDED),
-        ("leased sinks of a release", &[leased, rival, released], SUPERSEDED),
+        ("another id", &[other_writer, marked], OTHER_WRITER),
+        ("a leased sink that ran last", &[leased, other_writer], OTHER_WRITER),
+        ("a superseded leased sink", &[leased, other_writer, marked], SUPERSEDED),
+        ("leased sinks of a release", &[leased, other_writer, legacy], SUPERSEDED),
         ("a successor that was retired", &[leased, marked], r#"Continues first first, Superseded("rival")"#),
-        ("another id with another number", &[leased, rival, other_number], SAME),
-        ("another id with another key", &[leased, rival, other_key], SAME),
-        ("another id with another view", &[leased, rival, other_view], SAME),
+        ("another id with another number", &[leased, other_writer, other_number], SAME),
+        ("another id with another key", &[leased, other_writer, other_key], SAME),
+        ("another id with another view", &[leased, other_writer, other_view], SAME),
     ];
     for (case, edits, expected) in cases {
         let mut facts = production();
@@ -393,11 +405,12 @@ fn every_start_has_one_outcome() {
         let is_new = decision.owner.identity != OWNER.identity;
         assert_eq!(is_new, decision.verdict == Verdict::New, "{case}");
 
-        // The claim settles it.
+        // After a claim, the next start must continue with the same owner and partitions.
         if decision.conflicts.is_empty() && facts.checkpoint != Stored::Unread {
             claim(&mut facts);
             let next = decide(&facts);
-            let stores = |it: &Decision| (it.owner, it.ledger.own, it.dead_letters.own);
+            let stores =
+                |decided: &Decision| (decided.owner, decided.ledger.own, decided.dead_letters.own);
             assert_eq!(stores(&next), stores(&decision), "{case}");
             assert_eq!(
                 (next.verdict, next.conflicts),
@@ -409,7 +422,7 @@ fn every_start_has_one_outcome() {
 }
 
 #[test]
-fn a_conflict_leaves_the_commands_that_inspect_or_resolve_it() {
+fn a_conflict_allows_the_commands_that_inspect_or_resolve_it() {
     use Intent::{Read, Remove, Repair, Run, Steer};
     for (conflict, allowed) in [
         (Conflict::Component(None), &[Read, Steer][..]),
@@ -422,7 +435,7 @@ fn a_conflict_leaves_the_commands_that_inspect_or_resolve_it() {
         ),
     ] {
         let mut intents = vec![Read, Run, Repair, Steer, Remove];
-        intents.retain(|it| !conflict.stops(*it));
+        intents.retain(|intent| !conflict.stops(*intent));
         assert_eq!(intents, allowed, "{conflict:?}");
     }
 }
