@@ -1,0 +1,393 @@
+//! The stages of a worker's run.
+//!
+//! ```text
+//!  log the start ─> session ─> record the outcome ─> verify (--once) ─> log the stop
+//!                    ^   │
+//!                    └───┘ wait for a dropped object
+//! ```
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use mz_sink_config::Config;
+use mz_sink_core::catalog::{CatalogError, ResolvedObject};
+use mz_sink_core::message::{Message, command};
+use mz_sink_core::recovery::SinkSpec;
+use mz_sink_core::session::context::PriorRun;
+use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
+use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
+use mz_sink_driver::state::SinkState as _;
+use mz_sink_driver::{Options, Progress, Services, Snapshot, SpillFiles};
+use mz_sink_sandbox::{Inspection, Usage};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::{Worker, WorkerContext, guarantee};
+use crate::dead_letters::WorkerDeadLetters;
+use crate::deployment::{DeployedSink, Deployment};
+use crate::escape::one_line;
+use crate::failure::Failure;
+use crate::route::{self, Route};
+use crate::state::State;
+use crate::verify::Verifier;
+use crate::{caught_up, checkpoints, fall_through, machine, notices, random_seed, staleness};
+
+impl Worker {
+    /// Runs all stages in order, and returns the result of [`Worker::run`].
+    pub(super) async fn run_session(self, shutdown: watch::Receiver<bool>) -> Result<(), Failure> {
+        let deployment = &self.deployment;
+        let state = deployment.state()?;
+        log_start(deployment, state);
+        let (usage, at_start) = (self.usage(), self.progress.snapshot());
+        let (spec, spill) = (deployment.spec(), Arc::new(self.spill));
+        let sink = self.sink;
+        let verifier = Verifier::new(
+            deployment,
+            &self.progress,
+            &self.context.upstream,
+            self.sessions,
+            &shutdown,
+        )?;
+        let mut run = Run {
+            deployment,
+            context: &self.context,
+            state,
+            dead_letters: &self.dead_letters,
+            progress: &self.progress,
+            once: self.once.as_deref(),
+            precedes_command: self.precedes_command,
+            verifier,
+            spec,
+            spill,
+            at_start,
+            usage,
+            shutdown,
+        };
+        let mut outcome = run.run_sessions(sink).await?;
+        run.record_outcome(&outcome);
+        stop_observer(self.observer).await;
+        let verified = run.verify_before_exit(&outcome).await;
+        if let Ok(false) = verified {
+            outcome = Outcome::ShutDown;
+        }
+        run.report_end(&outcome);
+        match outcome {
+            Outcome::Finished | Outcome::ShutDown => verified.map(drop),
+            Outcome::Failed(error) => Err(session_failure(&error, state)),
+        }
+    }
+}
+
+/// The data that the stages of one run share.
+struct Run<'a> {
+    deployment: &'a Deployment,
+    context: &'a WorkerContext,
+    state: &'a State,
+    dead_letters: &'a Arc<WorkerDeadLetters>,
+    progress: &'a Arc<Progress>,
+    /// Under `--once`, the flag to set when the run has caught up. Otherwise `None`.
+    once: Option<&'a AtomicBool>,
+    precedes_command: bool,
+    verifier: Option<Verifier>,
+    spec: SinkSpec,
+    spill: Arc<SpillFiles>,
+    /// The progress counters at the start of this run, which include the work of earlier workers.
+    at_start: Snapshot,
+    usage: Arc<Usage>,
+    shutdown: watch::Receiver<bool>,
+}
+
+impl Run<'_> {
+    /// Runs a session, and starts another whenever one ends because its object was dropped and the
+    /// sink is configured to wait for it. Returns the final outcome.
+    async fn run_sessions(&mut self, mut sink: DeployedSink) -> Result<Outcome, Failure> {
+        let deployment = self.deployment;
+        let config = &deployment.config;
+        let waits_for_object = self.once.is_none()
+            && (self.spec.settings().schema.follows() || config.source.refollow);
+        let stale_watch = staleness::watch(deployment, self.progress.clone());
+        let announcement = self
+            .once
+            .is_none()
+            .then(|| caught_up::announce(config.sink_id.clone(), self.progress.clone()));
+        let is_first_worker = self.at_start.epoch.is_none();
+        let mut prefetched = is_first_worker.then(|| deployment.prefetched_objects());
+        let outcome = loop {
+            let services = self.services(prefetched.take().unwrap_or_default());
+            let outcome = self.run_one_session(sink, services).await;
+            let Some(name) = fall_through::dropped_object(deployment, &outcome).await else {
+                break outcome;
+            };
+            if !waits_for_object {
+                break Outcome::Failed(CatalogError::Dropped(name).into());
+            }
+            if !self.wait_for_object(&name).await {
+                break Outcome::ShutDown;
+            }
+            sink = deployment.sink()?;
+        };
+        drop((stale_watch, announcement));
+        Ok(outcome)
+    }
+
+    /// Builds the services for one session. `prefetched` objects replace its first catalog lookup.
+    fn services(&self, prefetched: Vec<ResolvedObject>) -> Services {
+        let mut services = self.context.upstream.services(self.deployment);
+        services.ledger = self.state.ledger();
+        services.prefetched = prefetched;
+        services.is_once = self.once.is_some();
+        services.keeps_hold =
+            services.is_once && (self.precedes_command || self.verifier.is_some());
+        let connected = (self.precedes_command.then_some(PriorRun::Checkpointed))
+            .or(self.at_start.epoch.map(|_| PriorRun::Connected));
+        let has_read_objects = self.state.has_read_objects();
+        services.prior = connected.or(has_read_objects.then_some(PriorRun::ReadObjects));
+        services
+    }
+
+    /// Builds the callback that logs a session's notices, and reacts to its claims and commits.
+    fn notice_handler(&self) -> Box<dyn FnMut(&Notice) + Send> {
+        let deployment = self.deployment;
+        let sink_id = deployment.config.sink_id.clone();
+        let is_unverifiable =
+            checkpoints::is_leased(&deployment.inspection) && !deployment.can_read_back();
+        let mut log = notices::logger(sink_id.clone(), &self.spec, self.state.clone());
+        let dead_letters = self.dead_letters.clone();
+        let failures = deployment.failures();
+        Box::new(move |notice: &Notice| {
+            if let Notice::Committed { .. } = notice {
+                failures.committed();
+            }
+            if let Notice::Claimed { .. } = notice {
+                // Open the dead-letter store early. An error is ignored here, because storing
+                // the first dead letter opens it again and reports the error.
+                drop(dead_letters.open());
+            }
+            log(notice);
+            if is_unverifiable && matches!(notice, Notice::Resyncing { .. }) {
+                let message = Message::with(
+                    "a resync writes only what has changed in the view, and this sink has no \
+                     `list` to check its target; if the target has lost rows, only \
+                     {} restores them",
+                    [command("resnapshot")],
+                );
+                tracing::warn!(message = message.logged(), %sink_id);
+            }
+        })
+    }
+
+    /// Runs one session to its end. Except under `--once`, comparisons run concurrently with it.
+    async fn run_one_session(&mut self, sink: DeployedSink, services: Services) -> Outcome {
+        let deployment = self.deployment;
+        let options = Options {
+            tell: self.notice_handler(),
+            session: SessionConfig {
+                take_over_after: self.context.take_over_after,
+                ..deployment.session()
+            },
+            seed: random_seed(),
+            spill: self.spill.clone(),
+            dead_letters: self.dead_letters.clone(),
+            progress: self.progress.clone(),
+            shutdown: self.shutdown.clone(),
+            sink_threads: self.context.sink_threads.clone(),
+        };
+        let connections = self.spec.peak_connections(&options.session);
+        let sources = (0..connections).map(|_| deployment.source());
+        let session = mz_sink_driver::run_spec(sources, sink, options, self.spec.clone(), services);
+        let is_once = self.once.is_some();
+        match self.verifier.as_mut().filter(|_| !is_once) {
+            Some(verifier) => verifier.beside(session).await,
+            None => session.await,
+        }
+    }
+
+    /// Reports that the object `name` was dropped, and waits up to about a minute for it to be
+    /// recreated. Returns false if a shutdown was requested first.
+    async fn wait_for_object(&mut self, name: &str) -> bool {
+        let deployment = self.deployment;
+        let error = SessionError::from(CatalogError::Awaited(one_line(name)));
+        let message = error.message();
+        tracing::warn!(message = message.logged(), sink_id = %deployment.config.sink_id);
+        self.progress.begin();
+        self.progress.mention_message(error.code(), message);
+        let shutdown = &mut self.shutdown;
+        tokio::select! {
+            () = fall_through::wait(deployment, name) => true,
+            true = async { shutdown.wait_for(|is_asked| *is_asked).await.is_ok() } => false,
+        }
+    }
+
+    /// Updates the state directory after the last session. A snapshot that the sink refused before
+    /// any write supersedes no other sink, and a finished run has recovered from its last failure.
+    fn record_outcome(&self, outcome: &Outcome) {
+        let (start, end) = (&self.at_start, self.progress.snapshot());
+        if let Outcome::Failed(SessionError::SinkPermanent(call)) = outcome
+            && call.failure.code == "snapshot-needs-clear"
+            && (end.rows_committed, end.retries) == (start.rows_committed, start.retries)
+        {
+            self.state.withdraw(end.committed > 0);
+        }
+        if *outcome == Outcome::Finished {
+            self.deployment.failures().committed();
+        }
+    }
+
+    /// Runs the comparison that is due after `--once` has caught up, if any. Returns `Ok(false)` if
+    /// the comparison was interrupted, and an error if it found differences that remain.
+    async fn verify_before_exit(&mut self, outcome: &Outcome) -> Result<bool, Failure> {
+        let has_caught_up = self.once.is_some() && *outcome == Outcome::Finished;
+        match self.verifier.as_mut().filter(|_| has_caught_up) {
+            Some(verifier) => verifier.before_exit().await,
+            None => Ok(true),
+        }
+    }
+
+    /// Logs the run's totals. If `--once` has caught up, also sets its flag and warns about dead
+    /// letters.
+    fn report_end(&self, outcome: &Outcome) {
+        let end = self.progress.snapshot();
+        // Skip the totals if the worker failed before its claim, because they would only distract
+        // from the error.
+        if end.epoch.is_some() || !matches!(outcome, Outcome::Failed(_)) {
+            self.log_stop(outcome, &end);
+        }
+        if let Some(has_finished) = self.once.filter(|_| *outcome == Outcome::Finished) {
+            has_finished.store(true, Ordering::Relaxed);
+            report_dead_letters(&self.state.config(), end.dead_letters);
+        }
+    }
+
+    fn log_stop(&self, outcome: &Outcome, end: &Snapshot) {
+        let (config, start) = (&self.deployment.config, &self.at_start);
+        tracing::info!(
+            sink_id = %config.sink_id,
+            rows = end.rows_committed - start.rows_committed,
+            batches = end.batches - start.batches,
+            frontier = as_timestamp(end.committed),
+            retries = end.retries - start.retries,
+            fell_behind = end.fell_behind - start.fell_behind,
+            dead_letters = end.dead_letters - start.dead_letters,
+            dead_letters_by_category = by_category(self.progress),
+            near_limits = near_limits(&self.usage),
+            "{}",
+            match outcome {
+                Outcome::Finished if self.once.is_some() => "stopped: the sink has caught up",
+                Outcome::Finished => "stopped: everything up to the end of the stream is committed",
+                _ => "stopped",
+            }
+        );
+    }
+}
+
+/// Logs the configuration's warnings, then what the sink reads, writes and guarantees.
+fn log_start(deployment: &Deployment, state: &State) {
+    let (config, inspection) = (&deployment.config, &deployment.inspection);
+    let warnings = config.limits.warnings(machine::memory());
+    let of_config = config.warnings().chain(config.unset_variables());
+    for warning in warnings.iter().cloned().chain(of_config) {
+        tracing::warn!(sink_id = %config.sink_id, "{warning}");
+    }
+    for warning in route::schema_warnings(config, &inspection.name) {
+        tracing::warn!(message = warning.logged(), sink_id = %config.sink_id);
+    }
+    tracing::info!(
+        sink_id = %config.sink_id,
+        component = %inspection.name,
+        guarantee = guarantee(inspection),
+        "starting: {}",
+        Route::of(config, &inspection.name)
+    );
+    tracing::debug!(
+        sink_id = %config.sink_id,
+        version = %inspection.version,
+        digest = %inspection.digest,
+        checkpoint = %checkpoints::location(config, inspection),
+        // Marks `checkpoint.store` as possibly unused: only opening the sink shows whether it
+        // stores its own checkpoint.
+        checkpoint_optional = (config.checkpoint.is_offered
+            && inspection.guarantee == Guarantee::AtLeastOnce)
+            .then_some(true),
+        ledger = state.ledger().map(|_| tracing::field::display(state.ledger_location())),
+        "{}",
+        describe_guarantee(inspection)
+    );
+}
+
+/// Cancels the task that [`Worker::spawn_observer`] started, if any.
+async fn stop_observer(observer: Option<JoinHandle<()>>) {
+    if let Some(observer) = observer {
+        observer.abort();
+        // Wait for the task to end, so that its progress line is erased before the final log line.
+        let _ = observer.await;
+    }
+}
+
+/// Converts the error that ended the run. If the checkpoint is missing, the message also names
+/// earlier sinks on this machine that the operator may have meant to continue.
+fn session_failure(error: &SessionError, state: &State) -> Failure {
+    let failure = Failure::of_session(error);
+    if let SessionError::CheckpointMissing = error {
+        let earlier = state.earlier_sinks();
+        return failure.map_message(|message| message.append(earlier));
+    }
+    failure
+}
+
+/// Warns about the dead letters at the end of `--once`: the number `rejected` in this run, and the
+/// number stored, which includes those of earlier runs.
+fn report_dead_letters(config: &Config, rejected: u64) {
+    let stored = match crate::dead_letters::list(config) {
+        Ok(None) if rejected > 0 => Message::new("they are not stored; set dead_letter.path"),
+        Ok(Some(stored)) if !stored.is_empty() => Message::new(format!("{} stored", stored.len()))
+            .advise_with("see {}", [command("dlq list")]),
+        Ok(_) => return,
+        Err(failure) => failure
+            .message()
+            .clone()
+            .after("the stored ones cannot be read: "),
+    };
+    let message = stored.after(format!("dead letters: {rejected} in this run, and "));
+    tracing::warn!(message = message.logged(), sink_id = %config.sink_id);
+}
+
+/// Formats the dead-letter counts as `category=count` pairs, or returns `None` if there are none.
+fn by_category(progress: &Progress) -> Option<String> {
+    let counts = progress.dead_letters();
+    let counts: Vec<_> = counts
+        .iter()
+        .map(|(category, n)| format!("{category}={n}"))
+        .collect();
+    (!counts.is_empty()).then(|| counts.join(" "))
+}
+
+/// Formats each limit that was more than half used as `metric=peak/allowed`, or returns `None` if
+/// there is no such limit.
+fn near_limits(usage: &Usage) -> Option<String> {
+    let near = usage.near_limit();
+    let near: Vec<_> = near
+        .iter()
+        .map(|(limit, peak, allowed)| format!("{}={peak}/{allowed}", limit.metric()))
+        .collect();
+    (!near.is_empty()).then(|| near.join(" "))
+}
+
+/// Returns `frontier` if it is a timestamp, or `None` if it is 0 (nothing committed) or `CLOSED`.
+fn as_timestamp(frontier: Frontier) -> Option<Frontier> {
+    (frontier != 0 && frontier != CLOSED).then_some(frontier)
+}
+
+/// Returns a sentence for the log that explains what the sink's guarantee means for the target.
+fn describe_guarantee(inspection: &Inspection) -> &'static str {
+    match inspection.guarantee {
+        Guarantee::Transactional => "each change is applied to the target exactly once",
+        Guarantee::Convergent if checkpoints::is_leased(inspection) => {
+            "the target matches the view once the sink has caught up, unless a request is delayed \
+             past the lease"
+        }
+        Guarantee::Convergent => "the target matches the view after each completed batch",
+        Guarantee::AtLeastOnce => {
+            "each change is sent at least once, and duplicates have the same key"
+        }
+    }
+}
