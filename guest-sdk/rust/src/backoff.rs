@@ -3,19 +3,21 @@
 use crate::capability::{Clock, Level, Log};
 use crate::error::Failure;
 
-/// How long a [`Backoff`] pauses, and when it gives up.
+/// The delays of a [`Backoff`], and the limits at which it gives up.
 #[derive(Debug)]
 pub(crate) struct Policy {
     first_delay_ms: u32,
     max_delay_ms: u32,
     max_retries: u32,
-    /// If the server asks for a longer pause, the host waits instead.
+    /// The longest `Retry-After` to honour within a write. If the server asks for a longer pause,
+    /// the write fails and the host waits instead.
     max_retry_after_ms: u32,
     budget_ms: u64,
 }
 
 impl Policy {
-    /// For a write that would start over. The budget is half of the default `limits.idle_timeout`.
+    /// The policy for a write that would have to start over if it failed. The time budget is half
+    /// of the default `limits.idle_timeout`.
     pub(crate) const LONG: Self = Self {
         first_delay_ms: 50,
         max_delay_ms: 10_000,
@@ -24,7 +26,7 @@ impl Policy {
         budget_ms: 5 * 60 * 1000,
     };
 
-    /// For a write that resumes where it failed.
+    /// The policy for a write that can resume where it failed, so that giving up early is cheap.
     pub const SHORT: Self = Self {
         first_delay_ms: 100,
         max_delay_ms: 1600,
@@ -33,7 +35,7 @@ impl Policy {
         budget_ms: u64::MAX,
     };
 
-    /// For a resumable write whose service accepts requests, but limits their rate.
+    /// The policy for a resumable write to a service that is up, but rate-limits requests.
     pub(crate) const THROTTLED: Self = Self {
         max_retries: u32::MAX,
         budget_ms: 2 * 60 * 1000,
@@ -81,7 +83,8 @@ impl Backoff {
         self.policy = policy;
     }
 
-    /// Counts a retry, and returns the delay before it. `None` if the policy allows no more.
+    /// Counts a retry and returns the delay before it, or `None` if the policy allows no more
+    /// retries.
     pub(crate) fn next_delay_ms(&mut self, elapsed_ms: u64, failure: &Failure) -> Option<u32> {
         let delay_ms = self.policy.delay_ms(self.retries, failure);
         if self.retries >= self.policy.max_retries

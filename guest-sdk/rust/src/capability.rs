@@ -1,17 +1,17 @@
-//! The small capabilities: log, clock, random. [`Http`](crate::Http) has its own module.
+//! The host's log, clock and randomness capabilities. [`Http`](crate::Http) has its own module.
 
-/// How important a log line is.
+/// The severity of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Every single step.
+    /// Detailed tracing of individual steps.
     Trace,
-    /// Helps to find the cause of a problem.
+    /// Information that helps to diagnose a problem.
     Debug,
-    /// What an operator may want to know.
+    /// A normal event that may interest an operator.
     Info,
-    /// What an operator should look at.
+    /// A problem that an operator should look at.
     Warn,
-    /// What an operator must act on.
+    /// A problem that an operator must act on.
     Error,
 }
 
@@ -20,25 +20,27 @@ pub trait Log {
     /// Writes one line. Never put row values or secrets into it.
     fn log(&self, level: Level, message: &str, fields: &[(&str, &str)]);
 
-    /// Backs [`Host::reject`](crate::documents::Host::reject), which its blanket implementation cannot
-    /// override. Returns whether rows can be rejected here. Internal.
+    /// Records a rejected row for [`Host::reject`](crate::documents::Host::reject). The hook is
+    /// here because `Host` has a blanket implementation, so no type can override `reject` itself.
+    /// Returns false if this host cannot reject rows. Internal.
     #[doc(hidden)]
     fn record_rejection(&self, _id: &str, _category: &str, _message: &str) -> bool {
         false
     }
 }
 
-/// Tells the time, and waits.
+/// The capability to read the time and to sleep.
 pub trait Clock {
-    /// Wall clock, in milliseconds since the Unix epoch.
+    /// Returns the wall-clock time, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 
-    /// Monotonic clock, in nanoseconds since an arbitrary start.
+    /// Returns the monotonic time, in nanoseconds since an arbitrary start.
     fn monotonic_ns(&self) -> u64;
 
-    /// Waits. This is for short pauses in the middle of a batch, for example when the target wants
-    /// fewer requests. For longer ones, return [`Error::Retryable`](crate::Error::Retryable). The
-    /// time counts for the limits of the call. The default blocks for this much real time.
+    /// Sleeps. Use this for short pauses in the middle of a batch, for example when the target
+    /// limits the request rate. For longer pauses, return
+    /// [`Error::Retryable`](crate::Error::Retryable). The sleep counts towards the host's time
+    /// limits for the call. The default implementation blocks in real time.
     fn sleep_ms(&self, milliseconds: u32) {
         #[cfg(target_arch = "wasm32")]
         crate::Imports.sleep_ms(milliseconds);
@@ -47,7 +49,7 @@ pub trait Clock {
     }
 }
 
-/// Random bytes, suitable for cryptographic keys.
+/// The capability to get random bytes that are suitable for cryptographic keys.
 pub trait Random {
     /// Returns `len` random bytes.
     fn random_bytes(&self, len: u32) -> Vec<u8>;

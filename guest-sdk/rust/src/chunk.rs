@@ -1,4 +1,4 @@
-//! Rows in columns. They are checked once, and read without copying.
+//! [`Chunk`]: rows in columnar form, which are validated once and then read without copying.
 
 mod slice;
 
@@ -8,7 +8,7 @@ pub(crate) use slice::bitmap;
 use crate::error::PullError;
 use crate::view::ColumnType;
 
-/// What happened to a row.
+/// Whether a change adds or removes a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Op {
@@ -25,7 +25,7 @@ pub enum Op {
 pub enum ValueRef<'a> {
     /// A boolean.
     Bool(bool),
-    /// A signed integer, or a date or time as a count.
+    /// A signed integer, or a date or time as a number of days or microseconds.
     Int(i64),
     /// An unsigned integer.
     Uint(u64),
@@ -38,8 +38,8 @@ pub enum ValueRef<'a> {
 }
 
 impl ValueRef<'_> {
-    /// The value in Materialize's own text form, as the server prints it. `ty` is the type of its
-    /// column.
+    /// Returns the value in Materialize's own text form, as the server prints it. `ty` is the type
+    /// of the value's column.
     #[must_use]
     pub fn text(self, ty: &ColumnType) -> String {
         let mut text = Vec::new();
@@ -78,7 +78,7 @@ pub struct PackedBytes {
     data: Vec<u8>,
 }
 
-/// All values of one column in a chunk. A null has an entry, too, with a meaningless value.
+/// All values of one column in a chunk. Each NULL also has an entry, whose value is meaningless.
 #[derive(Clone, PartialEq)]
 pub enum Values {
     /// One byte per row, 0 or 1.
@@ -87,9 +87,9 @@ pub enum Values {
     Ints(Vec<i64>),
     /// Unsigned integers.
     Uints(Vec<u64>),
-    /// Floats.
+    /// Floating-point numbers, with `real` values widened to 64 bits.
     Floats(Vec<f64>),
-    /// Texts.
+    /// UTF-8 strings.
     Texts(PackedTexts),
     /// Byte strings.
     Bytes(PackedBytes),
@@ -102,7 +102,7 @@ pub struct ColumnData {
     values: Values,
 }
 
-/// The parts of a chunk, before they are checked.
+/// The unvalidated contents of a chunk, which [`Chunk::new`] checks.
 #[derive(Clone, PartialEq)]
 pub struct ChunkParts {
     /// Index of the view the rows belong to.
@@ -113,17 +113,17 @@ pub struct ChunkParts {
     pub first_row: u64,
     /// Materialize time of each row, in milliseconds.
     pub timestamps: Vec<u64>,
-    /// For each row 0 = put, 1 = delete.
+    /// The operation of each row: 0 is a put, and 1 is a delete.
     pub ops: Vec<u8>,
-    /// Multiplicity of each row (diff envelope); empty means 1 for all.
+    /// The multiplicity of each row (diff envelope). Empty if every multiplicity is 1.
     pub counts: Vec<u64>,
-    /// Position of each row within its timestamp.
+    /// The position of each row among the changes that have the same timestamp.
     pub ordinals: Vec<u32>,
     /// The columns of the view, in order.
     pub columns: Vec<ColumnData>,
 }
 
-/// Rows of one view, column by column. It was checked that all lists have the right lengths.
+/// Rows of one view, stored column by column. Every column has exactly one entry for each row.
 #[derive(Clone, PartialEq)]
 pub struct Chunk {
     parts: ChunkParts,
@@ -143,7 +143,7 @@ impl PackedTexts {
         Ok(PackedTexts { offsets, data })
     }
 
-    /// Value `index`; empty if there is none.
+    /// Returns the string at `index`, or an empty string if `index` is out of range.
     #[inline]
     pub fn get(&self, index: usize) -> &str {
         span(&self.offsets, index)
@@ -151,7 +151,7 @@ impl PackedTexts {
             .unwrap_or_default()
     }
 
-    /// Length in bytes of the longest value.
+    /// Returns the length of the longest value, in bytes.
     pub fn longest(&self) -> usize {
         longest(&self.offsets)
     }
@@ -164,7 +164,7 @@ impl PackedBytes {
         Ok(PackedBytes { offsets, data })
     }
 
-    /// Value `index`; empty if there is none.
+    /// Returns the bytes at `index`, or an empty slice if `index` is out of range.
     #[inline]
     pub fn get(&self, index: usize) -> &[u8] {
         span(&self.offsets, index)
@@ -172,14 +172,14 @@ impl PackedBytes {
             .unwrap_or_default()
     }
 
-    /// Length in bytes of the longest value.
+    /// Returns the length of the longest value, in bytes.
     pub fn longest(&self) -> usize {
         longest(&self.offsets)
     }
 }
 
 impl Values {
-    /// Makes packed texts from strings, for tests and native hosts.
+    /// Packs strings into a [`Values::Texts`], for tests and native hosts.
     pub fn texts<S: AsRef<str>>(texts: impl IntoIterator<Item = S>) -> Values {
         let mut packed = PackedTexts {
             offsets: vec![0],
@@ -205,25 +205,25 @@ impl Values {
 }
 
 impl ColumnData {
-    /// Makes a column. `validity` is a bitmap, least significant bit first, 1 = not null; `None`
-    /// when no value is null.
+    /// Creates a column. `validity` is a bitmap, least significant bit first, in which 1 means not
+    /// null. Pass `None` when no value is null.
     pub fn new(validity: Option<Vec<u8>>, values: Values) -> Self {
         ColumnData { validity, values }
     }
 
-    /// All values, nulls included.
+    /// Returns all values, including the meaningless entries of null rows.
     #[inline]
     pub fn values(&self) -> &Values {
         &self.values
     }
 
-    /// Whether the column may have nulls.
+    /// Returns whether the column may contain nulls.
     #[inline]
     pub fn has_nulls(&self) -> bool {
         self.validity.is_some()
     }
 
-    /// Whether the value of a row is null.
+    /// Returns whether the value of a row is null.
     #[inline]
     pub fn is_null(&self, row: usize) -> bool {
         match &self.validity {
@@ -234,7 +234,7 @@ impl ColumnData {
         }
     }
 
-    /// The value of a row; `None` for null and when there is no such row.
+    /// Returns the value of a row, or `None` if the value is null or `row` is out of range.
     #[inline]
     pub fn get(&self, row: usize) -> Option<ValueRef<'_>> {
         if self.is_null(row) || row >= self.values.len() {
@@ -252,7 +252,7 @@ impl ColumnData {
 }
 
 impl Chunk {
-    /// Checks that all lists have an entry for each row.
+    /// Creates a chunk, after checking that every list in `parts` has one entry for each row.
     pub fn new(parts: ChunkParts) -> Result<Self, PullError> {
         let rows = parts.rows as usize;
         for (what, len) in [
@@ -283,36 +283,36 @@ impl Chunk {
         Ok(Chunk { parts })
     }
 
-    /// Index of the view the rows belong to.
+    /// Returns the index of the view that the rows belong to.
     pub fn view(&self) -> usize {
         self.parts.view as usize
     }
 
-    /// Number of rows.
+    /// Returns the number of rows.
     pub fn len(&self) -> usize {
         self.parts.rows as usize
     }
 
-    /// Whether there are no rows.
+    /// Returns whether the chunk has no rows.
     pub fn is_empty(&self) -> bool {
         self.parts.rows == 0
     }
 
-    /// All columns, in the view's order.
+    /// Returns all columns, in the view's order.
     pub fn columns(&self) -> &[ColumnData] {
         &self.parts.columns
     }
 
-    /// Materialize time of each row, in milliseconds.
+    /// Returns the Materialize timestamp of each row, in milliseconds.
     pub fn timestamps(&self) -> &[u64] {
         &self.parts.timestamps
     }
 
-    /// What happened to a row.
+    /// Returns whether a row is a put or a delete.
     ///
     /// # Panics
     ///
-    /// When there is no such row.
+    /// Panics if `row` is out of range.
     #[inline]
     pub fn op(&self, row: usize) -> Op {
         if self.parts.ops[row] == 0 {
@@ -322,13 +322,14 @@ impl Chunk {
         }
     }
 
-    /// The multiplicity of a row; always 1 with the upsert envelope.
+    /// Returns the multiplicity of a row, which is always 1 with the upsert envelope.
     #[inline]
     pub fn count(&self, row: usize) -> u64 {
         self.parts.counts.get(row).copied().unwrap_or(1)
     }
 
-    /// The position of a row in the batch, for [`Batch::reject`](crate::Batch::reject).
+    /// Returns the position of a row in the batch, as [`Batch::reject`](crate::Batch::reject)
+    /// expects it.
     #[inline]
     pub fn position(&self, row: usize) -> u64 {
         self.parts.first_row + row as u64
@@ -340,7 +341,7 @@ impl Chunk {
     }
 }
 
-// Never shows row values.
+// Written by hand so that row values never reach a log.
 impl std::fmt::Debug for Chunk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Chunk of {} rows of view {}", self.len(), self.view())
@@ -355,33 +356,33 @@ pub struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// Its position in the batch, for [`Batch::reject`](crate::Batch::reject).
+    /// Returns the row's position in the batch, for [`Batch::reject`](crate::Batch::reject).
     pub fn position(&self) -> u64 {
         self.chunk.position(self.index)
     }
 
-    /// Its Materialize time, in milliseconds.
+    /// Returns the row's Materialize timestamp, in milliseconds.
     pub fn timestamp(&self) -> u64 {
         self.chunk.parts.timestamps[self.index]
     }
 
-    /// What happened to it.
+    /// Returns whether the row is a put or a delete.
     pub fn op(&self) -> Op {
         self.chunk.op(self.index)
     }
 
-    /// Its multiplicity; always 1 with the upsert envelope.
+    /// Returns the row's multiplicity, which is always 1 with the upsert envelope.
     pub fn count(&self) -> u64 {
         self.chunk.count(self.index)
     }
 
-    /// Its position within its timestamp. Together with sink id, view, timestamp and key columns,
-    /// it makes an idempotency key.
+    /// Returns the row's position among the changes with the same timestamp. Together with the sink
+    /// id, view, timestamp and key columns, the ordinal forms an idempotency key.
     pub fn ordinal(&self) -> u32 {
         self.chunk.parts.ordinals[self.index]
     }
 
-    /// The value of a column; `None` for null and when there is no such column.
+    /// Returns the value of a column, or `None` if the value is null or `column` is out of range.
     pub fn value(&self, column: usize) -> Option<ValueRef<'a>> {
         self.chunk.parts.columns.get(column)?.get(self.index)
     }

@@ -31,16 +31,18 @@ use crate::{Error, Result};
 #[doc(hidden)]
 pub type RawRow<'a> = BTreeMap<String, &'a RawValue>;
 
-/// A struct of declared columns. [`columns!`](crate::columns!) implements this.
+/// A struct with one field for each column that the sink declares. The
+/// [`columns!`](crate::columns!) macro implements this trait.
 pub trait Columns: Sized {
-    /// The value of the schema keyword `mz:columns`: the SQL type of each column.
+    /// Returns the SQL type of each column by name, as the value for the schema keyword
+    /// `mz:columns`.
     fn declaration() -> BTreeMap<&'static str, String>;
 
     #[doc(hidden)]
     fn from_row(row: &RawRow) -> Result<Self>;
 }
 
-/// The type of a field of [`Columns`].
+/// A Rust type that a field of a [`Columns`] struct can have.
 #[doc(hidden)]
 #[diagnostic::on_unimplemented(
     note = "use bool, an integer, a float, String, Box<RawValue> or serde_json::Value, or an Option, \
@@ -85,7 +87,8 @@ macro_rules! scalar_fields {
     )+};
 }
 
-/// Integers beyond 2^53, NaN and the infinities arrive as strings.
+/// Parses a JSON number that may be quoted: integers beyond 2^53, NaN and the infinities arrive as
+/// strings.
 fn number<T: std::str::FromStr>(json: &str) -> Result<T, T::Err> {
     json.trim_matches('"').parse()
 }
@@ -114,7 +117,7 @@ impl<T: Field> Field for Option<T> {
 
 impl<T: Field> Field for Vec<T> {
     fn sql_type() -> String {
-        // The type of an array does not count its dimensions.
+        // An SQL array type has a single `[]`, however many dimensions the array has.
         format!("{}[]", T::sql_type().trim_end_matches("[]"))
     }
 
@@ -139,8 +142,9 @@ impl<T: Field> Field for BTreeMap<String, T> {
 
 /// Defines a struct that implements [`Columns`](crate::columns::Columns).
 ///
-/// A field is `NAME: TYPE`. `NAME as "COLUMN"` reads a column with another name, and `TYPE = "SQL TYPE"`
-/// replaces the SQL type that the Rust type implies. Only an `Option` is nullable.
+/// A field is `NAME: TYPE`. `NAME as "COLUMN"` reads a column with another name, and
+/// `TYPE = "SQL TYPE"` replaces the SQL type that the Rust type implies. Only an `Option` is
+/// nullable.
 #[macro_export]
 macro_rules! columns {
     (@column $field:ident) => { stringify!($field).trim_start_matches("r#") };

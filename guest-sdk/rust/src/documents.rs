@@ -1,7 +1,8 @@
 //! Sinks for targets that can only put and delete.
 //!
-//! Implement [`DocumentStore`] on the sink's settings, and export [`DocumentSink`]. The host keeps the
-//! checkpoint in `checkpoint.store` and fences workers with a lease, so the guarantee is *leased*.
+//! Implement [`DocumentStore`] on the sink's settings, and export [`DocumentSink`]. The host keeps
+//! the checkpoint in `checkpoint.store` and fences workers with a lease, so the guarantee is
+//! *leased*.
 //!
 //! A snapshot does not say which rows were deleted since the last one. So without
 //! [`DocumentStore::clear`], only the sink's first attempt at a snapshot is accepted.
@@ -22,15 +23,16 @@ use crate::{
     Retire, Sink, TypedRow, View, typed_rows,
 };
 
-/// The approximate size of the rows of one call.
+/// The approximate maximum size of the rows that one `put`, `delete` or `send` call receives.
 const BATCH_BYTES: u32 = 1 << 20;
 
-/// The most rows of one call.
+/// The maximum number of rows that one `put`, `delete` or `send` call receives.
 const BATCH_ROWS: usize = 1000;
 
 const NEEDS_CLEAR: &str = "snapshot-needs-clear";
 
-/// Divides a batch into calls, each with some rows of one view. A call returns the rows that it rejects.
+/// Splits a batch into runs of rows from one view, and passes each run to `call`. The rows that
+/// `call` returns become dead letters.
 pub(crate) fn for_each_call(
     batch: &mut impl Batch,
     mut call: impl FnMut(&[TypedRow]) -> Result<Vec<Rejected>>,
@@ -48,14 +50,15 @@ pub(crate) fn for_each_call(
     Ok(())
 }
 
-/// The capabilities of a [`DocumentStore`].
+/// The host capabilities that are available to a [`DocumentStore`].
 pub trait Host: Http + Clock + Log {
-    /// Makes one row of the running `put`, `delete` or `send` a dead letter, if that call succeeds. `id`
-    /// is the id of a document, or the idempotency key of an event. `category` is
-    /// lower-case-with-dashes. Neither it nor `message` may contain a row value.
+    /// Makes one row of the current `put`, `delete` or `send` call a dead letter, provided that the
+    /// call succeeds. `id` is the id of a document, or the idempotency key of an event. `category`
+    /// is lower-case-with-dashes. Neither `category` nor `message` may contain a row value.
     ///
     /// # Errors
-    /// [`Error::Permanent`] outside of those calls. An unknown `id` fails the write.
+    /// Returns [`Error::Permanent`] outside of `put`, `delete` and `send`. An unknown `id` fails
+    /// the write.
     fn reject(&self, id: &str, category: &str, message: &str) -> Result {
         let is_recorded = self.record_rejection(id, category, message);
         is_recorded.then_some(()).ok_or_else(unknown_row)
@@ -64,19 +67,19 @@ pub trait Host: Http + Clock + Log {
 
 impl<H: Http + Clock + Log> Host for H {}
 
-/// A row. It serializes as an object with its columns and `mz_id`.
+/// A row to store. It serializes as an object with the row's columns and `mz_id`.
 #[derive(Serialize)]
 pub struct Document<'a> {
     /// The row's [id](DocumentStore::document_id).
     #[serde(rename = "mz_id")]
     pub id: String,
-    /// The values, as in [`Batch::next_json`].
+    /// The row's values by column name, encoded as in [`Batch::next_json`].
     #[serde(flatten)]
     pub columns: BTreeMap<String, &'a RawValue>,
 }
 
 impl Document<'_> {
-    /// The declared columns.
+    /// Parses the row into a struct of declared columns.
     ///
     /// # Errors
     /// [`Error::Permanent`] if a value does not fit its field.
@@ -85,16 +88,17 @@ impl Document<'_> {
     }
 }
 
-/// A target with one collection for each view. Each method must be idempotent, and return only when its
-/// change is applied.
+/// A target with one collection for each view. Each method must be idempotent, and return only when
+/// its change is applied.
 pub trait DocumentStore: DeserializeOwned + JsonSchema {
     /// The name of the sink.
     const NAME: &str;
-    /// Its version.
+    /// The version of the sink.
     const VERSION: &str = "0.1.0";
 
-    /// The id of the document with this key, which is a JSON array of strings and nulls. Different keys
-    /// need different ids. The default is the key's SHA-256 in hexadecimal, which is valid in any target.
+    /// Returns the document id for `key`, which is a JSON array of strings and nulls. Different
+    /// keys need different ids. The default is the key's SHA-256 in hexadecimal, which is valid in
+    /// any target.
     fn document_id(&self, key: &str) -> Result<String> {
         Ok(digest(key))
     }
@@ -102,12 +106,13 @@ pub trait DocumentStore: DeserializeOwned + JsonSchema {
     /// Creates or replaces documents.
     fn put(&self, host: &impl Host, view: &str, documents: &[Document]) -> Result;
 
-    /// Deletes documents, which may not exist.
+    /// Deletes documents. Ids that do not exist must be ignored.
     fn delete(&self, host: &impl Host, view: &str, ids: &[String]) -> Result;
 
     /// Deletes all documents of a view. This precedes every snapshot, including the first.
     ///
-    /// Without it, a repeated snapshot stops the sink, unless `overwrite_on_snapshot` is set.
+    /// If this method is not implemented, a repeated snapshot stops the sink, unless
+    /// `overwrite_on_snapshot` is set.
     fn clear(&self, host: &impl Host, view: &str) -> Result {
         let _ = host;
         let message = format!(
@@ -117,15 +122,18 @@ pub trait DocumentStore: DeserializeOwned + JsonSchema {
         Err(Error::permanent(NEEDS_CLEAR, message))
     }
 
-    /// Removes the collection of a view, for `retire` and `test`: export [`Retire`] too.
+    /// Removes the collection of a view. The `retire` and `test` commands call this if the sink
+    /// also exports [`Retire`].
     fn remove(&self, host: &impl Host, view: &str) -> Result {
         self.clear(host, view)
     }
 }
 
-/// Lets `verify` and `test` read a [`DocumentStore`]: export [`ReadBack`] too.
+/// Lets the `verify` and `test` commands read a [`DocumentStore`]. The sink must also export
+/// [`ReadBack`].
 pub trait ListDocuments: DocumentStore {
-    /// See [`ReadBack::rows`]. The page is `[]` while the view's collection does not exist.
+    /// Returns a page of a view's documents; see [`ReadBack::rows`]. The page must be `[]` while
+    /// the view's collection does not exist.
     fn list(&self, host: &impl Host, view: &str, after: Option<&[u8]>, max: u32) -> Result<Page>;
 }
 
@@ -178,7 +186,7 @@ impl<S: JsonSchema> JsonSchema for Settings<S> {
     }
 }
 
-/// A [`DocumentStore`] as a sink: `export!(DocumentSink<Imports, MyStore>)`.
+/// Adapts a [`DocumentStore`] to [`Sink`]: `export!(DocumentSink<Imports, MyStore>)`.
 pub struct DocumentSink<H, S> {
     host: H,
     store: S,

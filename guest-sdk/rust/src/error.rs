@@ -1,9 +1,9 @@
-//! How a sink reports failures.
+//! The error types with which a sink reports failures to the host.
 
-/// The result of a sink's functions. `Result` without parameters has no value.
+/// The result of a sink's functions. The success type defaults to `()`.
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
-/// Why a call failed. This decides what the host does next.
+/// The error of a call to a sink. The variant decides what the host does next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Nothing was committed; the host retries after a pause.
@@ -15,8 +15,8 @@ pub enum Error {
     /// The batch may have been committed: the host reads the checkpoint back.
     #[error("{0}")]
     Unknown(Failure),
-    /// The stored checkpoint is not the expected one. Contains the stored one; `None` when the
-    /// target has no checkpoint.
+    /// The stored checkpoint is not the expected one. Contains the stored checkpoint, or `None` if
+    /// the target has none.
     #[error("the stored checkpoint is not the expected one")]
     Conflict(Option<String>),
 }
@@ -24,7 +24,8 @@ pub enum Error {
 /// Why rows could not be pulled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PullError {
-    /// The stream that feeds the batch was interrupted: roll back. This becomes a retryable error.
+    /// The stream that feeds the batch was interrupted, so the sink must roll back. This becomes a
+    /// retryable error.
     #[error("{0}")]
     SourceLost(String),
     /// A limit of the host was reached. This becomes a permanent error, because a retry would reach
@@ -36,20 +37,21 @@ pub enum PullError {
     Malformed(String),
 }
 
-/// What went wrong. An operator sees this, so it must not contain row values or secrets.
+/// The code and message of an error. Operators see both, so they must not contain row values or
+/// secrets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message} ({code})")]
 pub struct Failure {
-    /// Stable and machine-readable, lower-case-with-dashes, for example `rate-limited`.
+    /// A stable, machine-readable code in lower-case-with-dashes, for example `rate-limited`.
     pub code: String,
-    /// What happened, to what, and what to do next.
+    /// A message for the operator that says what happened, to what, and what to do next.
     pub message: String,
     /// How long the target asked the client to wait.
     pub retry_after_ms: Option<u32>,
 }
 
 impl Failure {
-    /// A failure without a requested pause.
+    /// Creates a failure without `retry_after_ms`.
     pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
         Failure {
             code: code.into(),
@@ -67,17 +69,17 @@ impl Failure {
 }
 
 impl Error {
-    /// [`Error::Retryable`] from a code and a message.
+    /// Creates an [`Error::Retryable`] from a code and a message.
     pub fn retryable(code: impl Into<String>, message: impl Into<String>) -> Self {
         Error::Retryable(Failure::new(code, message))
     }
 
-    /// [`Error::Permanent`] from a code and a message.
+    /// Creates an [`Error::Permanent`] from a code and a message.
     pub fn permanent(code: impl Into<String>, message: impl Into<String>) -> Self {
         Error::Permanent(Failure::new(code, message))
     }
 
-    /// [`Error::Unknown`] from a code and a message.
+    /// Creates an [`Error::Unknown`] from a code and a message.
     pub fn unknown(code: impl Into<String>, message: impl Into<String>) -> Self {
         Error::Unknown(Failure::new(code, message))
     }

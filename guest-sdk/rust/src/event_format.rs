@@ -33,7 +33,7 @@ pub enum EventFormat {
 }
 
 impl EventFormat {
-    /// The views without the columns that carry previous rows.
+    /// Returns the views without the extra columns in which the host passes previous rows.
     ///
     /// # Errors
     /// Returns a permanent error if the format needs previous rows and the host provides none.
@@ -49,21 +49,22 @@ impl EventFormat {
         })
     }
 
-    /// Reads the JSON of a row. Returns `None` in the plain format.
+    /// Extracts the kind of change and the previous row from a row's JSON. Returns `None` in the
+    /// plain format.
     ///
     /// # Errors
-    /// As [`Transition::parse`].
+    /// Returns any error of [`Transition::parse`].
     pub fn transition(self, row: &str) -> Result<Option<Transition>, PullError> {
         let transition = (self != Self::Plain).then(|| Transition::parse(row));
         transition.transpose()
     }
 
-    /// Whether a standard defines the whole event.
+    /// Returns whether the format is an external standard that defines the whole event.
     pub fn is_envelope(self) -> bool {
         matches!(self, Self::Debezium | Self::Cloudevents)
     }
 
-    /// The media type of one event, or of a JSON array of events.
+    /// Returns the media type of one event or, with `is_array`, of a JSON array of events.
     pub fn content_type(self, is_array: bool) -> &'static str {
         match (self, is_array) {
             (Self::Cloudevents, false) => "application/cloudevents+json",
@@ -72,7 +73,8 @@ impl EventFormat {
         }
     }
 
-    /// The event as JSON; `None` unless the format [is an envelope](Self::is_envelope).
+    /// Encodes the event as JSON. Returns `None` unless the format [is an
+    /// envelope](Self::is_envelope).
     pub fn envelope(self, change: &PairedChange) -> Option<String> {
         match self {
             Self::Plain | Self::BeforeAfter => None,
@@ -82,7 +84,7 @@ impl EventFormat {
     }
 }
 
-/// Everything that a format can say about a change.
+/// A change paired with its previous row, with all the data that any event format needs.
 pub struct PairedChange<'a> {
     /// The sink's id.
     pub sink_id: &'a str,
@@ -90,22 +92,22 @@ pub struct PairedChange<'a> {
     pub view: &'a str,
     /// Whether the row was added or removed.
     pub op: Op,
-    /// Its Materialize time, in milliseconds.
+    /// The change's Materialize timestamp, in milliseconds.
     pub timestamp: u64,
-    /// Its multiplicity.
+    /// The row's multiplicity.
     pub count: u64,
-    /// Whether it is part of a resync.
+    /// Whether the change is part of a resync.
     pub is_resync: bool,
-    /// The same for every repeat.
+    /// A digest that is the same each time this change is delivered.
     pub idempotency_key: &'a str,
-    /// As [`JsonRow::key`](crate::JsonRow::key).
+    /// The values of the key columns as a JSON array; see [`JsonRow::key`](crate::JsonRow::key).
     pub key: &'a str,
-    /// The rows.
+    /// The row before and after the change.
     pub transition: &'a Transition,
 }
 
 impl PairedChange<'_> {
-    /// `before`, `after` and `changed`, each with its value as JSON.
+    /// Returns the fields `before`, `after` and `changed`, each with its value as JSON.
     pub fn fields(&self) -> [(&'static str, String); 3] {
         [
             ("before", self.before().into()),
@@ -114,7 +116,7 @@ impl PairedChange<'_> {
         ]
     }
 
-    /// `kind` and [`Self::fields`] as the members of a JSON object, without its braces.
+    /// Returns `kind` and [`Self::fields`] as the members of a JSON object, without its braces.
     pub fn members(&self) -> String {
         let mut members = format!(r#""kind":"{}""#, self.transition.kind.as_str());
         for (name, value) in self.fields() {
@@ -137,14 +139,16 @@ impl PairedChange<'_> {
     fn debezium(&self) -> String {
         let Transition { kind, row, .. } = self.transition;
         let (op, before) = match (kind, self.op) {
-            // Consumers take the key from `before`, so an unknown delete has its row there too.
+            // Consumers take the key from `before`, so a delete always puts its row there, even if
+            // the previous row is unknown.
             (_, Op::Delete) => ("d", row.as_str()),
             (Kind::Insert, _) => ("c", "null"),
             (Kind::Update, _) => ("u", self.before()),
             _ => ("r", "null"),
         };
         let source = json!({
-            // Of the format, so that an event which is repeated after an upgrade keeps its bytes.
+            // This is the version of the format, not of the sink, so that an event which is resent
+            // after an upgrade has the same bytes.
             "version": "0.1.0",
             "connector": "materialize",
             "name": self.sink_id,
@@ -157,7 +161,8 @@ impl PairedChange<'_> {
             "resync": self.is_resync,
             "idempotency_key": self.idempotency_key,
         });
-        // The outer time is also that of the change, so that a repeat has the same payload.
+        // The top-level `ts_ms` is also the change's timestamp rather than the current time, so
+        // that a resent event has the same payload.
         format!(
             r#"{{"before":{before},"after":{},"source":{source},"op":"{op}","ts_ms":{}}}"#,
             self.after(),

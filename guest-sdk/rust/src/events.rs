@@ -21,26 +21,28 @@ use crate::{Batch, Context, Description, Envelope, Guarantee, Op, Result, Sink, 
 pub struct Event<'a> {
     /// The name of the view.
     pub view: &'a str,
-    /// What happened to the row.
+    /// Whether the change is a put or a delete.
     #[serde(serialize_with = "op_name")]
     pub op: Op,
-    /// Its Materialize time, in milliseconds.
+    /// The change's Materialize timestamp, in milliseconds.
     pub timestamp: u64,
-    /// Its multiplicity; always 1 with the upsert envelope.
+    /// The row's multiplicity; always 1 with the upsert envelope.
     pub count: u64,
-    /// Whether it is part of a snapshot. A repeated snapshot may contain deletes.
+    /// Whether the event is part of a snapshot. A repeated snapshot may contain deletes.
     pub snapshot: bool,
-    /// Whether it is part of a resync: see [`Batch::is_resync`]. Serialized only if true.
+    /// Whether the event is part of a resync: see [`Batch::is_resync`]. Serialized only if true.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub resync: bool,
-    /// The same each time this change is sent, so that the receiver can ignore duplicates.
+    /// A digest that is the same each time this change is sent, so that the receiver can ignore
+    /// duplicates.
     pub idempotency_key: String,
-    /// The columns, as in [`Batch::next_json`].
+    /// The row's columns as a JSON object, encoded as in [`Batch::next_json`].
     pub row: &'a RawValue,
 }
 
 impl Event<'_> {
-    /// The declared columns. A delete has only its key, so parse it into a struct of those columns.
+    /// Parses the row into a struct of declared columns. A delete has only its key, so parse a
+    /// delete into a struct of the key columns.
     ///
     /// # Errors
     /// [`Error::Permanent`](crate::Error::Permanent) if a value does not fit its field.
@@ -60,14 +62,14 @@ fn op_name<S: Serializer>(op: &Op, serializer: S) -> Result<S::Ok, S::Error> {
 pub trait EventTarget: DeserializeOwned + JsonSchema {
     /// The name of the sink.
     const NAME: &str;
-    /// Its version.
+    /// The version of the sink.
     const VERSION: &str = "0.1.0";
 
     /// Sends changes of one view, in order. Must return only when the receiver has accepted them.
     fn send(&self, host: &impl Host, events: &[Event]) -> Result;
 }
 
-/// An [`EventTarget`] as a sink: `export!(EventSink<Imports, MyTarget>)`.
+/// Adapts an [`EventTarget`] to [`Sink`]: `export!(EventSink<Imports, MyTarget>)`.
 pub struct EventSink<H, T> {
     host: H,
     context: Context<T>,

@@ -1,4 +1,4 @@
-//! The macro that makes a component.
+//! The `export!` macro, which turns a sink type into a WebAssembly component.
 
 /// Makes a component from a sink type: `export!(MySink<mz_sink_guest::Imports>);`, once per crate.
 /// If the sink also implements [`Maintain`], [`ReadBack`], [`Retire`] or

@@ -1,4 +1,5 @@
-//! Checks the requests of one call of a short-form sink, so that an ignored failure cannot lose rows.
+//! Tracks the HTTP requests that a `DocumentStore` or `EventTarget` makes during one call, so that
+//! a failure which the sink ignores cannot lose rows.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,14 +17,14 @@ pub(crate) struct Rejection {
     pub(crate) message: String,
 }
 
-/// The fingerprint of a request, and its error unless it is still open.
+/// The fingerprint of a request, and its error. The error is `None` while the request is in flight.
 type Tracked = (u64, Option<Error>);
 
-/// Requests that are open or have failed.
+/// The requests that are still in flight, or that failed and were not retried successfully.
 #[derive(Clone, Default)]
 struct Unresolved(Rc<RefCell<Vec<Tracked>>>);
 
-/// The host, as one call of the sink sees it.
+/// Wraps the host during one call of the sink, and records the call's requests and rejected rows.
 pub(crate) struct Guard<'a, H> {
     host: &'a H,
     unresolved: Unresolved,
@@ -33,10 +34,12 @@ pub(crate) struct Guard<'a, H> {
 /// A row that was rejected, with its position in the batch.
 pub(crate) type Rejected = (u64, Rejection);
 
-/// Runs `call` for `rows`, which are ids and positions, and returns those that it rejected.
+/// Runs `call` with a guarded host, and returns the rows that it rejected. `rows` lists the id and
+/// the batch position of each row that the call may reject.
 ///
-/// Fails if `call` succeeds although a request is still open, or got a 408, 425, 429, 5xx or no
-/// response and no identical request got another status later.
+/// Fails if `call` returns success while a request is unresolved: still in flight, or failed with a
+/// 408, 425, 429, 5xx or no response. A later identical request with another status resolves the
+/// failure.
 pub(crate) fn guarded<'a, 'r, H>(
     host: &'a H,
     rows: impl IntoIterator<Item = (&'r str, u64)>,
@@ -65,7 +68,8 @@ pub(crate) fn guarded<'a, 'r, H>(
     rejected.collect()
 }
 
-/// Omits the origin and the headers, because a retry may go to another node or be signed again.
+/// Hashes a request so that its retries can be recognised. The origin and the headers are omitted,
+/// because a retry may go to another node or be signed again.
 fn fingerprint(request: &Request) -> u64 {
     let path = request.url.splitn(4, '/').nth(3);
     let mut hasher = DefaultHasher::new();
@@ -155,7 +159,8 @@ impl<H: Log> Log for Guard<'_, H> {
     }
 
     fn record_rejection(&self, id: &str, category: &str, message: &str) -> bool {
-        // A row can make a server fail. Rejecting it is how the sink handles that failure.
+        // A row can cause a server error, which the sink handles by rejecting the row. So a
+        // rejection resolves the most recent unresolved request, unless it is still in flight.
         let mut unresolved = self.unresolved.0.borrow_mut();
         unresolved.pop_if(|(_, error)| error.is_some());
         self.rejections.borrow_mut().push(Rejection {

@@ -5,25 +5,26 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Failure};
 
-/// A request. The header `authorization: Bearer {{secret:NAME}}`, or the one that the operator has
-/// set for this secret, gets its value when the host sends the request. `{{sign:NAME}}` stands for
-/// the signature by a rule of the operator.
+/// An outgoing HTTP request. In the header `authorization: Bearer {{secret:NAME}}`, or in the
+/// header that the operator has configured for that secret, the host substitutes the secret's value
+/// when it sends the request. It replaces `{{sign:NAME}}` by a signature, according to the
+/// operator's signing rule of that name.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Request {
-    /// `GET`, `POST`, ...
+    /// The HTTP method, such as `GET` or `POST`.
     pub method: String,
     /// An absolute URL with `http` or `https`.
     pub url: String,
-    /// Names and values, in order.
+    /// The header names and values, in order.
     pub headers: Vec<(String, String)>,
-    /// May be empty.
+    /// The request body, which may be empty.
     pub body: Vec<u8>,
     /// The time from the start to the last byte of the response; `None` for the host's default.
     pub timeout_ms: Option<u32>,
 }
 
 impl Request {
-    /// A request without headers and body.
+    /// Creates a request without headers or a body.
     pub fn new(method: impl Into<String>, url: impl Into<String>) -> Self {
         Request {
             method: method.into(),
@@ -41,7 +42,7 @@ impl Request {
         self
     }
 
-    /// Sets the body to a value as JSON, and adds the content type.
+    /// Serializes `value` as the JSON body, and adds the `content-type` header.
     ///
     /// # Errors
     /// [`Error::Permanent`] when JSON cannot represent the value, such as a map with lists as keys.
@@ -51,14 +52,14 @@ impl Request {
     }
 }
 
-/// A response, whatever its status is.
+/// An HTTP response with any status, including an error status.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Response {
     /// HTTP status code.
     pub status: u16,
-    /// Names and values, in order.
+    /// The header names and values, in order.
     pub headers: Vec<(String, String)>,
-    /// May be empty.
+    /// The response body, which may be empty.
     pub body: Vec<u8>,
 }
 
@@ -91,7 +92,7 @@ impl Response {
         Ok(serde_json::from_slice(&self.body)?)
     }
 
-    /// The first header with that name, in upper or lower case.
+    /// Returns the value of the first header with this name, ignoring case.
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = |(key, _): &&(String, String)| key.eq_ignore_ascii_case(name);
         self.headers
@@ -100,12 +101,13 @@ impl Response {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The pause the server asked for, in milliseconds: `retry-after-ms`, or `retry-after` in
-    /// whole seconds or as a date (RFC 9110, section 10.2.3).
+    /// Returns the pause that the server asked for, in milliseconds. It is read from
+    /// `retry-after-ms`, or from `retry-after` in whole seconds or as a date (RFC 9110, section
+    /// 10.2.3).
     ///
     /// A date is compared with the server's own `date` header, because the clocks may differ;
-    /// without that header there is no pause. Values that are too large are reduced to the largest
-    /// possible one. The host has its own upper bound.
+    /// without that header there is no pause. The result saturates at `u32::MAX`, and the host
+    /// applies its own upper bound.
     pub fn retry_after_ms(&self) -> Option<u32> {
         let number = |name| self.header(name)?.trim().parse::<u64>().ok();
         let seconds = || number("retry-after").map(|seconds| seconds.saturating_mul(1000));
@@ -123,7 +125,7 @@ impl Response {
     }
 }
 
-// Bodies contain rows, and headers may contain what a server considers secret.
+// `Debug` omits the body, which contains row values, and the headers, which may contain secrets.
 impl std::fmt::Debug for Request {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
@@ -142,17 +144,18 @@ impl std::fmt::Debug for Response {
     }
 }
 
-/// Why there is no response.
+/// The reason why an HTTP request got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HttpError {
-    /// The operator has not granted this. The text has only a word for the kind of denial; the log of the
-    /// host says what to add to the configuration.
+    /// The operator has not granted this request. The string is a single word for the kind of
+    /// denial; the host's log says what to add to the configuration.
     #[error("{0}")]
     Denied(String),
-    /// Certainly not processed by the server.
+    /// The server certainly did not process the request.
     #[error("{0}")]
     NotSent(String),
-    /// May have been processed: there was a timeout or a reset after sending began.
+    /// The server may have processed the request: there was a timeout or a reset after sending
+    /// began.
     #[error("{0}")]
     MaybeSent(String),
     /// The request exceeds a size or rate limit of the host.
@@ -163,9 +166,9 @@ pub enum HttpError {
     Invalid(String),
 }
 
-/// The error that a write returns if it only changes what it has compared first. A request that may
-/// have been sent makes the result unknown. A missing grant or an invalid request is permanent.
-/// Everything else can be retried.
+/// Classifies an HTTP error for a write that uses compare-and-set. A request that may have been
+/// sent makes the outcome unknown. A missing grant or an invalid request is permanent. Everything
+/// else is retryable.
 impl From<HttpError> for Error {
     fn from(error: HttpError) -> Self {
         match error {
@@ -178,13 +181,14 @@ impl From<HttpError> for Error {
     }
 }
 
-/// A request in flight. Dropping it abandons it; the server may still process it.
+/// A request in flight. Dropping the exchange abandons the request, which the server may still
+/// process.
 pub trait Exchange {
     /// Waits for the response.
     fn wait(self) -> Result<Response, HttpError>;
 
-    /// Waits at most this long, and returns whether [`Self::wait`] would now return at once. `None` if
-    /// the host cannot tell. Internal.
+    /// Waits up to the timeout for the response, and returns whether [`Self::wait`] would return
+    /// immediately. Returns `None` if the host does not support polling. Internal.
     #[doc(hidden)]
     fn poll_response(&self, _timeout_ms: u32) -> Option<bool> {
         None
@@ -204,7 +208,7 @@ pub trait Http {
         self.start(request)?.wait()
     }
 
-    /// Like [`Self::send`], with the types of the `http` crate.
+    /// Like [`Self::send`], but takes and returns the types of the `http` crate.
     fn send_http<B: Into<Vec<u8>>>(
         &self,
         request: http::Request<B>,

@@ -12,7 +12,10 @@ impl<B: Into<Vec<u8>>> TryFrom<http::Request<B>> for Request {
         for (name, value) in &head.headers {
             let is_transport = match name.as_str() {
                 "accept-encoding" | "connection" | "content-length" | "transfer-encoding" => true,
-                "host" => head.uri.authority().is_some_and(|it| value == it.as_str()),
+                "host" => head
+                    .uri
+                    .authority()
+                    .is_some_and(|authority| value == authority.as_str()),
                 _ => false,
             };
             if !is_transport {
@@ -32,7 +35,7 @@ impl From<Response> for http::Response<Vec<u8>> {
         *converted.status_mut() =
             http::StatusCode::from_u16(response.status).unwrap_or(http::StatusCode::BAD_GATEWAY);
         for (name, value) in response.headers {
-            // A name is no longer valid if the host has masked a secret in it.
+            // Skip invalid headers: a header name becomes invalid if the host masks a secret in it.
             if let (Ok(name), Ok(value)) = (http::HeaderName::try_from(name), value.try_into()) {
                 converted.headers_mut().append(name, value);
             }
@@ -41,7 +44,8 @@ impl From<Response> for http::Response<Vec<u8>> {
     }
 }
 
-/// For [`Response::success`], which turns a status into the contract's error.
+/// Converts an `http` crate response, so that [`Response::success`] can turn its status into a sink
+/// error.
 impl<B: Into<Vec<u8>>> From<http::Response<B>> for Response {
     fn from(response: http::Response<B>) -> Self {
         let (head, body) = response.into_parts();

@@ -4,32 +4,33 @@ use crate::chunk::ValueRef;
 use crate::text;
 use crate::view::ColumnType;
 
-/// Types that do not arrive as text. Their text never needs to be escaped in JSON. It has
-/// Materialize's own form, except that booleans are `true` and `false` and bytes are base64.
+/// The text form of a column type whose values do not arrive as strings. The text never needs
+/// escaping in JSON. It is Materialize's own text form, except that booleans are `true` and `false`
+/// and bytes are base64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlainText {
     /// `true` or `false`.
     Bool,
-    /// Digits.
+    /// A decimal integer.
     Integer,
-    /// The shortest digits that give the same number; `NaN`, `Infinity` or `-Infinity`.
+    /// A 64-bit float as the shortest digits that round-trip, or `NaN`, `Infinity` or `-Infinity`.
     Float,
-    /// The same for 32 bits.
+    /// Like [`Self::Float`], for a 32-bit float.
     Float32,
-    /// Such as `2024-03-02`.
+    /// A date, such as `2024-03-02`.
     Date,
-    /// Such as `12:00:00.25`.
+    /// A time of day, such as `12:00:00.25`.
     Time,
-    /// Such as `2024-03-02 12:00:00.25`.
+    /// A timestamp, such as `2024-03-02 12:00:00.25`.
     Timestamp,
-    /// Such as `2024-03-02 12:00:00.25+00`.
+    /// A timestamp in UTC, such as `2024-03-02 12:00:00.25+00`.
     TimestampTz,
-    /// The standard alphabet with padding.
+    /// Bytes in base64, with the standard alphabet and padding.
     Base64,
 }
 
 impl PlainText {
-    /// The text form of a type; `None` when its values arrive as text.
+    /// Returns the text form of a column type, or `None` if its values already arrive as strings.
     #[must_use]
     pub fn of(ty: &ColumnType) -> Option<Self> {
         Some(match ty {
@@ -84,8 +85,9 @@ impl PlainText {
     }
 }
 
-/// Appends the text of a value, without quotes. `plain` is the text form of its type. Returns false and
-/// appends nothing when the value is null or has another type. Both zeros have the same text.
+/// Appends the text of a value, without quotes. `plain` is [`PlainText::of`] the column's type.
+/// Returns false and appends nothing if the value is null or has another type. `-0.0` is written
+/// like `0.0`.
 pub fn push_plain(
     value: Option<ValueRef<'_>>,
     plain: Option<PlainText>,

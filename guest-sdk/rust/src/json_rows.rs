@@ -1,4 +1,4 @@
-//! Rows as JSON text, as the host writes them.
+//! Parses the JSON rows that the host produces, and derives their keys.
 
 use std::fmt;
 use std::ops::Deref;
@@ -16,28 +16,29 @@ use crate::view::View;
 #[derive(Clone, Copy, Deserialize)]
 #[serde(from = "WireRow<'a>")]
 pub struct JsonRow<'a> {
-    /// Its position in the batch, for [`Batch::reject`](crate::Batch::reject).
+    /// The row's position in the batch, for [`Batch::reject`](crate::Batch::reject).
     pub position: u64,
-    /// Index of its view.
+    /// The index of the row's view.
     pub view: usize,
-    /// Its Materialize time, in milliseconds.
+    /// The row's Materialize timestamp, in milliseconds.
     pub timestamp: u64,
-    /// Its position within its timestamp.
+    /// The row's position among the changes with the same timestamp.
     pub ordinal: u32,
-    /// What happened to it.
+    /// Whether the row is a put or a delete.
     pub op: Op,
-    /// Its multiplicity; always 1 with the upsert envelope.
+    /// The row's multiplicity; always 1 with the upsert envelope.
     pub count: u64,
-    /// Its columns, as a JSON object.
+    /// The row's columns, as a JSON object.
     #[serde(borrow)]
     pub row: &'a RawValue,
 }
 
-/// A [`JsonRow`] whose values may be typed. Its key is always in the text form.
+/// A [`JsonRow`] whose values may be typed JSON (see `mz:typed-values`). The row's key is always in
+/// Materialize's text form.
 #[derive(Clone, Copy)]
 pub struct TypedRow<'a> {
     inner: JsonRow<'a>,
-    /// Present if the values do not show it.
+    /// The key in text form. The host sends it only if it cannot be derived from the typed values.
     text_key: Option<&'a RawValue>,
 }
 
@@ -71,11 +72,11 @@ impl<'a> From<WireRow<'a>> for JsonRow<'a> {
     }
 }
 
-/// Parses a text of [`Batch::next_json`](crate::Batch::next_json) into its rows. A sink that declares
-/// `mz:typed-values` uses [`typed_rows`] instead.
+/// Parses the JSON that [`Batch::next_json`](crate::Batch::next_json) returns into rows. A sink
+/// that declares `mz:typed-values` uses [`typed_rows`] instead.
 ///
 /// # Errors
-/// [`PullError::Malformed`] when the text is not such an array, or has typed keys.
+/// Returns [`PullError::Malformed`] if `text` is not an array of rows, or has typed keys.
 pub fn json_rows(text: &str) -> Result<Vec<JsonRow<'_>>, PullError> {
     let rows = wire_rows(text)?;
     if rows.iter().any(|row| row.key.is_some()) {
@@ -85,7 +86,7 @@ pub fn json_rows(text: &str) -> Result<Vec<JsonRow<'_>>, PullError> {
     Ok(rows.into_iter().map(JsonRow::from).collect())
 }
 
-/// Like [`json_rows`], for rows in the typed form as well as the text form.
+/// Like [`json_rows`], but accepts rows with typed values as well as rows in the text form.
 ///
 /// # Errors
 /// [`PullError::Malformed`] when the text is not an array of rows.
@@ -98,17 +99,17 @@ pub fn typed_rows(text: &str) -> Result<Vec<TypedRow<'_>>, PullError> {
 }
 
 fn wire_rows(text: &str) -> Result<Vec<WireRow<'_>>, PullError> {
-    // The JSON error would quote the text, and with it row values.
+    // Discard serde's error, because its message could quote row values.
     serde_json::from_str(text)
         .map_err(|_| PullError::Malformed("the rows are not in the contract's JSON format".into()))
 }
 
 impl JsonRow<'_> {
-    /// The values of the view's key columns in Materialize's own text form, as a JSON array such as
-    /// `["1","a",null]`. The text is the same in every language's SDK.
+    /// Returns the values of the view's key columns in Materialize's own text form, as a JSON array
+    /// such as `["1","a",null]`. The result is the same in every language's SDK.
     ///
     /// # Errors
-    /// [`PullError::Malformed`] when the row does not have these columns.
+    /// Returns [`PullError::Malformed`] if the row lacks a key column.
     pub fn key(&self, view: &View) -> Result<String, PullError> {
         let malformed = || PullError::Malformed("a row lacks a column of its view's key".into());
         let values: Values = serde_json::from_str(self.row.get()).map_err(|_| malformed())?;
@@ -117,10 +118,11 @@ impl JsonRow<'_> {
         serde_json::to_string(&key.ok_or_else(malformed)?).map_err(|_| malformed())
     }
 
-    /// A digest that is the same each time this change is delivered, in every language's SDK.
+    /// Returns a digest that is the same each time this change is delivered, and in every
+    /// language's SDK.
     ///
     /// # Errors
-    /// As [`Self::key`].
+    /// Returns [`PullError::Malformed`] if the row lacks a key column.
     pub fn idempotency_key(
         &self,
         sink_id: &str,
@@ -149,7 +151,8 @@ impl<'a> Deref for TypedRow<'a> {
 }
 
 impl TypedRow<'_> {
-    /// As [`JsonRow::key`], and the same in both forms.
+    /// Returns the key like [`JsonRow::key`]. The result is the same whether or not the values are
+    /// typed.
     ///
     /// # Errors
     /// [`PullError::Malformed`] when the row does not have the key columns.
@@ -158,10 +161,11 @@ impl TypedRow<'_> {
             .map_or_else(|| self.inner.key(view), |key| Ok(key.get().into()))
     }
 
-    /// As [`JsonRow::idempotency_key`], and the same in both forms.
+    /// Returns the digest of [`JsonRow::idempotency_key`], which is the same whether or not the
+    /// values are typed.
     ///
     /// # Errors
-    /// As [`Self::key`].
+    /// Returns [`PullError::Malformed`] if the row lacks a key column.
     pub fn idempotency_key(
         &self,
         sink_id: &str,
@@ -177,27 +181,29 @@ impl TypedRow<'_> {
     }
 }
 
-/// A value in Materialize's own text form. The inner `None` is NULL.
+/// Converts a JSON value to Materialize's own text form. Returns `Some(None)` for NULL, and `None`
+/// for an invalid string.
 fn text(value: &RawValue) -> Option<Option<String>> {
     Some(match value.get() {
         "null" => None,
         "true" => Some("t".into()),
         "false" => Some("f".into()),
-        // The host writes the fraction because some JSON parsers would drop the sign of `-0`.
+        // The host writes negative zero as `-0.0`, because some JSON parsers would drop the sign of
+        // `-0`.
         "-0.0" => Some("-0".into()),
         text if text.starts_with('"') => Some(serde_json::from_str(text).ok()?),
         number => Some(number.into()),
     })
 }
 
-// Never shows row values.
+// Written by hand so that row values never reach a log.
 impl fmt::Debug for JsonRow<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "row {} of view {}", self.position, self.view)
     }
 }
 
-/// The values of an object, in the order in which the text has them.
+/// The values of a JSON object, in document order and without their names.
 struct Values<'a>(Vec<&'a RawValue>);
 
 impl<'de> Deserialize<'de> for Values<'de> {
@@ -224,7 +230,8 @@ impl<'de> Deserialize<'de> for Values<'de> {
     }
 }
 
-/// Parses a number. Numbers above 2^53 are written as text.
+/// Deserializes a `u64` from a JSON number or string. The host writes numbers above 2^53 as
+/// strings.
 fn exact<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]

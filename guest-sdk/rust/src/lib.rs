@@ -14,8 +14,9 @@
 //! # Capabilities
 //!
 //! A sink gets each capability through a trait bound on its host type: [`Http`], [`Log`],
-//! [`Clock`], [`Random`], [`Postgres`](postgres::Postgres), [`Redis`](redis::Redis). A finished component imports only the capabilities that the sink really
-//! calls. These imports are the permissions that an operator sees and grants.
+//! [`Clock`], [`Random`], [`Postgres`](postgres::Postgres), [`Redis`](redis::Redis). A finished
+//! component imports only the capabilities that the sink really calls. These imports are the
+//! permissions that an operator sees and grants.
 //!
 //! ```
 //! use mz_sink_guest::{Batch, Context, Description, Envelope, Error, Guarantee, Log, Sink};
@@ -69,7 +70,8 @@
 //! mz_sink_guest::export!(Greeter<mz_sink_guest::Imports>);
 //! ```
 //!
-//! The signatures of a sink must not contain generated bindings, and this crate must not do I/O.
+//! Generated bindings must not appear in the signatures that a sink implements, and this crate must
+//! not do I/O.
 
 mod backoff;
 mod batch;

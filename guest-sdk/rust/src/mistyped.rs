@@ -7,19 +7,22 @@ use serde_json::value::RawValue;
 
 use crate::text::Type;
 
-/// The largest integer that typed JSON has as a number.
-const EXACT: u64 = 1 << 53;
+/// The largest integer that typed JSON encodes as a number. Larger integers are strings.
+const MAX_EXACT_INTEGER: u64 = 1 << 53;
 
-/// More levels than the containers of a view have.
+/// The recursion limit, which is deeper than the arrays, lists, maps and records of a view are
+/// nested.
 const MAX_DEPTH: usize = 16;
 
-/// Whether `json` has a string where the typed JSON of `ty` has a number or boolean, or the reverse.
+/// Returns whether `json` has a string where the typed JSON of `ty` has a number or boolean, or the
+/// reverse.
 #[must_use]
 pub fn is_mistyped(ty: &Type, json: &str) -> bool {
     check(ty, json, MAX_DEPTH)
 }
 
-/// The string to read back in place of such a value, so that it differs from the view's.
+/// Returns the string to report in place of a mistyped value, so that `verify` sees a difference
+/// from the view.
 #[must_use]
 pub fn marked(json: &str) -> String {
     format!("{json} (wrong JSON type)")
@@ -29,7 +32,9 @@ fn check(ty: &Type, json: &str, depth: usize) -> bool {
     let Some(depth) = depth.checked_sub(1).filter(|_| json != "null") else {
         return false;
     };
-    let string = json.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    let string = json
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
     let members = || serde_json::from_str::<BTreeMap<String, &RawValue>>(json).unwrap_or_default();
     match ty {
         Type::Boolean => !matches!(json, "true" | "false"),
@@ -40,10 +45,10 @@ fn check(ty: &Type, json: &str, depth: usize) -> bool {
         | Type::Uint32
         | Type::Uint64
         | Type::MzTimestamp => string
-            .and_then(|it| it.parse::<i64>().ok())
-            .is_some_and(|it| it.unsigned_abs() <= EXACT),
+            .and_then(|digits| digits.parse::<i64>().ok())
+            .is_some_and(|number| number.unsigned_abs() <= MAX_EXACT_INTEGER),
         Type::Float32 | Type::Float64 => string
-            .and_then(|it| it.parse::<f64>().ok())
+            .and_then(|digits| digits.parse::<f64>().ok())
             .is_some_and(f64::is_finite),
         Type::Text | Type::Numeric => string.is_none(),
         Type::Array(element) | Type::List(element) => {
@@ -55,12 +60,14 @@ fn check(ty: &Type, json: &str, depth: usize) -> bool {
                 check(if is_dimension { ty } else { element }, item, depth)
             })
         }
-        Type::Map(value) => members().values().any(|it| check(value, it.get(), depth)),
+        Type::Map(value) => members()
+            .values()
+            .any(|member| check(value, member.get(), depth)),
         Type::Record(fields) => {
             let members = members();
             fields.iter().any(|(name, ty)| {
                 let member = members.get(name);
-                member.is_some_and(|it| check(ty, it.get(), depth))
+                member.is_some_and(|member| check(ty, member.get(), depth))
             })
         }
         _ => false,

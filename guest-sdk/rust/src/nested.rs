@@ -1,7 +1,8 @@
 //! Materialize's text form of arrays, lists and maps: `{a,"b,c",NULL}` and `{a=>1,"b c"=>NULL}`.
 //!
 //! This module guesses the structure, because the text form has no element types. With
-//! [`View::value_type`](crate::View::value_type), use [`Type::write_json`](crate::text::Type::write_json).
+//! [`View::value_type`](crate::View::value_type), use
+//! [`Type::write_json`](crate::text::Type::write_json).
 
 use std::borrow::Cow;
 
@@ -9,7 +10,7 @@ use serde_json::Value;
 
 use crate::text::{for_each_item, split_key, token};
 
-/// A value of such a text.
+/// A parsed array, list or map, or one of its elements.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Node<'a> {
     /// `NULL`.
@@ -18,11 +19,11 @@ pub enum Node<'a> {
     Text(Cow<'a, str>),
     /// An array or a list.
     List(Vec<Node<'a>>),
-    /// In the order of the keys.
+    /// A map, with its entries in key order.
     Map(Vec<(Cow<'a, str>, Node<'a>)>),
 }
 
-/// What a text is.
+/// The kind of container that a string is expected to hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
     /// An array of any number of dimensions.
@@ -33,10 +34,10 @@ pub enum Shape {
     Map,
 }
 
-/// Reads a text; `None` when it does not have this shape.
+/// Parses the text form of a container. Returns `None` if `text` is not a valid value of `shape`.
 ///
-/// The text does not show whether a value inside a list or map is a map or a list of texts such as
-/// `a=>1`. It counts as a map if it is a valid one. Both have the same text again in [`write`].
+/// Inside a list or map, `{a=>1}` could be a map or a list with the string `a=>1`. It is parsed as
+/// a map whenever it is a valid one. [`write`] produces the same text for both.
 #[must_use]
 pub fn parse(text: &str, shape: Shape) -> Option<Node<'_>> {
     let (node, rest) = match shape {
@@ -46,7 +47,8 @@ pub fn parse(text: &str, shape: Shape) -> Option<Node<'_>> {
     rest.is_empty().then_some(node)
 }
 
-/// Writes a node as Materialize would. In a map, more characters need quotes.
+/// Writes a node in Materialize's text form. Set `in_map` for a key or value of a map, where more
+/// characters need quoting.
 pub fn write(node: &Node<'_>, in_map: bool, out: &mut String) {
     match node {
         Node::Null => out.push_str("NULL"),
@@ -76,7 +78,8 @@ pub fn write(node: &Node<'_>, in_map: bool, out: &mut String) {
     }
 }
 
-/// Writes an array as PostgreSQL reads it. With quotes around every text, `null` stays a text.
+/// Writes an array as a PostgreSQL array literal. Every string is quoted, so that the string `null`
+/// is not read as NULL.
 pub fn write_array(node: &Node<'_>, out: &mut String) {
     match node {
         Node::Text(text) => write_quoted(text, out),
@@ -125,7 +128,7 @@ impl<'a> From<&'a Value> for Node<'a> {
     }
 }
 
-/// A node, and the text after it.
+/// A parsed node and the remaining input, or `None` for a syntax error.
 type Parsed<'a> = Option<(Node<'a>, &'a str)>;
 
 fn list(text: &str, shape: Shape) -> Parsed<'_> {
@@ -138,7 +141,8 @@ fn list(text: &str, shape: Shape) -> Parsed<'_> {
     Some((Node::List(nodes), rest))
 }
 
-/// Fails if an entry lacks quotes that Materialize would write, because then it is a string in a list.
+/// Parses a map. Fails if an entry lacks quotes that Materialize would have written in a map,
+/// because the entry must then be a string in a list.
 fn map(text: &str) -> Parsed<'_> {
     let is_bare = |text: &str| !text.is_empty() && !text.contains(['=', '>', '{', '}', '"']);
     let mut entries = Vec::new();
@@ -156,7 +160,8 @@ fn map(text: &str) -> Parsed<'_> {
 
 fn element(text: &str, within: Shape) -> Parsed<'_> {
     if text.starts_with('{') {
-        // Materialize writes the keys of a map in order.
+        // Materialize sorts the keys of a map, so entries with unsorted keys must be strings in a
+        // list.
         if within != Shape::Array
             && let Some((Node::Map(entries), rest)) = map(text)
             && !entries.is_empty()
@@ -191,7 +196,7 @@ mod tests {
 
     use super::*;
 
-    /// Texts with everything that matters for the form.
+    /// Generates short strings of the characters and words that are special in the text form.
     fn texts() -> impl Strategy<Value = String> {
         prop_oneof![
             "[a=>{}, \"\\\\é]{0,4}",
@@ -279,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_refused() {
+    fn malformed_input_is_refused() {
         for text in [
             "",
             "a",

@@ -1,12 +1,13 @@
-//! Panics in the log.
+//! Panic hooks that report a sink's panics through the host's log.
 
 #[cfg(target_arch = "wasm32")]
 use crate::capability::{Level, Log};
 
-/// Writes the text and place of each panic as a log line. To be called in [`Sink::open`].
+/// Installs a hook that logs the message and location of each panic. Call this in [`Sink::open`].
 ///
-/// A panic ends the component, so both are lost without this call. The component then imports `log`.
-/// In tests this does nothing: there, a panic is shown anyway.
+/// A panic aborts the component, so without the hook both are lost. Calling this makes the
+/// component import `log`. In native tests it does nothing, because panics are printed there
+/// anyway.
 ///
 /// [`Sink::open`]: crate::Sink::open
 pub fn log_panics() {
@@ -16,7 +17,8 @@ pub fn log_panics() {
     }));
 }
 
-/// Like [`log_panics`], but the text, which may quote a row, is never logged.
+/// Like [`log_panics`], but logs only the location. The panic message may quote a row, so it is
+/// marked `mz:traceback`, which keeps it out of the host's log.
 pub(crate) fn report_panics() {
     #[cfg(target_arch = "wasm32")]
     std::panic::set_hook(Box::new(|panic| {

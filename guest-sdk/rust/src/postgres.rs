@@ -4,12 +4,12 @@ use crate::error::{Error, Failure};
 
 /// A parameter of a statement, or a value of its result.
 ///
-/// PostgreSQL reads a parameter as the type that the statement needs there, so [`Value::Text`] fits
-/// every type: `2026-01-31` for a date, `{1,2}` for an array. In a result, cast columns of other
-/// types than those below to text.
+/// PostgreSQL parses a parameter as the type that the statement expects, so [`Value::Text`] works
+/// for every type: `2026-01-31` for a date, `{1,2}` for an array. If a result column has a type
+/// without a variant here, cast it to `text` in the query.
 #[derive(Clone, PartialEq)]
 pub enum Value {
-    /// Null.
+    /// SQL `NULL`.
     Null,
     /// A boolean.
     Bool(bool),
@@ -17,72 +17,73 @@ pub enum Value {
     Int(i64),
     /// A float, possibly NaN or infinite.
     Float(f64),
-    /// A text, or the text form of any other type.
+    /// A string, or the text form of any other type.
     Text(String),
     /// A `bytea`.
     Bytes(Vec<u8>),
 }
 
-/// One statement. `$1` in its text stands for the first parameter.
+/// An SQL statement with its parameters. `$1` in the SQL refers to the first parameter.
 #[derive(Clone, PartialEq)]
 pub struct Statement {
-    /// The SQL.
+    /// The SQL text of a single statement.
     pub sql: String,
-    /// Its parameters, in order.
+    /// The values of `$1`, `$2` and so on.
     pub params: Vec<Value>,
 }
 
-/// What a statement has done.
+/// The result of a successful statement.
 #[derive(Clone, Default, PartialEq)]
 pub struct Outcome {
-    /// Rows that were inserted, updated, deleted or selected.
+    /// The number of rows that were inserted, updated, deleted or selected.
     pub affected: u64,
-    /// The rows that it returned.
+    /// The rows that the statement returned.
     pub rows: Vec<Vec<Value>>,
 }
 
-/// The server refused a statement.
+/// The error with which the server refused a statement.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Refusal {
-    /// SQLSTATE, such as `23505` for a row that is there already.
+    /// The SQLSTATE code, such as `23505` for a unique violation.
     pub code: String,
-    /// The server's text, without values that it quotes from rows.
+    /// The server's message, with any quoted row values removed.
     pub message: String,
-    /// The table that it is about, where the server says it.
+    /// The table that the error concerns, if the server reports one.
     pub table: Option<String>,
-    /// The column that it is about, where the server says it.
+    /// The column that the error concerns, if the server reports one.
     pub column: Option<String>,
-    /// The constraint that it is about, where the server says it.
+    /// The constraint that the error concerns, if the server reports one.
     pub constraint: Option<String>,
 }
 
-/// Why a statement has no outcome.
+/// The error of a PostgreSQL call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PostgresError {
-    /// There is no connection of this name. The text names the lines to add to the configuration.
+    /// No connection of this name is configured. The message names the lines to add to the
+    /// configuration.
     #[error("{0}")]
     Denied(String),
-    /// The server refused a statement. The transaction can only be rolled back then, or rolled back
-    /// to a savepoint.
+    /// The server refused a statement. The transaction must then be rolled back, entirely or to a
+    /// savepoint.
     #[error("{} (SQLSTATE {})", .0.message, .0.code)]
     Refused(Refusal),
     /// There is no connection, or it broke. The transaction is rolled back.
     #[error("{0}")]
     Lost(String),
-    /// COMMIT was sent, or a statement outside of a transaction, and its answer never came.
+    /// A COMMIT, or a statement outside of a transaction, was sent but got no response.
     #[error("{0}")]
     OutcomeUnknown(String),
-    /// A limit of the host. The transaction is rolled back.
+    /// A limit of the host was exceeded. The transaction is rolled back.
     #[error("{0}")]
     Limit(String),
-    /// A call that makes no sense, such as one after the end of the transaction.
+    /// The API was misused, for example by a call after the end of the transaction.
     #[error("{0}")]
     Invalid(String),
 }
 
 /// The capability to use PostgreSQL.
 pub trait Postgres {
-    /// A transaction.
+    /// The handle of an open transaction.
     type Transaction: Transaction;
 
     /// Begins a transaction on the connection of this name.
@@ -92,13 +93,14 @@ pub trait Postgres {
     fn run(&self, connection: &str, statement: Statement) -> Result<Outcome, PostgresError>;
 }
 
-/// A transaction. It is rolled back when it is dropped, and when the call of the sink ends.
+/// An open transaction. It is rolled back if it is dropped, or is still open when the host's call
+/// to the sink returns.
 pub trait Transaction {
-    /// Rows on their way into a table.
+    /// The handle of a running `COPY ... FROM STDIN`.
     type CopyIn: CopyIn;
 
-    /// Runs statements one after another. They are sent together, so that all of them take one
-    /// round trip. After an error, those behind it have not run.
+    /// Runs statements in order, pipelined into one round trip. If a statement fails, the later
+    /// statements do not run.
     fn run_all(&self, statements: Vec<Statement>) -> Result<Vec<Outcome>, PostgresError>;
 
     /// Runs one statement.
@@ -107,20 +109,21 @@ pub trait Transaction {
         Ok(outcomes.pop().unwrap_or_default())
     }
 
-    /// Starts a `COPY ... FROM STDIN`. Nothing else can run in the transaction until it is finished.
+    /// Starts a `COPY ... FROM STDIN`. Nothing else can run in the transaction until it is
+    /// finished.
     fn copy_in(&self, sql: &str) -> Result<Self::CopyIn, PostgresError>;
 
-    /// Commits.
+    /// Commits the transaction.
     fn commit(self) -> Result<(), PostgresError>;
 
-    /// Rolls back, and waits until the server has done it.
+    /// Rolls the transaction back, and waits until the server confirms it.
     fn rollback(self) -> Result<(), PostgresError>;
 }
 
-/// Rows on their way into a table, in the format that the COPY names. The copy fails, and the
-/// transaction with it, when this is dropped before [`CopyIn::finish`].
+/// A running `COPY ... FROM STDIN`, which takes data in the format that the statement names.
+/// Dropping it before [`CopyIn::finish`] fails the copy and its transaction.
 pub trait CopyIn {
-    /// Sends a piece, which may end anywhere in a row.
+    /// Sends more data, which need not end at a row boundary.
     fn write(&self, data: &[u8]) -> Result<(), PostgresError>;
 
     /// Ends the copy. Returns the number of rows.
@@ -128,7 +131,7 @@ pub trait CopyIn {
 }
 
 impl Statement {
-    /// A statement without parameters.
+    /// Creates a statement without parameters.
     pub fn new(sql: impl Into<String>) -> Self {
         Statement {
             sql: sql.into(),
@@ -145,7 +148,8 @@ impl Statement {
 }
 
 impl Outcome {
-    /// The text in the first column of the first row; `None` when there is no row, or no text.
+    /// Returns the string in the first column of the first row, or `None` if there is no row or the
+    /// value is not a string.
     pub fn text(&self) -> Option<&str> {
         match self.rows.first()?.first()? {
             Value::Text(text) => Some(text),
@@ -155,18 +159,18 @@ impl Outcome {
 }
 
 impl Refusal {
-    /// Whether the same statement may succeed later: after a deadlock or a serialization failure,
-    /// when the server is busy, full, restarting or a standby.
+    /// Returns whether the error is transient, so that a retry may succeed: a deadlock, a
+    /// serialization failure, or a server that is busy, full, restarting or a standby.
     pub fn may_pass(&self) -> bool {
         const CLASSES: [&str; 4] = ["08", "40", "53", "57"];
-        // A lock that was not free in time, and a server that only reads until it is promoted.
+        // 55P03 is a lock timeout. 25006 comes from a read-only standby that is not promoted yet.
         const CODES: [&str; 2] = ["55P03", "25006"];
         CLASSES.iter().any(|class| self.code.starts_with(class))
             || CODES.contains(&self.code.as_str())
     }
 }
 
-/// The error of a write that commits data and checkpoint in one transaction.
+/// Classifies a PostgreSQL error for a write that commits data and checkpoint in one transaction.
 impl From<PostgresError> for Error {
     fn from(error: PostgresError) -> Self {
         match error {
@@ -225,7 +229,7 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     }
 }
 
-// Parameters and results are rows.
+// `Debug` shows only the type, because parameters and results contain row values.
 impl std::fmt::Debug for Value {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {

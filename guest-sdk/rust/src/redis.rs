@@ -9,8 +9,8 @@
 //! }
 //! ```
 //!
-//! In a cluster, each command goes to the primary of its first key, and only the commands for one slot keep
-//! their order. SCAN covers all primaries, so treat its cursor as an opaque string.
+//! In a cluster, each command goes to the primary of its first key, and only the commands for one
+//! slot keep their order. SCAN covers all primaries, so treat its cursor as an opaque string.
 
 use std::fmt;
 
@@ -18,27 +18,30 @@ use crate::Error;
 
 /// The capability to use Redis.
 pub trait Redis {
-    /// Sends the commands together, and returns one reply for each. An error reply does not stop later
-    /// commands.
+    /// Sends the commands together, and returns one reply for each. An error reply does not stop
+    /// later commands.
     fn pipeline(&self, connection: &str, commands: Vec<Command>) -> Result<Vec<Reply>, RedisError>;
 
-    /// The same between MULTI and EXEC. If the server refuses to queue a command, none is run and each
-    /// reply is an error; [`Reply::all_checked`] finds the cause. Nothing is rolled back.
+    /// Runs the commands like [`Self::pipeline`], but between MULTI and EXEC. If the server refuses
+    /// to queue a command, no command runs and every reply is an error; [`Reply::all_checked`]
+    /// finds the cause. Nothing is rolled back.
     fn transaction(
         &self,
         connection: &str,
         commands: Vec<Command>,
     ) -> Result<Vec<Reply>, RedisError>;
 
-    /// Whether the connection is to a cluster, where the keys of a script or a transaction must be in one
-    /// slot.
+    /// Returns whether the connection is to a cluster, where the keys of a script or a transaction
+    /// must be in one slot.
     fn is_cluster(&self, connection: &str) -> Result<bool, RedisError>;
 
-    /// Declares the ACL rules that the sink needs, such as `~user:*` and `+set`, for `check` to print.
+    /// Declares the ACL rules that the sink needs, such as `~user:*` and `+set`, for `check` to
+    /// print.
     fn declare_acl(&self, connection: &str, rules: &[String]);
 
-    /// Begins a [`Self::pipeline`] without waiting for it. Any other call for this connection first waits
-    /// until it has ended, and only the last one can be finished.
+    /// Starts a [`Self::pipeline`] without waiting for its replies. Any other call on this
+    /// connection first waits until the pipeline has ended. Only the most recently started pipeline
+    /// can be finished.
     fn start_pipeline(
         &self,
         connection: &str,
@@ -47,8 +50,8 @@ pub trait Redis {
         Ok(StartedPipeline(self.pipeline(connection, commands)?))
     }
 
-    /// Like [`Self::start_pipeline`], but up to 64 can be unfinished, so that they share a round trip. They run
-    /// in order, and must be finished in that order.
+    /// Like [`Self::start_pipeline`], but up to 64 pipelines can be unfinished, so that they share
+    /// a round trip. They run in order, and must be finished in that order.
     fn queue_pipeline(
         &self,
         connection: &str,
@@ -80,17 +83,18 @@ pub trait Redis {
 #[must_use]
 pub struct StartedPipeline(pub(crate) Vec<Reply>);
 
-/// The name of a command, then its arguments.
+/// A Redis command: its name, followed by its arguments.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Command(pub Vec<Vec<u8>>);
 
 impl Command {
-    /// A command without arguments.
+    /// Creates a command without arguments.
     pub fn new(name: &str) -> Self {
         Self(vec![name.into()])
     }
 
-    /// EVAL of a Lua script with these keys. Further arguments become its `ARGV`.
+    /// Creates an EVAL command for a Lua script with these keys. Further arguments become the
+    /// script's `ARGV`.
     pub fn eval(script: &str, keys: Vec<Vec<u8>>) -> Self {
         Self::new("EVAL")
             .arg(script)
@@ -113,7 +117,7 @@ impl Command {
     }
 }
 
-// Never shows row values.
+// Written by hand so that row values never reach a log.
 impl fmt::Debug for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Command of {} words", self.0.len())
@@ -129,13 +133,14 @@ pub enum Reply {
     Int(i64),
     /// A bulk string, or a status such as `OK`.
     Bytes(Vec<u8>),
-    /// An error, without the keys and arguments that it quotes. The first word is its code.
+    /// An error message, with any quoted keys and arguments removed. The first word is the error
+    /// code.
     Error(String),
     /// An array.
     Array(Vec<Reply>),
 }
 
-/// The codes of errors that end without a change to the sink.
+/// The codes of transient Redis errors, after which a retry may succeed.
 const TRANSIENT: [&str; 11] = [
     "ASK",
     "BUSY",
@@ -151,8 +156,8 @@ const TRANSIENT: [&str; 11] = [
 ];
 
 impl Reply {
-    /// Turns an error reply into a sink's error: retryable during a restart, a failover or a lack of memory,
-    /// and otherwise permanent.
+    /// Returns the reply, or a sink error if it is an error reply. The error is retryable during a
+    /// restart, a failover or a lack of memory, and otherwise permanent.
     pub fn checked(self) -> Result<Self, Error> {
         let Self::Error(text) = self else {
             return Ok(self);
@@ -183,9 +188,10 @@ impl Reply {
         })
     }
 
-    /// [`Self::checked`] for the replies of a pipeline or a transaction.
+    /// Applies [`Self::checked`] to all replies of a pipeline or a transaction.
     pub fn all_checked(replies: Vec<Self>) -> Result<Vec<Self>, Error> {
-        // EXECABORT only says that another command of the transaction was refused.
+        // Prefer any other error to EXECABORT, which only says that another command of the
+        // transaction was refused.
         let is_cause =
             |reply: &&Self| matches!(reply, Self::Error(text) if !text.starts_with("EXECABORT"));
         replies
@@ -197,7 +203,7 @@ impl Reply {
         replies.into_iter().map(Self::checked).collect()
     }
 
-    /// The content of a string.
+    /// Returns the bytes of a string reply, or `None` for any other reply.
     pub fn into_bytes(self) -> Option<Vec<u8>> {
         match self {
             Self::Bytes(bytes) => Some(bytes),
@@ -205,13 +211,13 @@ impl Reply {
         }
     }
 
-    /// The content of a string, with invalid UTF-8 replaced.
+    /// Returns a string reply as text with invalid UTF-8 replaced, or `None` for any other reply.
     pub fn into_text(self) -> Option<String> {
         self.into_bytes()
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// The elements of an array; none for any other reply.
+    /// Returns the elements of an array reply, or an empty vector for any other reply.
     pub fn into_array(self) -> Vec<Self> {
         match self {
             Self::Array(items) => items,
@@ -220,16 +226,16 @@ impl Reply {
     }
 }
 
-/// Why there are no replies.
+/// The error of a Redis call that returned no replies.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RedisError {
-    /// There is no connection of this name.
+    /// No connection of this name is configured.
     #[error("{0}")]
     Denied(String),
     /// No command was run.
     #[error("{0}")]
     NotSent(String),
-    /// Any of the commands may have been run, or may still be.
+    /// Any of the commands may have run, or may still run.
     #[error("{0}")]
     OutcomeUnknown(String),
     /// The commands or their replies exceed a limit of the host. The commands may have been run.

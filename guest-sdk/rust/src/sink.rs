@@ -7,7 +7,7 @@ use crate::batch::Batch;
 use crate::error::Error;
 use crate::view::View;
 
-/// What a sink promises about its target.
+/// The delivery guarantee that a sink provides for its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guarantee {
     /// Data and checkpoint commit in one transaction: exactly-once state.
@@ -15,14 +15,15 @@ pub enum Guarantee {
     /// Writes are idempotent by key and timestamp. After every completed batch, the target equals
     /// the views at the committed frontier.
     Convergent,
-    /// For events: the effects come first, then the checkpoint.
+    /// Each event is delivered at least once, because the checkpoint is stored after the events are
+    /// sent.
     AtLeastOnce,
 }
 
-/// The form in which a sink wants its changes.
+/// The form in which a sink receives changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Envelope {
-    /// New row or deletion, by key.
+    /// A new row or a delete for each key.
     Upsert,
     /// Rows with positive or negative multiplicity.
     Diff,
@@ -35,16 +36,17 @@ pub struct Description {
     pub name: String,
     /// Usually `env!("CARGO_PKG_VERSION")`.
     pub version: String,
-    /// What it promises about its target.
+    /// The delivery guarantee that the sink provides.
     pub guarantee: Guarantee,
-    /// The form in which it wants its changes.
+    /// The form in which the sink receives changes.
     pub envelope: Envelope,
-    /// Whether it wants only the last change of each key in a batch (upsert envelope).
+    /// Whether the sink receives only the last change of each key in a batch (upsert envelope).
     pub netted: bool,
 }
 
 impl Description {
-    /// Describes a sink that keeps one row for each key, so it wants only the last change of each.
+    /// Describes a sink that stores one row for each key, and so needs only each key's last change
+    /// in a batch.
     pub fn keyed(name: &str, version: &str, guarantee: Guarantee) -> Self {
         Description {
             name: name.into(),
@@ -56,7 +58,7 @@ impl Description {
     }
 }
 
-/// The arguments of `open`.
+/// The arguments of [`Sink::open`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Context<C> {
     /// The name under which this deployment's checkpoint is stored in the target.
@@ -69,8 +71,8 @@ pub struct Context<C> {
 
 /// A sink: writes batches into a target and keeps a checkpoint there.
 pub trait Sink: Sized {
-    /// Provides the sink's capabilities. The bounds on it (`H: Http + Log`) say which ones. In a
-    /// component, this type is `Imports`.
+    /// The type that provides the sink's capabilities. Its trait bounds (such as `H: Http + Log`)
+    /// declare which capabilities the sink uses. In a component, this type is `Imports`.
     type Host;
 
     /// The sink's configuration. Put `#[serde(deny_unknown_fields)]` on it.
@@ -85,17 +87,17 @@ pub trait Sink: Sized {
         context: Context<Self::Config>,
     ) -> Result<(Self, Option<String>), Error>;
 
-    /// Reads the checkpoint back from the target. It must see the latest commit.
+    /// Reads the checkpoint back from the target. The read must reflect the latest commit.
     ///
-    /// A worker also calls this after [`open`](Sink::open), before it writes anything. If rows cannot be
-    /// written any more, for example because somebody has deleted a table, it is best to succeed in
-    /// `open` and to fail here: then an operator can still reset or retire the sink.
+    /// A worker also calls this after [`open`](Sink::open), before it writes anything. If rows
+    /// cannot be written any more, for example because somebody has deleted a table, it is best to
+    /// succeed in `open` and to fail here: then an operator can still reset or retire the sink.
     fn checkpoint(&mut self) -> Result<Option<String>, Error>;
 
-    /// Writes the batch and replaces the checkpoint `expected` (`None`: there is none) by `next`.
-    /// Compare the whole text, and return [`Error::Conflict`] when another checkpoint is stored.
-    /// The text is opaque and has at most 64 KiB. If a batch has no rows, only the checkpoint
-    /// changes.
+    /// Writes the batch, and replaces the checkpoint `expected` by `next`. `expected` is `None` if
+    /// no checkpoint should exist yet. A checkpoint is an opaque string of at most 64 KiB: compare
+    /// it in full, and return [`Error::Conflict`] if a different one is stored. If a batch has no
+    /// rows, only the checkpoint changes.
     fn write<B: Batch>(
         &mut self,
         batch: &mut B,
@@ -117,27 +119,30 @@ pub trait Maintain: Sink {
 
 /// Reads the target back, to compare it with the views: `export!(MySink<Imports>, ReadBack)`.
 pub trait ReadBack: Sink {
-    /// Returns a page of the live rows of one view, `max` rows at most. The host asks for fewer rows
-    /// after a page has exceeded one of its limits, or has failed with the code `page-too-large`.
+    /// Returns a page of the live rows of one view, `max` rows at most. The host asks for fewer
+    /// rows after a page has exceeded one of its limits, or has failed with the code
+    /// `page-too-large`.
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page, Error>;
 }
 
-/// Removes what the sink has put into its target, when it ends for good: `export!(MySink<Imports>,
-/// Retire)`.
+/// Removes a sink's data from its target when the sink is permanently retired:
+/// `export!(MySink<Imports>, Retire)`.
 pub trait Retire: Sink {
-    /// What there is, one short text for each thing. The checkpoint is not among them.
+    /// Lists the objects that the sink has created in the target, each as a short description such
+    /// as `table orders`. The checkpoint is not listed.
     fn belongings(&mut self) -> Result<Vec<String>, Error>;
 
-    /// Removes these things, unless `keep_data` is true, and the checkpoint `expected` last. No
-    /// worker writes meanwhile. After a failure, this is called again.
+    /// Removes the objects that [`Self::belongings`] lists, unless `keep_data` is true, and finally
+    /// the checkpoint `expected`. No worker writes meanwhile. After a failure, this is called
+    /// again.
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result<(), Error>;
 }
 
-/// Checks that only `mz-wasm-sink check` runs, such as missing permissions: `export!(MySink<Imports>,
-/// Diagnose)`.
+/// Extra checks, for example for missing permissions, that only `mz-wasm-sink check` runs:
+/// `export!(MySink<Imports>, Diagnose)`.
 pub trait Diagnose: Sink {
-    /// Returns warnings, each in the form "problem; remedy". An error means that the sink cannot run.
-    /// This must not change the target.
+    /// Returns warnings, each in the form "problem; remedy". An error means that the sink cannot
+    /// run. This must not change the target.
     fn diagnose(&mut self) -> Result<Vec<String>, Error>;
 }
 
@@ -146,6 +151,6 @@ pub trait Diagnose: Sink {
 pub struct Page {
     /// A JSON array of objects. The values are as in the `row` of [`Batch::next_json`].
     pub rows: String,
-    /// The position where the next page begins; `None` after the last one.
+    /// The cursor to pass as `after` to get the next page; `None` on the last page.
     pub next: Option<Vec<u8>>,
 }

@@ -1,4 +1,4 @@
-//! What the checkpoint says about the views in the target, for sinks that follow schema changes.
+//! Reads the view schemas that a checkpoint records, for sinks that follow schema changes.
 
 use std::collections::BTreeMap;
 
@@ -7,31 +7,32 @@ use serde_json::Value;
 
 use crate::{ColumnType, View};
 
-/// A view as the target holds it.
+/// The schema of a view's rows in the target, as the checkpoint records it.
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct StoredView {
     /// The name of the view.
     pub name: String,
-    /// The full name of its object in Materialize.
+    /// The fully qualified name of the view's object in Materialize.
     #[serde(default)]
     pub object: String,
     /// The names of the key columns.
     pub key: Vec<String>,
     /// The name and the SQL type of each column.
     pub columns: Vec<(String, String)>,
-    /// Whether a snapshot will replace its rows.
+    /// Whether a pending snapshot will replace the view's stored rows.
     #[serde(default)]
     pub needs_snapshot: bool,
-    /// For each path in `mz:stored-settings` that had a value for the last worker, its digest: the first 16
-    /// hex digits of the SHA-256 of the settings as canonical JSON, reduced to that path. `None` if the
-    /// checkpoint has no digests. With `needs_snapshot`, they need not be those of the stored rows.
+    /// A digest for each path in `mz:stored-settings` that had a value in the last worker's
+    /// settings. The digest is the first 16 hex digits of the SHA-256 of the settings as canonical
+    /// JSON, reduced to that path. `None` if the checkpoint has no digests. If `needs_snapshot` is
+    /// set, the stored rows may have been written with other settings.
     #[serde(skip)]
     pub setting_digests: Option<BTreeMap<String, String>>,
 }
 
 impl StoredView {
-    /// The views of a checkpoint. Empty if there is none, or if it is damaged.
+    /// Returns the views of a checkpoint, or an empty list if the checkpoint is missing or damaged.
     #[must_use]
     pub fn all(checkpoint: Option<&str>) -> Vec<Self> {
         #[derive(Default, Deserialize)]
@@ -60,7 +61,7 @@ impl StoredView {
         views
     }
 
-    /// The view with this name in a checkpoint.
+    /// Returns the view named `name` in a checkpoint.
     #[must_use]
     pub fn find(checkpoint: Option<&str>, name: &str) -> Option<Self> {
         Self::all(checkpoint)
@@ -68,7 +69,8 @@ impl StoredView {
             .find(|view| view.name == name)
     }
 
-    /// The views that a write removes from the sink.
+    /// Returns the views that a write removes from the sink: those in the checkpoint `expected` but
+    /// not in `next`.
     #[must_use]
     pub fn removed(expected: Option<&str>, next: &str) -> Vec<Self> {
         let (mut views, kept) = (Self::all(expected), Self::all(Some(next)));
@@ -76,14 +78,15 @@ impl StoredView {
         views
     }
 
-    /// Whether a path in `mz:stored-settings` had a value for this view. `None` if that is unknown.
+    /// Returns whether a path in `mz:stored-settings` had a value when the view's rows were
+    /// written, or `None` if that is unknown.
     #[must_use]
     pub fn had_setting(&self, path: &str) -> Option<bool> {
         let digests = self.setting_digests.as_ref()?;
         (!self.needs_snapshot).then(|| digests.contains_key(path))
     }
 
-    /// Whether rows of `view` can be added to the stored ones without a snapshot.
+    /// Returns whether rows of `view` can be added to the stored rows without a snapshot.
     #[must_use]
     pub fn is_current(&self, view: &View) -> bool {
         !self.needs_snapshot
@@ -98,7 +101,7 @@ impl StoredView {
                 })
     }
 
-    /// Whether `view` has the same key columns.
+    /// Returns whether `view` has the same key columns as the stored view.
     #[must_use]
     pub fn has_key_of(&self, view: &View) -> bool {
         view.key
@@ -107,7 +110,7 @@ impl StoredView {
             .eq(&self.key)
     }
 
-    /// The type of a column. The scale of a numeric column is not stored.
+    /// Returns the stored type of a column. The scale of a numeric column is not stored.
     #[must_use]
     pub fn column_type(&self, column: &str) -> Option<ColumnType> {
         let (_, ty) = self.columns.iter().find(|(name, _)| name == column)?;

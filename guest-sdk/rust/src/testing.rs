@@ -1,7 +1,7 @@
-//! Tests a sink without a host: a function replaces the network, and JSON texts make a batch.
+//! Tests a sink without a host: a closure replaces the network, and JSON strings make up a batch.
 //!
-//! The function also stands for the small capabilities: log lines go to standard error, and time and
-//! randomness are the same in each run.
+//! The closure also implements `Log`, `Clock` and `Random`: log lines go to standard error, and
+//! time and randomness are the same in each run.
 //!
 //! ```
 //! use mz_sink_guest::testing::JsonBatch;
@@ -27,8 +27,8 @@ use crate::error::PullError;
 use crate::http::{Exchange, Http, HttpError, Request, Response};
 use crate::view::View;
 
-/// Sets the results of [`View::value_type`] on this thread, from the SQL type of each column, such as
-/// `integer list`. An empty list selects the text form.
+/// Sets the results of [`View::value_type`] on this thread, from the SQL type of each column, such
+/// as `integer list`. An empty `sql_types` turns typed values off for the view.
 pub fn set_value_types(view: &View, sql_types: &[&str]) {
     view.set_value_types(sql_types.iter().copied());
 }
@@ -71,7 +71,7 @@ impl<F: Fn(Request) -> Result<Response, HttpError>> Random for F {
     }
 }
 
-/// A batch whose rows are texts in the form of [`Batch::next_json`].
+/// A test batch whose rows are JSON strings in the format of [`Batch::next_json`].
 #[derive(Debug, Clone, Default)]
 pub struct JsonBatch {
     /// The result of [`Batch::info`].
@@ -85,7 +85,7 @@ pub struct JsonBatch {
 }
 
 impl JsonBatch {
-    /// Makes a batch. Each pull returns one of the texts.
+    /// Creates a batch in which each pull returns one of `texts`.
     pub fn new<T: Into<String>>(texts: impl IntoIterator<Item = T>) -> Self {
         JsonBatch {
             texts: texts.into_iter().map(Into::into).collect(),
@@ -103,7 +103,7 @@ impl Batch for JsonBatch {
         self.resync_of.contains(&view)
     }
 
-    /// Always fails, because this batch has no columns.
+    /// Always fails, because a `JsonBatch` has no columnar chunks.
     fn next(&mut self, _: u32) -> Result<Option<Chunk>, PullError> {
         let message = "a JsonBatch has no columns: test with a ChunkBatch";
         Err(PullError::Limit(message.into()))
@@ -125,14 +125,14 @@ impl Batch for JsonBatch {
     }
 }
 
-/// A batch whose rows are in columns.
+/// A test batch whose rows are columnar [`Chunk`]s.
 #[derive(Debug, Clone, Default)]
 pub struct ChunkBatch {
     /// The result of [`Batch::info`].
     pub info: Info,
     /// Indexes of the views for which [`Batch::is_resync`] is true.
     pub resync_of: Vec<usize>,
-    /// Each pull returns one of them, whatever its size is.
+    /// The chunks of the batch. Each pull returns one chunk, regardless of `max_bytes`.
     pub chunks: Vec<Chunk>,
     /// The rows that the sink rejected.
     pub rejected: Vec<Rejected>,
@@ -144,16 +144,16 @@ pub struct ChunkBatch {
 /// A row that a sink rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejected {
-    /// Its position in the batch.
+    /// The row's position in the batch.
     pub row: u64,
-    /// The category.
+    /// The category that the sink gave for the rejection.
     pub category: String,
-    /// The message, which must not contain values.
+    /// The message that the sink gave, which must not contain row values.
     pub message: String,
 }
 
 impl ChunkBatch {
-    /// Makes a batch.
+    /// Creates a batch in which each pull returns one of `chunks`.
     pub fn new(info: Info, chunks: impl IntoIterator<Item = Chunk>) -> Self {
         ChunkBatch {
             info,
@@ -178,7 +178,7 @@ impl Batch for ChunkBatch {
         Ok(chunk)
     }
 
-    /// Always fails, because this batch has no texts.
+    /// Always fails, because a `ChunkBatch` has no JSON rows.
     fn next_json(&mut self, _: u32) -> Result<Option<String>, PullError> {
         let message = "a ChunkBatch has no JSON rows: test with a JsonBatch";
         Err(PullError::Limit(message.into()))

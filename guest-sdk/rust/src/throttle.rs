@@ -1,8 +1,9 @@
 //! One backoff for all concurrent requests to a service. Internal; not a stable API.
 //!
-//! The first failure of a *round* pauses every request and lowers the concurrency. The other requests
-//! of that round were sent before the pause, so their failures share it. Successes raise the concurrency
-//! again, and restart the time after which the backoff gives up.
+//! A *round* is the period between two pauses. The first failure of a round pauses every request
+//! and lowers the concurrency. The other requests of that round were sent before the pause, so
+//! their failures cause no further pause. Successes raise the concurrency again, and reset the
+//! deadline at which the backoff gives up.
 
 mod pacer;
 
@@ -12,7 +13,7 @@ use crate::backoff::{Backoff, Policy};
 use crate::{Clock, Failure, Level, Log};
 use pacer::Pacer;
 
-/// The least time between two log lines about throttling.
+/// The minimum time between two log lines about throttling.
 const LOG_INTERVAL_MS: u64 = 60_000;
 
 const ESTABLISHED_SUCCESSES: usize = 32;
@@ -21,25 +22,28 @@ const ESTABLISHED_SUCCESSES: usize = 32;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Round(u64);
 
-/// Call [`Self::admit`] before each request, and [`Self::succeeded`] or [`Self::failed`] after it.
+/// A backoff and concurrency limit that all requests to one service share. Call [`Self::admit`]
+/// before each request, and [`Self::succeeded`] or [`Self::failed`] after it.
 #[derive(Debug)]
 pub struct Throttle {
     max_in_flight: usize,
-    /// Whether the host can repeat the write cheaply, and so should handle all but brief outages.
+    /// Whether the host can retry the write cheaply. If so, the throttle waits out only brief
+    /// outages, and leaves longer ones to the host.
     is_resumable: bool,
     state: RefCell<State>,
 }
 
-/// Times are on the monotonic clock.
+/// The mutable state of a [`Throttle`]. All times are on the monotonic clock.
 #[derive(Debug, Default)]
 struct State {
     limit: usize,
-    /// Since the limit last changed.
+    /// The number of successful requests since `limit` last changed.
     successes: usize,
     all_successes: usize,
     pacer: Pacer,
     round: Round,
-    /// The backoff and its start, from a failure until the next success.
+    /// The current backoff and the time at which it started. Set from a failure until the next
+    /// success.
     outage: Option<(Backoff, u64)>,
     paused_at_ms: u64,
     resume_at_ms: u64,
@@ -47,13 +51,13 @@ struct State {
     logged_at_ms: Option<u64>,
 }
 
-/// Whether a built-in sink's failure is due to a rate limit.
+/// Returns whether a built-in sink's failure is due to a rate limit.
 pub fn is_throttling(failure: &Failure) -> bool {
     matches!(&*failure.code, "rate-limited" | "throttled" | "http-429")
 }
 
 impl Throttle {
-    /// A throttle that gives up after five minutes without a success.
+    /// Creates a throttle that gives up after five minutes without a success.
     pub fn new(max_in_flight: usize) -> Self {
         let max_in_flight = max_in_flight.max(1);
         Self {
@@ -66,7 +70,8 @@ impl Throttle {
         }
     }
 
-    /// A throttle that gives up after a few retries, unless a service that accepts requests is throttling.
+    /// Creates a throttle that gives up after a few retries. It waits longer if the failures are
+    /// rate limits from a service that has already accepted requests.
     pub(crate) fn resumable(max_in_flight: usize) -> Self {
         Self {
             is_resumable: true,
@@ -74,38 +79,41 @@ impl Throttle {
         }
     }
 
-    /// Forgets earlier failures. The host has made its own pause before it repeats a write.
+    /// Forgets earlier failures. Call this when the host retries a write, because the host has
+    /// already paused.
     pub fn reset(&self) {
         self.state.swap(&Self::new(self.max_in_flight).state);
     }
 
-    /// How many requests may be in flight.
+    /// Returns how many requests may currently be in flight.
     pub fn limit(&self) -> usize {
         self.state.borrow().limit
     }
 
-    /// Whether any request has succeeded.
+    /// Returns whether any request has succeeded.
     pub fn has_succeeded(&self) -> bool {
         self.state.borrow().all_successes > 0
     }
 
-    /// Whether the service has accepted enough requests to show that it can take several at once.
+    /// Returns whether the service has accepted enough requests to show that it can handle several
+    /// at once.
     pub(crate) fn is_established(&self) -> bool {
         self.state.borrow().all_successes >= ESTABLISHED_SUCCESSES
     }
 
-    /// Whether a request of this round followed the latest pause, and nothing has succeeded since.
+    /// Returns whether `round` began with the latest pause, and no request has succeeded since.
     pub fn is_still_failing(&self, round: Round) -> bool {
         let state = self.state.borrow();
         state.round == round && state.outage.is_some()
     }
 
-    /// The time, which is at least the end of the last sleep even if the host's clock is coarse.
+    /// Returns the monotonic time, which is never before the end of the last sleep, even if the
+    /// host's clock is coarse.
     pub(crate) fn now_ms(&self, clock: &impl Clock) -> u64 {
         (clock.monotonic_ns() / 1_000_000).max(self.state.borrow().slept_until_ms)
     }
 
-    /// What is left of the pause.
+    /// Returns the remaining time of the current pause.
     pub(crate) fn remaining_ms(&self, clock: &impl Clock) -> u64 {
         let resume_at_ms = self.state.borrow().resume_at_ms;
         resume_at_ms.saturating_sub(self.now_ms(clock))
@@ -122,8 +130,8 @@ impl Throttle {
         state.round
     }
 
-    /// Delays the next request after one that has just started, if that avoids pauses. This suits only a
-    /// caller that reads responses while it waits.
+    /// Schedules a delay before the next request, if the [`Pacer`] is spacing requests. Call this
+    /// when a request starts, and only if the caller reads responses during the delay.
     pub(crate) fn pace(&self, clock: &impl Clock) {
         let now_ms = self.now_ms(clock);
         let mut state = self.state.borrow_mut();
@@ -143,14 +151,15 @@ impl Throttle {
         }
     }
 
-    /// Lowers the concurrency by a third. Halving it would leave a quota unused while it recovers.
+    /// Lowers the concurrency by a third. Halving would leave part of the quota unused while the
+    /// concurrency grows back.
     pub fn shrink(&self) {
         let mut state = self.state.borrow_mut();
         (state.limit, state.successes) = ((state.limit * 2 / 3).max(1), 0);
     }
 
-    /// Records a temporary failure, and schedules the pause. Returns false if the caller should return the
-    /// failure to the host instead of retrying.
+    /// Records a temporary failure, and schedules the pause. Returns false if the caller should
+    /// return the failure to the host instead of retrying.
     pub fn failed(&self, host: &(impl Clock + Log), round: Round, failure: &Failure) -> bool {
         let (now_ms, is_throttled) = (self.now_ms(host), is_throttling(failure));
         let mut state = self.state.borrow_mut();
@@ -164,7 +173,9 @@ impl Throttle {
             return false;
         }
         if round != state.round {
-            // A response that is read after the pause has been waiting since about its start.
+            // This request predates the latest pause, so only its `Retry-After` can extend the
+            // pause. If the sink has already slept, assume that the response arrived when the pause
+            // began.
             let has_slept = state.slept_until_ms > state.paused_at_ms;
             let received_ms = if has_slept {
                 state.paused_at_ms
@@ -192,7 +203,8 @@ impl Throttle {
                 .paused(now_ms, failure.retry_after_ms, successes);
         }
         drop(state);
-        // In the other cases, the delivery engine repeats failed requests by its own rules.
+        // A resumable write lowers its concurrency only when an established service rate-limits it.
+        // The delivery engine handles other failures according to its `RetryMode`.
         if !self.is_resumable || (is_throttled && self.is_established()) {
             self.shrink();
         }

@@ -9,26 +9,26 @@ use crate::view::View;
 /// The columns that the host appends to each view, in order.
 const COLUMNS: [&str; 3] = ["mz_kind", "mz_before", "mz_changed"];
 
-/// What happened to a row.
+/// The kind of change that a row represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Kind {
-    /// It was added.
+    /// The row was added.
     Insert,
-    /// It replaced another row with its key.
+    /// The row replaced another row with the same key.
     Update,
-    /// It was removed.
+    /// The row was removed.
     Delete,
-    /// It is part of a snapshot, so what preceded it is unknown.
+    /// The row is part of a snapshot, so its previous value is unknown.
     Snapshot,
-    /// It is a dead letter from before the sink asked for previous rows.
+    /// The row is a dead letter that was recorded before the sink asked for previous rows.
     #[serde(other)]
     Unknown,
 }
 
 impl Kind {
-    /// Its name in events.
+    /// Returns the kind's name as it appears in events.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Insert => "insert",
@@ -40,13 +40,14 @@ impl Kind {
     }
 }
 
-/// A change with its previous row. Rows are JSON objects, as in [`JsonRow::row`](crate::JsonRow::row).
+/// A change with its previous row. Rows are JSON objects, as in
+/// [`JsonRow::row`](crate::JsonRow::row).
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Transition {
-    /// What happened.
+    /// The kind of change.
     pub kind: Kind,
-    /// The view's own columns: the new row, or the removed one.
+    /// The new row, or the removed row of a delete, without the columns that the host appends.
     pub row: String,
     /// The previous row of an update or a delete.
     pub before: Option<String>,
@@ -65,7 +66,8 @@ impl Transition {
         }
     }
 
-    /// Splits the JSON of a row into the view's own columns and those that the host has appended.
+    /// Parses a row's JSON, separating the view's own columns from the columns that the host has
+    /// appended.
     ///
     /// # Errors
     /// Returns [`PullError::Malformed`] if the row does not end with the host's columns.
@@ -86,13 +88,14 @@ impl Transition {
             changed: Option<&'a RawValue>,
         }
         let appended: Appended = serde_json::from_str(row).ok()?;
-        // Nested values can have members with the same names, so only the parser can find the position.
+        // Locate `mz_kind` by the address of its parsed value. A text search could match a nested
+        // member with the same name.
         let kind = appended.kind.get();
         let head = row.get(..kind.as_ptr().addr() - row.as_ptr().addr())?;
         let (own, _) = head.rsplit_once(r#""mz_kind":"#)?;
         let changed = appended
             .changed
-            .map(|it| serde_json::from_str(&unquoted(it)?));
+            .map(|json| serde_json::from_str(&unquoted(json)?));
         Some(Self {
             kind: serde_json::from_str(kind).ok()?,
             row: format!("{}}}", own.trim_end_matches(',')),
@@ -102,7 +105,8 @@ impl Transition {
     }
 }
 
-/// JSON that is nested in the typed form, and inside a string in the text form.
+/// Returns the JSON in an appended column, which is nested directly with typed values, and
+/// wrapped in a string in the text form.
 fn unquoted(json: &RawValue) -> serde_json::Result<String> {
     if json.get().starts_with('"') {
         serde_json::from_str(json.get())
@@ -111,7 +115,7 @@ fn unquoted(json: &RawValue) -> serde_json::Result<String> {
     }
 }
 
-/// The view without the columns that the host has appended; `None` if it lacks them.
+/// Returns the view without the columns that the host has appended, or `None` if it lacks them.
 pub(crate) fn own_columns(view: &View) -> Option<View> {
     let (own, appended) = view.columns.split_last_chunk::<3>()?;
     let names = appended.iter().map(|column| column.name.as_str());

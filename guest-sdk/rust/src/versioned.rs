@@ -6,21 +6,22 @@ use serde::de::DeserializeOwned;
 use crate::error::Error;
 use crate::http::{Http, Request};
 
-/// The version of a resource on a server. Every change sends it, so that the server rejects a
-/// change if somebody else has made one since.
+/// The version (`ETag`) of a resource on a server. [`Version::patch`] sends it as a precondition,
+/// so that the server rejects the change if another writer has changed the resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
     /// The `ETag` of the last response; `None` when the resource does not exist.
     tag: Option<String>,
-    /// The request that read it. Every change has the same headers.
+    /// The request that read the resource. Its headers are copied into every PATCH request.
     read: Request,
 }
 
 impl Version {
-    /// Reads the JSON at `url` and its version; `None` when the resource does not exist.
+    /// Reads the JSON at `url` and its version. The value is `None` if the resource does not exist.
     ///
     /// # Errors
-    /// When the server cannot be reached, rejects the request, or returns something else than JSON.
+    /// Returns an error if the server cannot be reached, rejects the request, or returns invalid
+    /// JSON.
     pub fn read<T: DeserializeOwned>(
         http: &impl Http,
         url: &str,
@@ -28,23 +29,23 @@ impl Version {
         Self::read_with(http, Request::new("GET", url))
     }
 
-    /// As [`Self::read`], for a request with more headers, such as `authorization`. Every change
-    /// then has these headers, too.
+    /// Like [`Self::read`], but sends `request`, which can have headers such as `authorization`.
+    /// [`Self::patch`] then sends the same headers.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// Fails in the same cases as [`Self::read`].
     pub fn read_with<T: DeserializeOwned>(
         http: &impl Http,
         request: Request,
     ) -> Result<(Option<T>, Self), Error> {
-        let answer = http.send(request.clone())?;
+        let response = http.send(request.clone())?;
         let version = Version {
-            tag: answer.header("etag").map(str::to_owned),
+            tag: response.header("etag").map(str::to_owned),
             read: request,
         };
-        let value = match answer.status {
+        let value = match response.status {
             404 => None,
-            _ => Some(answer.success()?.json()?),
+            _ => Some(response.success()?.json()?),
         };
         Ok((value, version))
     }
@@ -52,8 +53,9 @@ impl Version {
     /// Sends `change` as JSON with the method PATCH, and remembers the new version.
     ///
     /// # Errors
-    /// [`Error::Unknown`] when somebody else has made a change since: the host then finds out who
-    /// it was. Otherwise as [`Http::send`] and [`Response::success`](crate::Response::success).
+    /// Returns [`Error::Unknown`] if another writer has changed the resource since it was read, so
+    /// that the host reads the checkpoint back. Also returns the errors of [`Http::send`] and
+    /// [`Response::success`](crate::Response::success).
     pub fn patch(
         &mut self,
         http: &impl Http,
@@ -63,15 +65,15 @@ impl Version {
         let mut request = Request::new("PATCH", url);
         request.headers.clone_from(&self.read.headers);
         let request = request.json(change)?;
-        let answer = http.send(match &self.tag {
+        let response = http.send(match &self.tag {
             Some(tag) => request.header("if-match", tag),
             None => request.header("if-none-match", "*"),
         })?;
-        if answer.status == 412 {
+        if response.status == 412 {
             let message = "another writer has changed the target since it was read";
             return Err(Error::unknown("overtaken", message));
         }
-        self.tag = answer.success()?.header("etag").map(str::to_owned);
+        self.tag = response.success()?.header("etag").map(str::to_owned);
         Ok(())
     }
 }

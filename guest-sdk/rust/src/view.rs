@@ -6,24 +6,26 @@ use std::collections::BTreeMap;
 use crate::text::Type;
 
 thread_local! {
-    /// By view and column. Sinks construct [`View`] and [`Column`], so these cannot gain a field.
+    /// The full type of each column, by view name and column name. The types are kept here because
+    /// sinks construct [`View`] and [`Column`], so a new field in either would be a breaking
+    /// change.
     static VALUE_TYPES: RefCell<BTreeMap<String, BTreeMap<String, Type>>> = RefCell::default();
 }
 
-/// One subscribed object.
+/// A Materialize object that the sink subscribes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
-    /// Its name in the configuration.
+    /// The view's name in the configuration.
     pub name: String,
-    /// Its columns, in the order in which chunks carry them.
+    /// The view's columns, in the order in which chunks carry them.
     pub columns: Vec<Column>,
-    /// Indexes into `columns`; empty when the object has no key.
+    /// The key columns, as indexes into `columns`; empty when the object has no key.
     pub key: Vec<usize>,
 }
 
 impl View {
-    /// The full type of a column, with its element types. `None` unless the sink declares
-    /// `mz:typed-values` and the operator has set `source.typed_values`.
+    /// Returns the full type of a column, including its element types. Returns `None` unless the
+    /// sink declares `mz:typed-values` and the operator has set `source.typed_values`.
     #[must_use]
     pub fn value_type(&self, column: &Column) -> Option<Type> {
         VALUE_TYPES.with_borrow(|views| views.get(&self.name)?.get(&column.name).cloned())
@@ -35,7 +37,8 @@ impl View {
         VALUE_TYPES.with_borrow_mut(|views| views.insert(self.name.clone(), types));
     }
 
-    /// Finds a setting for a column: that for `view.column`, or else that for `column`.
+    /// Looks up a per-column setting with `find`, first under the name `view.column` and then under
+    /// `column`.
     pub fn setting<'c, T: ?Sized>(
         &self,
         column: &Column,
@@ -45,7 +48,8 @@ impl View {
         find(&qualified).or_else(|| find(&column.name))
     }
 
-    /// Whether a setting with this name is for a column of this view.
+    /// Returns whether `name`, written as `column` or `view.column`, refers to a column of this
+    /// view.
     #[must_use]
     pub fn has_setting(&self, name: &str) -> bool {
         let is_named = |column: &Column| {
@@ -62,13 +66,14 @@ impl View {
 pub struct Column {
     /// The column's name in Materialize.
     pub name: String,
-    /// Its type in Materialize.
+    /// The column's type in Materialize.
     pub ty: ColumnType,
     /// False only when Materialize knows that no value is NULL.
     pub nullable: bool,
 }
 
-/// A Materialize type. Each variant names the [`Values`](crate::Values) that carry it.
+/// A Materialize type. The documentation of each variant says which kind of
+/// [`Values`](crate::Values) carries it in a chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ColumnType {
     /// `boolean`, as booleans.

@@ -1,4 +1,4 @@
-//! Copies some rows of a chunk.
+//! Copies a range of a chunk's rows into a new chunk.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ impl Chunk {
         &self.parts
     }
 
-    /// These rows, at their positions in the batch.
+    /// Copies `rows` into a new chunk, in which they keep their positions in the batch.
     pub(crate) fn slice(&self, rows: Range<usize>) -> Chunk {
         let all = &self.parts;
         let column = |column: &ColumnData| {

@@ -1,4 +1,4 @@
-//! The capability to use PostgreSQL, in a component.
+//! Implements the [`Postgres`] capability with the component's imports.
 
 use super::Imports;
 use super::bindings::materialize::sink::postgres as wire;

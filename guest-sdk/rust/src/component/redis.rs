@@ -1,4 +1,4 @@
-//! The capability to use Redis, in a component.
+//! Implements the [`Redis`] capability with the component's imports.
 
 use super::Imports;
 use super::bindings::materialize::sink::redis as wire;

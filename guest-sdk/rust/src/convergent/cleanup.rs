@@ -1,8 +1,8 @@
 //! Deletes unused incarnations and old tombstones.
 //!
-//! A worker that was fenced and does not know it yet may run this code, so each step must be harmless
-//! then: see [`Names::unread`] for incarnations. A tombstone is deleted only when it is older than both
-//! the committed frontier and `tombstone_grace`.
+//! A worker that was fenced and does not know it yet may run this code, so each step must be
+//! harmless even then. [`Names::unread`] explains why deleting an incarnation is safe. A tombstone
+//! is deleted only when it is older than both the committed frontier and `tombstone_grace`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use crate::error::Error;
 /// The maximum number of incarnations deleted in one call.
 const MAX_DELETED: usize = 50;
 
-/// The settings of [`clean_up`], and what it remembers between calls.
+/// The settings of [`clean_up`], and the state that it keeps between calls.
 #[derive(Debug)]
 pub struct CleanupState {
     retired_grace_ms: u64,
     tombstone_grace_ms: Option<u64>,
-    /// The checkpoint that was stored when each incarnation was first seen.
+    /// For each incarnation name, the checkpoint that was stored when this worker first saw it.
     first_seen: BTreeMap<String, String>,
 }
 
@@ -37,31 +37,32 @@ impl CleanupState {
     }
 }
 
-/// The requests that [`clean_up`] needs.
+/// The operations on a target that [`clean_up`] needs.
 pub trait Cleanup: Target {
-    /// The state of this instance.
+    /// Returns the cleanup state that the sink keeps between calls.
     fn cleanup_state(&mut self) -> &mut CleanupState;
 
-    /// The naming schemes of current and former views.
+    /// Returns the naming schemes of the sink's current and former views.
     fn all_names(&self) -> Vec<Names>;
 
-    /// The sink's incarnations, without any that readers can reach other than through the control
-    /// document.
+    /// Lists the sink's incarnations that cleanup may consider. The list must omit any incarnation
+    /// that readers can reach other than through the control document.
     fn candidates(&self) -> Result<Vec<String>, Error>;
 
-    /// Deletes an incarnation. A missing one is no error.
+    /// Deletes an incarnation. Succeeds if the incarnation does not exist.
     fn delete(&self, name: &str, why: Unread) -> Result<(), Error>;
 
     /// Deletes tombstones with a timestamp below `committed` that were written before `before_ms`.
     fn sweep(&self, name: &str, committed: u64, before_ms: u64) -> Result<(), Error>;
 }
 
-/// Whether the stored control document is still the one that this worker knows. If not, the worker
-/// adopts the stored one.
+/// Returns whether the stored control document still matches this worker's cached copy. If it does
+/// not, the cache is replaced by the stored document.
 pub fn is_current(target: &mut impl Target) -> Result<bool, Error> {
     let stored = target.read()?;
     let is_current = is_same(target.control(), stored.as_ref());
-    // The known document is kept, because it may have retired incarnations that are not stored yet.
+    // Keep a matching cached copy, because it may list retired incarnations that have not been
+    // written to the target yet.
     if !is_current {
         target.control().set(stored);
     }
@@ -77,8 +78,8 @@ fn is_same(known: &Control, stored: Option<&Stored>) -> bool {
     }
 }
 
-/// Deletes unused incarnations and old tombstones. Call it after a commit, if [`is_current`]. A failed
-/// step does not prevent the others; the first error is returned.
+/// Deletes unused incarnations and old tombstones. Call this after a commit, if [`is_current`]
+/// returns true. A failed step does not prevent the others; the first error is returned.
 pub fn clean_up(target: &mut impl Cleanup, epoch: u64, committed: u64) -> Result<(), Error> {
     let mut result = delete_unread(target, epoch);
     if let Some(grace_ms) = target.cleanup_state().tombstone_grace_ms {
@@ -100,9 +101,11 @@ fn delete_unread(target: &mut impl Cleanup, epoch: u64) -> Result<(), Error> {
     let mut unused = Vec::new();
     for name in &candidates {
         let first_seen = state.first_seen.entry(name.clone());
-        // Only a checkpoint that expects the one before it can name a new incarnation. So one that is
-        // older than the stored checkpoint, and not named there, is never named again. This also finds
-        // what workers with higher epochs have left, when their checkpoint was deleted.
+        // A new incarnation can be activated only by a compare-and-set against the checkpoint that
+        // was stored when the incarnation was created. So once the checkpoint has changed, an
+        // incarnation that the control document does not list can never become active, whatever its
+        // epoch. This also catches the leftovers of workers with higher epochs whose checkpoint was
+        // deleted.
         let is_older = *first_seen.or_insert_with(|| text.clone()) != text;
         let epoch = if is_older { u64::MAX } else { epoch };
         let unread =
@@ -112,7 +115,7 @@ fn delete_unread(target: &mut impl Cleanup, epoch: u64) -> Result<(), Error> {
     let mut result = Ok(());
     for (name, why) in unused.into_iter().take(MAX_DELETED) {
         match target.delete(name, why) {
-            // The target is unavailable, and writes wait during this call.
+            // Stop early: the target is unavailable, and writes are blocked until cleanup returns.
             Err(error @ Error::Retryable(_)) => return result.and(Err(error)),
             deleted => result = result.and(deleted),
         }
@@ -120,9 +123,9 @@ fn delete_unread(target: &mut impl Cleanup, epoch: u64) -> Result<(), Error> {
     result
 }
 
-/// Returns those `candidates` that earlier workers left incomplete, to be deleted before a snapshot.
-/// [`clean_up`] runs only after a commit, which a worker in a crash loop never reaches. `read` reads the
-/// control document.
+/// Returns the `candidates` that earlier workers left incomplete, so that the caller can delete
+/// them before a snapshot. [`clean_up`] is not enough, because it runs only after a commit, which a
+/// worker in a crash loop never reaches. `read` fetches the stored control document.
 pub fn abandoned(
     mut candidates: Vec<String>,
     names: &Names,
@@ -132,7 +135,8 @@ pub fn abandoned(
 ) -> Result<Vec<String>, Error> {
     let known = control.incarnations();
     candidates.retain(|name| names.is_abandoned_before(name, &known, epoch));
-    // Epochs start again when the checkpoint is deleted, so a stale worker must not rely on its own.
+    // Epochs restart when the checkpoint is deleted, so a stale worker's epoch proves nothing.
+    // Delete only if the stored control document still matches this worker's copy.
     if !candidates.is_empty() && !is_same(control, read()?.as_ref()) {
         candidates.clear();
     }

@@ -1,23 +1,24 @@
-//! What a worker knows of the control document.
+//! A worker's cached copy of the control document, which holds the checkpoint and the names of the
+//! incarnations.
 
 use super::incarnations::{Incarnations, Retired};
 
 /// The content of the control document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
-    /// The checkpoint.
+    /// The checkpoint, as the opaque string that the host passed to the sink.
     pub text: String,
-    /// What readers use, and what they used before.
+    /// The incarnations that readers use, and the retired ones that they used before.
     pub incarnations: Incarnations,
 }
 
-/// What a commit tells readers.
+/// The progress information that a commit publishes to readers of the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Commit {
-    /// Every change before it is in the target, in milliseconds of Materialize time. `None` before the
-    /// first batch.
+    /// The committed frontier, in milliseconds of Materialize time: the target has every change
+    /// before this time. `None` before the first batch.
     pub frontier: Option<u64>,
-    /// In milliseconds since 1970.
+    /// The wall-clock time of the commit, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
@@ -29,7 +30,7 @@ pub struct Control {
 }
 
 impl Control {
-    /// Before the document is read.
+    /// Creates an empty cache for a sink with `views` views, before the document has been read.
     #[must_use]
     pub fn new(views: usize) -> Self {
         Control {
@@ -38,13 +39,14 @@ impl Control {
         }
     }
 
-    /// Remembers what was read.
+    /// Caches the document that was just read or written. `None` means that the target has no
+    /// control document.
     pub fn set(&mut self, stored: Option<Stored>) {
         self.stored = stored;
     }
 
-    /// Retires those of these incarnations that are neither active nor retired. The next write stores
-    /// this.
+    /// Marks each of `names` as retired, unless it is already active or retired. The change reaches
+    /// the target with the next write of the control document.
     pub fn retire(&mut self, names: impl IntoIterator<Item = String>, at_ms: u64) {
         let Some(Stored { incarnations, .. }) = &mut self.stored else {
             return;
@@ -58,19 +60,20 @@ impl Control {
         }
     }
 
-    /// The document; `None` when there is none.
+    /// Returns the cached control document, or `None` if there is no document.
     #[must_use]
     pub fn stored(&self) -> Option<&Stored> {
         self.stored.as_ref()
     }
 
-    /// The checkpoint; `None` when there is no document.
+    /// Returns the cached checkpoint, or `None` if there is no control document.
     #[must_use]
     pub fn text(&self) -> Option<&str> {
         self.stored.as_ref().map(|stored| stored.text.as_str())
     }
 
-    /// The incarnations. There are none when there is no document.
+    /// Returns the incarnations that the control document lists, or an empty set if there is no
+    /// document.
     #[must_use]
     pub fn incarnations(&self) -> Incarnations {
         match &self.stored {

@@ -1,35 +1,36 @@
-//! How long things are kept that are no longer used.
+//! Parses the grace periods for which retired incarnations and tombstones are kept.
 
 use std::time::Duration;
 
 use crate::error::Error;
 
-/// The shortest time for a tombstone: that which a write can take with the default retries.
-const LEAST_TOMBSTONE_GRACE: Duration = Duration::from_secs(15 * 60);
+/// The minimum `tombstone_grace`: the longest that a write can take with the default retries.
+const MIN_TOMBSTONE_GRACE: Duration = Duration::from_secs(15 * 60);
 
-/// Reads the setting `retired_grace`: how long an incarnation is kept after a newer one has replaced
-/// it.
+/// Parses the setting `retired_grace`: how long an incarnation is kept after a newer one has
+/// replaced it.
 ///
 /// # Errors
-/// [`Error::Permanent`] when it is no time.
+/// Returns [`Error::Permanent`] if `text` is not a valid duration.
 pub fn retired_grace(text: &str) -> Result<Duration, Error> {
     duration("retired_grace", text)
 }
 
-/// Reads the setting `tombstone_grace`: how long a tombstone is kept; forever when there is none.
+/// Parses the setting `tombstone_grace`: how long a tombstone is kept. `None` means forever.
 ///
 /// # Errors
-/// [`Error::Permanent`] when it is no time, or a late write could still come after it.
+/// Returns [`Error::Permanent`] if `text` is not a valid duration, or is so short that a late write
+/// could arrive after the tombstone is deleted.
 pub fn tombstone_grace(text: Option<&str>) -> Result<Option<Duration>, Error> {
     let Some(text) = text else {
         return Ok(None);
     };
     let grace = duration("tombstone_grace", text)?;
-    if grace < LEAST_TOMBSTONE_GRACE {
+    if grace < MIN_TOMBSTONE_GRACE {
         return Err(invalid(format!(
             "`tombstone_grace` must be at least {}: a worker may still be writing for that long \
              after another has taken over",
-            humantime::format_duration(LEAST_TOMBSTONE_GRACE)
+            humantime::format_duration(MIN_TOMBSTONE_GRACE)
         )));
     }
     Ok(Some(grace))

@@ -1,8 +1,8 @@
 //! Helpers for sinks whose target has no transactions across requests.
 //!
-//! Such a sink is convergent: each write changes nothing when it comes late or twice, and after
-//! each completed batch the target equals the views. A sink implements [`Target`], and
-//! [`write()`] does the rest in the right order:
+//! Such a sink is *convergent*: a write that arrives late or twice changes nothing, and after each
+//! completed batch the target equals the views. A sink implements [`Target`], and [`write()`] calls
+//! its methods in the right order:
 //!
 //! ```text
 //! expected text? ─► new incarnations ─► rows ─► control document ─► readers
@@ -11,8 +11,8 @@
 //!                                                  active incarnations)
 //! ```
 //!
-//! - **A row** replaces only older ones. A deleted row stays as a tombstone with its time, because a
-//!   late write would otherwise bring it back.
+//! - **A row** replaces only an older version of itself. A deleted row stays as a tombstone with
+//!   its timestamp, because a late write would otherwise bring it back.
 //! - **A snapshot** goes into a new *incarnation*: a namespace or index with a name of its own.
 //!   Tombstones protect only keys that an incarnation has seen, so old rows must never be in it.
 //! - **The control document** has the checkpoint and the names of the active incarnations. One
@@ -50,7 +50,7 @@ pub use window::Window;
 
 use sha2::{Digest, Sha256};
 
-/// SHA-256 in lower-case hexadecimal.
+/// Returns the SHA-256 of `text` in lower-case hexadecimal.
 #[must_use]
 pub fn digest(text: &str) -> String {
     hex::encode(Sha256::digest(text))

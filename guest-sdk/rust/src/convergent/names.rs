@@ -1,14 +1,14 @@
-//! Names of incarnations. Each snapshot gets its own, so that neither rows of an earlier snapshot nor
-//! late writes of a paused worker are visible in it.
+//! Names incarnations. Each snapshot gets an incarnation with a new name, so that neither rows of
+//! an earlier snapshot nor late writes of a paused worker are visible in it.
 
 use super::digest;
 use super::incarnations::Incarnations;
 use crate::batch::Info;
 
-/// Digits of the owner's digest in a name.
+/// The number of hex digits in the `<owner>` part of an incarnation's name.
 const OWNER_DIGITS: usize = 10;
 
-/// Digits of the attempt's digest in a name.
+/// The number of hex digits in the `<attempt>` part of an incarnation's name.
 const ATTEMPT_DIGITS: usize = 12;
 
 /// Names the incarnations of one view: `<base>-<owner>-g<generation>-e<epoch>-<attempt>`, in lower
@@ -18,17 +18,17 @@ pub struct Names {
     prefix: String,
 }
 
-/// Why nobody reads an incarnation.
+/// The reason why an incarnation has no readers and can be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unread {
-    /// It was active once.
+    /// The incarnation was active, and has since been retired.
     Replaced,
-    /// The snapshot was never completed.
+    /// The snapshot that was loading into the incarnation was never completed.
     Abandoned,
 }
 
 impl Unread {
-    /// For the log.
+    /// Returns the reason as a phrase for a log line.
     #[must_use]
     pub fn why(self) -> &'static str {
         match self {
@@ -39,11 +39,12 @@ impl Unread {
 }
 
 impl Names {
-    /// The most bytes that a name has after its base.
+    /// The maximum number of bytes that an incarnation's name adds to its base.
     pub const MAX_SUFFIX_LEN: usize = 68;
 
-    /// `control` is the place of the control document. Together with the sink id, it identifies the
-    /// owner: another sink with the same base has other names, and neither deletes the other's.
+    /// Creates the naming scheme for `base`. `control` is the location of the control document.
+    /// Together with the sink id it identifies the owner, so two sinks with the same base get
+    /// different names and never delete each other's incarnations.
     #[must_use]
     pub fn new(base: &str, control: &str, sink_id: &str) -> Self {
         let owner = digest(&format!("{control}\0{sink_id}"));
@@ -52,8 +53,9 @@ impl Names {
         }
     }
 
-    /// `current`, and the names under which the same owner created any `known` incarnation. Bases change
-    /// when views are added or removed.
+    /// Returns the `current` naming schemes, plus any former scheme under which the same owner
+    /// created a `known` incarnation. Schemes change because adding or removing views changes the
+    /// bases.
     #[must_use]
     pub fn with_former(current: &[Names], known: &Incarnations) -> Vec<Names> {
         let mut all = current.to_vec();
@@ -77,15 +79,15 @@ impl Names {
         self.prefix.rsplit('-').nth(1)
     }
 
-    /// What all names begin with.
+    /// Returns the prefix that all incarnation names of this view share.
     #[must_use]
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// The name of a new incarnation. `next` is the checkpoint that will be written, which is unique
-    /// for each attempt. So a late request of an earlier attempt writes to an incarnation that nobody
-    /// reads.
+    /// Returns the name for a new incarnation. `next` is the checkpoint that will be written, which
+    /// is unique to each attempt. A late request of an earlier attempt therefore writes to an
+    /// incarnation that nobody reads.
     #[must_use]
     pub fn name(&self, info: &Info, next: &str) -> String {
         let attempt = digest(next);
@@ -98,7 +100,8 @@ impl Names {
         )
     }
 
-    /// The epoch of the worker that created an incarnation; `None` for any other name.
+    /// Returns the epoch of the worker that created the incarnation `name`, or `None` if `name`
+    /// does not follow this scheme.
     #[must_use]
     pub fn epoch_of(&self, name: &str) -> Option<u64> {
         let (generation, rest) = name.strip_prefix(&self.prefix)?.split_once("-e")?;
@@ -109,19 +112,21 @@ impl Names {
         epoch.parse().ok().filter(|_| is_ours)
     }
 
-    /// Whether a worker before `epoch` left this incarnation incomplete. Unlike [`Names::unread`], this is
-    /// safe between two attempts, while a checkpoint of this epoch may still be in flight.
+    /// Returns whether a worker with an epoch below `epoch` left the incarnation incomplete. Unlike
+    /// [`Names::unread`], this is safe to act on between two attempts, while a checkpoint of the
+    /// current epoch may still be in flight.
     #[must_use]
     pub fn is_abandoned_before(&self, name: &str, known: &Incarnations, epoch: u64) -> bool {
         epoch > 0 && self.unread(name, known, epoch - 1, 0, 0) == Some(Unread::Abandoned)
     }
 
-    /// Whether an incarnation can be deleted by the worker with this epoch, and why. A replaced one
-    /// is kept for `grace_ms`.
+    /// Returns why the worker with `epoch` may delete the incarnation `name`, or `None` if it must
+    /// be kept. A retired incarnation is kept for `grace_ms`.
     ///
-    /// A worker that was fenced and does not know it yet may do this, too. An incarnation of a higher
-    /// epoch is therefore kept. One of a lower epoch cannot become active later: the change for that
-    /// expects a checkpoint of its epoch, but the stored one is newer or ours.
+    /// The caller may have been fenced without knowing it yet, so an incarnation of a higher epoch
+    /// is always kept. An incarnation of a lower epoch cannot become active later: the
+    /// compare-and-set that would activate it expects a checkpoint of that epoch, but the stored
+    /// checkpoint has the caller's epoch or a newer one.
     #[must_use]
     pub fn unread(
         &self,
@@ -148,7 +153,7 @@ mod tests {
     use crate::batch::Info;
 
     #[test]
-    fn a_name_tells_its_epoch_and_only_whole_names_do() {
+    fn the_epoch_is_parsed_only_from_a_well_formed_name() {
         let info = |number| Info {
             generation: number,
             epoch: number,

@@ -1,6 +1,7 @@
 //! Splits rows into requests of a limited size.
 
-/// The rows of a chunk that are still to be sent. A part whose request is too large is halved.
+/// The rows of a chunk that are still to be sent, divided into one part for each request. The
+/// caller halves a part if its request turns out to be too large.
 ///
 /// ```
 /// use mz_sink_guest::convergent::Parts;
@@ -19,36 +20,36 @@
 /// ```
 #[derive(Debug)]
 pub struct Parts<'a> {
-    /// The next part is the last one.
-    left: Vec<&'a [u32]>,
+    /// A stack of the remaining parts, with the next part to send at the end.
+    remaining: Vec<&'a [u32]>,
 }
 
 impl<'a> Parts<'a> {
-    /// Parts with at most `max_rows` each. They are as large as possible.
+    /// Divides `rows` into as few parts as possible, each with at most `max_rows` rows.
     #[must_use]
     pub fn new(rows: &'a [u32], max_rows: usize) -> Self {
         Parts {
-            left: rows.chunks(max_rows.max(1)).rev().collect(),
+            remaining: rows.chunks(max_rows.max(1)).rev().collect(),
         }
     }
 
-    /// The next part, in the order of the rows.
+    /// Removes and returns the next part, in row order.
     #[expect(clippy::should_implement_trait, reason = "parts are added meanwhile")]
     pub fn next(&mut self) -> Option<&'a [u32]> {
-        self.left.pop()
+        self.remaining.pop()
     }
 
-    /// Puts the halves of a part back, because it is too large.
+    /// Splits a part that is too large, and queues its two halves to be returned next.
     ///
     /// # Errors
-    /// The row, if the part has only one.
+    /// Returns the row if the part has only one row, and so cannot be split.
     pub fn halve(&mut self, part: &'a [u32]) -> Result<(), u32> {
         match part {
             [] => Ok(()),
             &[row] => Err(row),
             _ => {
                 let (first, second) = part.split_at(part.len() / 2);
-                self.left.extend([second, first]);
+                self.remaining.extend([second, first]);
                 Ok(())
             }
         }

@@ -4,23 +4,23 @@ use super::target::Place;
 use crate::batch::Batch;
 use crate::error::Error;
 
-/// A snapshot stops when this many rows were rejected and none was accepted.
+/// A snapshot fails once the server has rejected this many rows without accepting any.
 const MAX_HELD: usize = 1000;
 
 /// A row that the server rejected.
 pub struct RejectedRow {
-    /// Its position in the batch.
+    /// The row's position in the batch.
     pub position: u64,
     /// The category of the dead letter.
     pub category: &'static str,
-    /// Without row values.
+    /// The sink's description of the problem, which must not contain row values.
     pub message: String,
-    /// It may quote row values.
+    /// The server's own error message, which may quote row values.
     pub server_message: String,
 }
 
 impl RejectedRow {
-    /// Makes it a dead letter.
+    /// Makes the row a dead letter.
     pub fn reject(&self, batch: &mut impl Batch) -> Result<(), Error> {
         Ok(batch.reject_with_server_message(
             self.position,
@@ -33,8 +33,9 @@ impl RejectedRow {
 
 /// The rejected rows of one view in one batch.
 ///
-/// Those of a snapshot are held back until the server accepts a row. If it accepts none, the cause is unlikely
-/// to be in the rows, and readers must not be switched to an empty incarnation.
+/// The rejections of a snapshot are held back until the server accepts a row. If the server accepts
+/// no row, the rows are unlikely to be the cause, and readers must not be switched to an empty
+/// incarnation.
 pub struct Rejections {
     view: String,
     has_accepted: bool,
@@ -42,7 +43,7 @@ pub struct Rejections {
 }
 
 impl Rejections {
-    /// For the view with this name.
+    /// Creates an empty list of rejections for the view named `view`.
     #[must_use]
     pub fn new(view: &str) -> Self {
         Self {
@@ -57,7 +58,8 @@ impl Rejections {
         self.has_accepted = true;
     }
 
-    /// Rejects a row that was written to `place`, now or in [`Self::flush`].
+    /// Makes a dead letter of a row that was written to `place`. A row of a snapshot may be held
+    /// back until [`Self::flush`].
     pub fn add(
         &mut self,
         row: RejectedRow,
@@ -74,12 +76,14 @@ impl Rejections {
         Ok(())
     }
 
-    /// Rejects the rows that are held back. Call it at the end of the batch.
+    /// Makes dead letters of the rows that are held back. Fails if there are several and the server
+    /// has accepted no row. Call this at the end of the batch.
     pub fn flush(&mut self, batch: &mut impl Batch) -> Result<(), Error> {
         if self.has_accepted || self.held.len() <= 1 {
             return self.held.drain(..).try_for_each(|row| row.reject(batch));
         }
-        // One dead letter lets the operator see the server's message.
+        // Reject the first row anyway, so that the operator can read the server's message in its
+        // dead letter.
         self.held[0].reject(batch)?;
         Err(Error::permanent(
             "all-rows-rejected",

@@ -4,8 +4,8 @@ use crate::backoff::Backoff;
 use crate::capability::{Clock, Log};
 use crate::error::{Error, Failure};
 
-/// Repeats an idempotent request with [`Backoff`] while `transient` finds a temporary failure in its
-/// error.
+/// Retries an idempotent request with [`Backoff`] for as long as `transient` classifies its error
+/// as a temporary failure.
 pub fn retry<T, E>(
     host: &(impl Clock + Log),
     transient: impl Fn(&E) -> Option<&Failure>,
@@ -15,15 +15,17 @@ pub fn retry<T, E>(
     loop {
         let result = request();
         match result.as_ref().err().and_then(&transient) {
-            // Waiting does not help against a size limit of the host.
+            // A request that exceeds a size limit of the host would fail again, so it is not
+            // retried.
             Some(failure) if failure.code != "http-limit" && backoff.wait(host, failure) => {}
             _ => return result,
         }
     }
 }
 
-/// Repeats the compare-and-set of a control document, so that a temporary failure does not restart a
-/// long snapshot. Once an attempt has had an unknown outcome, a final failure is unknown, too.
+/// Retries the compare-and-set of a control document, so that a temporary failure does not restart
+/// a long snapshot. If any attempt had an unknown outcome, a final retryable error becomes
+/// [`Error::Unknown`], because that attempt may have committed.
 pub fn retry_commit(
     host: &(impl Clock + Log),
     mut replace: impl FnMut() -> Result<bool, Error>,

@@ -1,28 +1,31 @@
-//! Writes a batch in steps that may each come late or twice.
+//! The write protocol of a convergent sink. Each step is safe even if its request arrives late or
+//! twice.
 
 use super::control::{Commit, Control, Stored};
 use super::incarnations::Incarnations;
 use crate::batch::{Batch, Info};
 use crate::error::{Error, Failure, PullError};
 
-/// How often the incarnations are looked up again when another worker has replaced them.
-const MAX_LOOKS: usize = 5;
+/// How many times [`open`] checks the incarnations before it gives up because other workers keep
+/// replacing them.
+const MAX_OPEN_ATTEMPTS: usize = 5;
 
-/// Where the rows of a view are written.
+/// The incarnation to which a batch writes the rows of one view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// The incarnation.
+    /// The name of the incarnation.
     pub name: String,
-    /// Whether this batch loads a snapshot into it, which no reader sees yet.
+    /// Whether this batch is loading a snapshot into the incarnation, so that no reader sees it
+    /// yet.
     pub is_new: bool,
 }
 
 /// Why the rows of a batch could not be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unsent {
-    /// The incarnation of this view does not exist.
+    /// The incarnation of the view with this index does not exist.
     Missing(usize),
-    /// Anything else.
+    /// Any other error.
     Error(Error),
 }
 
@@ -38,19 +41,20 @@ impl From<PullError> for Unsent {
     }
 }
 
-/// A target without transactions. [`open`], [`checkpoint`] and [`write()`] call these functions.
+/// A target without transactions. [`open`], [`checkpoint`] and [`write()`] call these methods.
 pub trait Target {
-    /// What is known of the control document.
+    /// Returns the worker's cached copy of the control document.
     fn control(&mut self) -> &mut Control;
 
-    /// Wall clock, in milliseconds since the Unix epoch.
+    /// Returns the wall-clock time, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 
-    /// Reads the control document. It must see every write that was acknowledged.
+    /// Reads the control document. The read must reflect every acknowledged write.
     fn read(&mut self) -> Result<Option<Stored>, Error>;
 
-    /// Replaces the control document by `next`. `before` is what was last read or written; when it is
-    /// `None`, the document is created. Returns false when another document is stored.
+    /// Replaces the control document by `next`, with a compare-and-set against `before`, the
+    /// document that was last read or written. Creates the document if `before` is `None`. Returns
+    /// false if a different document is stored.
     fn replace(
         &mut self,
         before: Option<&Stored>,
@@ -58,53 +62,55 @@ pub trait Target {
         commit: Commit,
     ) -> Result<bool, Error>;
 
-    /// Whether an incarnation exists that the control document names.
+    /// Returns whether the incarnation `name`, which the control document lists, exists in the
+    /// target.
     fn exists(&mut self, view: usize, name: &str) -> Result<bool, Error>;
 
     /// Creates an incarnation for a view, even when the snapshot has no rows, and returns its name.
     /// `next` is the checkpoint that will be written.
     fn create(&mut self, view: usize, info: &Info, next: &str) -> Result<String, Error>;
 
-    /// Writes all rows. There is a place for each view that may have rows. Returns when all requests
-    /// have succeeded.
+    /// Writes all rows of the batch, and returns once every request has succeeded. `places` is
+    /// indexed by view, and is `Some` for each view that may have rows.
     fn send<B: Batch>(&mut self, batch: &mut B, places: &[Option<Place>]) -> Result<(), Unsent>;
 
-    /// Deletes an incarnation whose batch has failed before its checkpoint was sent. So no control document
-    /// will ever name it. Without this, a snapshot that fails again and again leaves an incarnation each
-    /// time. A failure is no error, because maintenance deletes what is left. This must do nothing if a
-    /// late write would create the incarnation again.
+    /// Deletes an incarnation whose batch failed before its checkpoint was sent, so that no control
+    /// document will ever list it. Without this, a snapshot that fails repeatedly leaves one
+    /// incarnation behind each time. A failure to delete can be ignored, because maintenance
+    /// deletes what is left. This must do nothing if a late write would recreate the incarnation.
     fn discard(&mut self, name: &str) {
         let _ = name;
     }
 
-    /// Makes readers use the active incarnations, if the control document alone does not do that. This
-    /// is called whenever the document was read or written, and must do nothing when they use them
-    /// already.
+    /// Switches readers to the active incarnations, for a target in which the control document
+    /// alone does not do that. This is called after the document is read or written, and must do
+    /// nothing if readers already use the active incarnations.
     fn show(&mut self) -> Result<(), Error> {
         Ok(())
     }
 
-    /// The error for an incarnation that does not exist, although the current control document names
-    /// it.
+    /// Returns the error to report when the current control document lists an incarnation that does
+    /// not exist.
     fn gone(&mut self, view: usize, name: &str) -> Error;
 
-    /// The error for a view that was loaded, but has no incarnation in the control document.
+    /// Returns the error to report when a view was loaded, but has no incarnation in the control
+    /// document.
     fn unnamed(&self, view: usize) -> Error;
 }
 
-/// Reads the checkpoint at the start, and checks that the incarnations exist which it names.
-/// Otherwise a missing one would be noticed only at the next change.
+/// Reads the checkpoint when the sink opens, and checks that all active incarnations exist.
+/// Otherwise a missing incarnation would be noticed only at the next change.
 ///
 /// # Errors
-/// Those of the target.
+/// Returns any error of the target.
 pub fn open<T: Target>(target: &mut T) -> Result<Option<String>, Error> {
     let mut found = checkpoint(target)?;
-    for _ in 0..MAX_LOOKS {
+    for _ in 0..MAX_OPEN_ATTEMPTS {
         let Some((view, name)) = first_missing(target)? else {
             return Ok(found);
         };
         match missing(target, view, &name) {
-            // Another worker has created new ones meanwhile.
+            // Another worker has changed the control document meanwhile, so check its incarnations.
             Error::Conflict(newer) => found = newer,
             error => return Err(error),
         }
@@ -128,10 +134,11 @@ fn first_missing<T: Target>(target: &mut T) -> Result<Option<(usize, String)>, E
     Ok(None)
 }
 
-/// Reads the checkpoint.
+/// Reads the control document, switches readers to its active incarnations, and returns its
+/// checkpoint.
 ///
 /// # Errors
-/// Those of the target.
+/// Returns any error of the target.
 pub fn checkpoint<T: Target>(target: &mut T) -> Result<Option<String>, Error> {
     read(target)?;
     target.show()?;
@@ -148,8 +155,8 @@ fn text<T: Target>(target: &mut T) -> Option<String> {
     target.control().text().map(str::to_owned)
 }
 
-/// The error for an incarnation that does not exist, although the control document as last read names
-/// it.
+/// Returns the error for an incarnation that the cached control document lists, but that does not
+/// exist. Rereads the document to distinguish a conflict from lost data.
 pub fn missing<T: Target>(target: &mut T, view: usize, name: &str) -> Error {
     let known = text(target);
     if let Err(error) = read(target) {
@@ -158,7 +165,7 @@ pub fn missing<T: Target>(target: &mut T, view: usize, name: &str) -> Error {
     let found = text(target);
     match found == known {
         true => target.gone(view, name),
-        // Another worker has retired it, or the document was deleted, too.
+        // Another worker has retired the incarnation, or the control document was deleted with it.
         false => Error::Conflict(found),
     }
 }
@@ -167,15 +174,17 @@ pub fn missing<T: Target>(target: &mut T, view: usize, name: &str) -> Error {
 /// [`Sink::write`](crate::Sink::write) must.
 ///
 /// # Errors
-/// [`Error::Conflict`] when another checkpoint is stored. Otherwise those of the target.
+/// Returns [`Error::Conflict`] if a checkpoint other than `expected` is stored, or any error of the
+/// target.
 pub fn write<T: Target, B: Batch>(
     target: &mut T,
     batch: &mut B,
     expected: Option<&str>,
     next: &str,
 ) -> Result<(), Error> {
-    // The known incarnations must belong to the checkpoint `expected`. A fenced worker also stops
-    // here, before it writes a row.
+    // The cached incarnations are valid only for the checkpoint `expected`, so reread the control
+    // document if the cached checkpoint differs. A fenced worker also stops here, before it writes
+    // a row.
     if target.control().text() != expected {
         let found = checkpoint(target)?;
         if found.as_deref() != expected {
@@ -203,17 +212,19 @@ pub fn write<T: Target, B: Batch>(
     let before = target.control().stored().cloned();
     if target.replace(before.as_ref(), &next, commit)? {
         target.control().set(Some(next));
-        return target.show().map_err(unsure);
+        return target.show().map_err(into_unknown);
     }
-    // There is another text, or a request that was sent twice has already written ours.
-    let found = checkpoint(target).map_err(unsure)?;
+    // The compare-and-set failed. Either another worker has written its checkpoint, or our request
+    // was sent twice and the first copy succeeded.
+    let found = checkpoint(target).map_err(into_unknown)?;
     match found.as_deref() == Some(&next.text) {
         true => Ok(()),
         false => Err(Error::Conflict(found)),
     }
 }
 
-/// Creates the incarnations for the snapshots of a batch, and sends its rows. Returns what will be active.
+/// Creates the incarnations for the snapshots of a batch, and sends its rows. Returns the
+/// incarnations to store with the checkpoint.
 fn send<T: Target, B: Batch>(
     target: &mut T,
     batch: &mut B,
@@ -238,16 +249,16 @@ fn send<T: Target, B: Batch>(
         match target.send(batch, &places) {
             Ok(()) => {}
             Err(Unsent::Error(error)) => return Err(error),
-            Err(Unsent::Missing(view)) => return Err(unsent(target, view, &places)),
+            Err(Unsent::Missing(view)) => return Err(missing_place_error(target, view, &places)),
         }
     }
     Ok(incarnations)
 }
 
-fn unsent<T: Target>(target: &mut T, view: usize, places: &[Option<Place>]) -> Error {
+fn missing_place_error<T: Target>(target: &mut T, view: usize, places: &[Option<Place>]) -> Error {
     match places.get(view).and_then(Option::as_ref) {
         None => target.unnamed(view),
-        // A retry creates another one.
+        // The error is retryable because the next attempt creates a new incarnation.
         Some(place) if place.is_new => Error::retryable(
             "no-incarnation",
             format!("`{}` was deleted while a snapshot was loading", place.name),
@@ -269,7 +280,8 @@ fn fresh_views<T: Target>(
         if is_first || info.snapshot_of.contains(&(view as u32)) {
             fresh.push(view);
         } else if active.is_none()
-            // Without data, only the checkpoint changes, perhaps to ask for a snapshot.
+            // A batch without data needs no incarnation: it only changes the checkpoint, for
+            // example to request a snapshot.
             && info.upper > info.lower
             && info.committed.is_some()
             && target.control().stored().is_some()
@@ -286,8 +298,9 @@ fn fresh_views<T: Target>(
     }
 }
 
-/// The checkpoint was sent, so the host must find out what is stored.
-fn unsure(error: Error) -> Error {
+/// Turns a retryable error into [`Error::Unknown`], for use after the checkpoint was sent. The
+/// write may have committed, so the host must read the checkpoint back.
+fn into_unknown(error: Error) -> Error {
     match error {
         Error::Retryable(failure) => Error::Unknown(Failure {
             message: format!("after the checkpoint was written: {}", failure.message),

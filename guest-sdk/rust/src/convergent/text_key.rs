@@ -1,13 +1,13 @@
-//! Texts that identify documents: equal for equal keys, different for different ones, and never too
-//! long.
+//! Derives document ids from keys. Equal keys get equal ids, different keys get different ids, and
+//! no id exceeds the target's length limit.
 //!
-//! | key | text |
+//! | key | id |
 //! | --- | --- |
-//! | one column | its text |
-//! | several columns | `3:abc2:42`: each text behind its length |
-//! | the same, when empty, too long, or like the next line | `sha256:` and the digest in base64url |
+//! | one column | the value's text form |
+//! | several columns | `3:abc2:42`: each value's text form, prefixed by its length |
+//! | id is empty, too long or starts with `sha256:` | `sha256:` and the id's digest in base64url |
 //!
-//! The rule depends on the types of the key columns, never on a row.
+//! The encoding depends on the types of the key columns, never on a particular row.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,19 +17,19 @@ use crate::chunk::{Chunk, ValueRef};
 use crate::json::{PlainText, push_plain, push_text};
 use crate::view::View;
 
-const HASHED: &[u8] = b"sha256:";
+const HASH_PREFIX: &[u8] = b"sha256:";
 
-/// How the key of a view becomes a text.
+/// Encodes the key of a view's rows as a string that can serve as a document id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TextKey {
-    /// The columns of the key.
+    /// The index and the text form of each key column.
     parts: Vec<(usize, Option<PlainText>)>,
     max_len: usize,
 }
 
 impl TextKey {
-    /// For the given columns, usually those of the key, and for texts of at most `max_len` bytes, which
-    /// must be at least 50. `None` when there are no columns.
+    /// Creates an encoder for `columns`, usually the view's key. Ids have at most `max_len` bytes,
+    /// which must be at least 50. Returns `None` if `columns` is empty or has an invalid index.
     #[must_use]
     pub fn new(view: &View, columns: &[usize], max_len: usize) -> Option<Self> {
         let part = |&column: &usize| Some((column, PlainText::of(&view.columns.get(column)?.ty)));
@@ -37,8 +37,8 @@ impl TextKey {
         (!parts.is_empty()).then_some(TextKey { parts, max_len })
     }
 
-    /// Appends the text of a row as a JSON string. `scratch` is overwritten. Returns false when a value
-    /// is null or does not have the type of the key.
+    /// Appends the id of a row to `out` as a JSON string. `scratch` is overwritten. Returns false
+    /// if a key value is null or does not have its column's type.
     pub fn push(
         &self,
         chunk: &Chunk,
@@ -54,7 +54,8 @@ impl TextKey {
             }
         } else {
             for &(column, plain) in &self.parts {
-                // The length is known only when the text is complete. It usually has one digit.
+                // Reserve one digit for the length prefix, which is known only after the value is
+                // written. A longer prefix is spliced in below.
                 let start = scratch.len();
                 scratch.extend_from_slice(b"0:");
                 if !push_part(value(column), plain, scratch) {
@@ -76,7 +77,8 @@ impl TextKey {
         true
     }
 
-    /// The text for something that is not a row, such as a sink id.
+    /// Returns a valid document id for an arbitrary string, such as a sink id: the string itself if
+    /// it fits `max_len`, or else its hash.
     #[must_use]
     pub fn bounded(text: &str, max_len: usize) -> String {
         match fits(text.as_bytes(), max_len) {
@@ -86,7 +88,8 @@ impl TextKey {
     }
 }
 
-/// Unlike [`push_plain`], keeps the sign of a zero: `0` and `-0` are two keys in Materialize.
+/// Appends one key value. Unlike [`push_plain`], this keeps the sign of a zero, because `0` and
+/// `-0` are different keys in Materialize.
 fn push_part(value: Option<ValueRef<'_>>, plain: Option<PlainText>, out: &mut Vec<u8>) -> bool {
     match (value, plain) {
         (Some(value @ ValueRef::Float(_)), Some(plain)) => plain.push(value, out),
@@ -95,10 +98,10 @@ fn push_part(value: Option<ValueRef<'_>>, plain: Option<PlainText>, out: &mut Ve
 }
 
 fn fits(text: &[u8], max_len: usize) -> bool {
-    !text.is_empty() && text.len() <= max_len && !text.starts_with(HASHED)
+    !text.is_empty() && text.len() <= max_len && !text.starts_with(HASH_PREFIX)
 }
 
 fn hashed(text: &[u8]) -> Vec<u8> {
     let digest = URL_SAFE_NO_PAD.encode(Sha256::digest(text));
-    [HASHED, digest.as_bytes()].concat()
+    [HASH_PREFIX, digest.as_bytes()].concat()
 }

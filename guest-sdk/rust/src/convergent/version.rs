@@ -1,20 +1,21 @@
-//! Versions for targets that compare numbers.
+//! Document versions, for targets that accept a write only if its version number is higher.
 
-/// Versions between two milliseconds. If somebody edits a document by hand, its version grows by one,
-/// and the next change of its row must still be newer.
-const STEP: u64 = 256;
+/// The number of versions reserved for each millisecond. A manual edit increments a document's
+/// version, and the next change of its row must still have a higher version.
+const VERSIONS_PER_MS: u64 = 256;
 
-/// The version of a change, for a target that replaces a document only by one with a higher version.
-/// `timestamp` is in milliseconds of Materialize time.
+/// Returns the version of a change, for a target that replaces a document only by one with a higher
+/// version. `timestamp` is in milliseconds of Materialize time.
 ///
-/// A rejected row leaves a tombstone with its own timestamp. When its cause is fixed, the row can be
-/// sent again with this timestamp, so it is newer than a tombstone of the same time. No other
-/// tombstone is affected, because a key has only one change at a time.
+/// A put has a higher version than a tombstone with the same timestamp. That is because a rejected
+/// row leaves a tombstone with the row's timestamp, and must be able to replace it when the row is
+/// sent again after a fix. No other tombstone is affected, because a key has at most one change for
+/// each timestamp.
 #[must_use]
 pub fn version(timestamp: u64, is_deleted: bool) -> u64 {
-    let first = timestamp.saturating_mul(STEP);
+    let first = timestamp.saturating_mul(VERSIONS_PER_MS);
     let version = first.saturating_add(if is_deleted { 1 } else { 2 });
-    // Servers keep versions in signed integers.
+    // Servers store versions as signed 64-bit integers.
     version.min(i64::MAX as u64)
 }
 
@@ -29,7 +30,7 @@ mod tests {
             version(0, false),
             version(1_700_000_000_000, true),
             version(1_700_000_000_000, false),
-            // Edited by hand.
+            // A document whose version was raised by manual edits.
             version(1_700_000_000_000, false) + 100,
             version(1_700_000_000_001, true),
         ];

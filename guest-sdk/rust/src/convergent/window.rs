@@ -1,32 +1,32 @@
-//! Requests in flight.
+//! An adaptive limit on the number of requests in flight.
 
 use std::collections::VecDeque;
 
-/// Requests in flight, oldest first. Their number is limited, and lower while the target is
-/// overloaded.
+/// A queue of the requests in flight, oldest first. The limit on their number halves when the
+/// target is overloaded, and grows back slowly.
 #[derive(Debug)]
 pub struct Window<T> {
     requests: VecDeque<T>,
     limit: usize,
-    most: usize,
-    /// Requests that succeeded since the limit was changed.
+    max_in_flight: usize,
+    /// The number of requests that have succeeded since `limit` last changed.
     succeeded: usize,
 }
 
 impl<T> Window<T> {
-    /// A window for `most` requests.
+    /// Creates a window that allows at most `most` requests in flight.
     #[must_use]
     pub fn new(most: usize) -> Self {
         Window {
             requests: VecDeque::new(),
             limit: most.max(1),
-            most: most.max(1),
+            max_in_flight: most.max(1),
             succeeded: 0,
         }
     }
 
-    /// Takes out the oldest request if there is no room for another one. Wait for it, and call this
-    /// again.
+    /// Removes and returns the oldest request if the window is full. Wait for that request, and
+    /// repeat until this returns `None`.
     pub fn excess(&mut self) -> Option<T> {
         match self.requests.len() >= self.limit {
             true => self.requests.pop_front(),
@@ -39,21 +39,21 @@ impl<T> Window<T> {
         self.requests.push_back(request);
     }
 
-    /// Takes out the oldest request.
+    /// Removes and returns the oldest request.
     pub fn pop(&mut self) -> Option<T> {
         self.requests.pop_front()
     }
 
-    /// The target asked for fewer requests: from now on, half as many are in flight.
+    /// Halves the limit on requests in flight. Call this when the target reports overload.
     pub fn shrink(&mut self) {
         self.limit = (self.limit / 2).max(1);
         self.succeeded = 0;
     }
 
-    /// A request succeeded. When as many have succeeded as are in flight at once, there may be one more.
+    /// Records a successful request. After a full window of successes, the limit grows by one.
     pub fn succeeded(&mut self) {
         self.succeeded += 1;
-        if self.succeeded >= self.limit && self.limit < self.most {
+        if self.succeeded >= self.limit && self.limit < self.max_in_flight {
             self.limit += 1;
             self.succeeded = 0;
         }
@@ -64,7 +64,7 @@ impl<T> Window<T> {
 mod tests {
     use super::Window;
 
-    /// How many requests fit.
+    /// Returns how many requests the window currently allows in flight.
     fn room(window: &mut Window<()>) -> usize {
         while window.pop().is_some() {}
         let mut room = 0;

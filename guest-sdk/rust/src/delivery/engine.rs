@@ -1,11 +1,12 @@
 //! Sends requests concurrently, and in order for each key.
 //!
-//! A failed request is retried after a short backoff. When the endpoint fails for longer, the host
-//! takes over: it calls `write` again later, and what was accepted is not sent again.
+//! A failed request is retried after a short backoff. If the endpoint keeps failing, the write
+//! fails and the host calls `write` again later. Events that were accepted are not sent again.
 //!
-//! That backoff pauses all keys. With [`RetryMode::PerKey`], requests go through a [`RetryQueue`]
-//! instead, in which a failed one waits without pausing other keys. When only such requests are left,
-//! the write is deferred, so that the host can add newer changes to the batch.
+//! The backoff normally pauses all keys. With [`RetryMode::PerKey`], requests go through a
+//! [`RetryQueue`] instead, in which a failed request waits without pausing other keys. When only
+//! waiting requests are left, the write is *deferred*: it returns to the host, which can add newer
+//! changes to the batch before the next attempt.
 
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
@@ -17,40 +18,44 @@ use crate::backoff::Policy;
 use crate::throttle::{Round, Throttle, is_throttling};
 use crate::{Batch, Clock, Error, Exchange, Failure, Http, HttpError, Level, Log, Result};
 
-/// Events to send again after a pause of all keys, and why.
+/// The events that must be resent after a backoff of all keys, with the failure that caused it.
+/// `None` if no event needs that.
 type Unsettled<E> = Option<(Vec<E>, Failure)>;
 
 /// A request in flight, with at least one event.
 struct Flight<H: Http, E> {
     events: Vec<E>,
     exchange: H::Exchange,
-    /// The round of the backoff in which it started.
+    /// The throttle's round (the period between two pauses) in which the request started.
     round: Round,
 }
 
-/// One attempt at a batch. Call [`Self::send`] for each request in order, and then [`Self::finish`].
+/// One attempt to deliver a batch. Call [`Self::send`] for each request in order, and then
+/// [`Self::finish`].
 pub struct Delivery<'a, H: Http, T: Transport> {
     host: &'a H,
     transport: T,
-    /// Where the rows come from.
+    /// The batch that is being delivered.
     pub batch: &'a mut dyn Batch,
-    /// Whether the host can add changes to the batch, which it does not for a snapshot, resync or replay.
+    /// Whether the host can add newer changes to the batch between attempts. A snapshot, resync or
+    /// replay cannot grow.
     can_grow: bool,
-    /// What this attempt and earlier ones have settled.
+    /// The rows that this attempt and earlier attempts have accepted, rejected or skipped.
     pub progress: &'a mut Progress,
     flights: VecDeque<Flight<H, T::Event>>,
     /// The ordering keys of the events in flight.
     busy: HashSet<Rc<str>>,
     bytes_in_flight: usize,
     throttle: Throttle,
-    /// Used only with [`RetryMode::PerKey`].
+    /// The requests that wait for a retry or a free slot. Used only with [`RetryMode::PerKey`].
     queue: RetryQueue<T::Event>,
-    /// The time until which the sink has slept. The host's clock may be coarser.
+    /// The end of the last sleep. `now_ms` never returns less, even if the host's clock is coarse.
     slept_until_ms: u64,
 }
 
 impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
-    /// Starts an attempt.
+    /// Starts an attempt to deliver `batch`. If the previous attempt was at the same batch,
+    /// `progress` keeps its settled rows.
     pub fn new(
         host: &'a H,
         transport: T,
@@ -67,7 +72,9 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             batch,
             can_grow: info.snapshot_of.is_empty()
                 && !reader.states.iter().any(|view| view.is_resync)
-                && info.committed.is_some_and(|it| it < info.upper),
+                && info
+                    .committed
+                    .is_some_and(|committed| committed < info.upper),
             progress,
             flights: VecDeque::new(),
             busy: HashSet::new(),
@@ -89,14 +96,17 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             return Ok(());
         }
         if events.len() < length {
-            // The remainder may have been halved, too.
+            // An earlier attempt may have split the remaining events too, so check them again.
             return self.send(events);
         }
         if self.max_retries().is_some() {
             let due_ms = self.progress.due_ms(&events);
             self.queue.push_back(events, due_ms);
             return self
-                .run_while(|it| it.queue.is_full() || !it.has_free_slot() && !it.queue.is_empty())
+                .run_while(|delivery| {
+                    delivery.queue.is_full()
+                        || !delivery.has_free_slot() && !delivery.queue.is_empty()
+                })
                 .map(drop);
         }
         while !self.has_free_slot()
@@ -146,9 +156,10 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         Ok(())
     }
 
-    /// Waits for everything that was sent, or defers the write until the next retry.
+    /// Waits for all outstanding requests. If some are still waiting for a retry and the batch can
+    /// grow, returns a retryable error that defers the write until that retry is due.
     pub fn finish(mut self) -> Result {
-        let now_ms = self.run_while(|it| !it.flights.is_empty())?;
+        let now_ms = self.run_while(|delivery| !delivery.flights.is_empty())?;
         if self.can_grow
             && let Some(due_ms) = self.queue.next_due_ms(now_ms)
         {
@@ -158,12 +169,12 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
                 failure.retry_after_ms(Some((due_ms - now_ms) as u32)),
             ));
         }
-        self.run_while(|it| !it.flights.is_empty() || !it.queue.is_empty())
+        self.run_while(|delivery| !delivery.flights.is_empty() || !delivery.queue.is_empty())
             .map(drop)
     }
 
-    /// Starts the queued requests that are ready, and waits for responses or retries in between. Returns
-    /// the time at which it last looked for ready requests.
+    /// Starts queued requests as they become ready, and waits for responses or retry times while
+    /// `must_wait` returns true. Returns the time of the last check for ready requests.
     fn run_while(&mut self, must_wait: fn(&Self) -> bool) -> Result<u64> {
         loop {
             let now_ms = self.now_ms();
@@ -188,15 +199,16 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         (self.host.monotonic_ns() / 1_000_000).max(self.slept_until_ms)
     }
 
-    /// Ends a failed attempt. What the open requests deliver need not be sent again.
+    /// Ends a failed attempt. Reads the responses still in flight, so that the events that they
+    /// accept are not sent again.
     pub(crate) fn abort(mut self) {
         while let Some(flight) = self.flights.pop_front() {
-            // The caller reports the first error.
+            // Errors are ignored here, because the caller reports the one that ended the attempt.
             drop(self.receive(flight));
         }
     }
 
-    /// Makes a dead letter of a row, at most once.
+    /// Makes a row a dead letter, unless the row is already settled.
     pub fn reject(&mut self, id: RowId, position: u64, why: &Failure) -> Result {
         if !self.progress.is_settled(id) {
             self.batch.reject(position, &why.code, &why.message)?;
@@ -216,7 +228,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         self.progress.skip(id);
     }
 
-    /// Waits for the oldest request, and retries what has failed.
+    /// Waits for the oldest request in flight, and retries its failed events.
     pub(crate) fn settle_oldest(&mut self) -> Result {
         let Some(oldest) = self.flights.pop_front() else {
             return Ok(());
@@ -226,7 +238,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             self.busy.remove(event.ordering_key());
         }
         match self.complete(oldest)? {
-            // Repeating throttled requests one at a time would leave the quota unused.
+            // Retry concurrently: retrying throttled requests one at a time would leave part of the
+            // rate limit unused.
             Some((events, failure))
                 if self.transport.retry_mode() == RetryMode::Concurrent
                     || (is_throttling(&failure)
@@ -240,7 +253,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         }
     }
 
-    /// Sends the events until all are settled.
+    /// Sends the events and retries them, one request at a time, until all are settled.
     fn settle(&mut self, mut events: Vec<T::Event>) -> Result {
         while let Some(flight) = self.start(events)?
             && let Some((unsettled, _)) = self.complete(flight)?
@@ -250,7 +263,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         Ok(())
     }
 
-    /// Waits for the response and for any pause that it calls for. Returns the events to send again.
+    /// Waits for a response and, if events failed, for the backoff. Returns the events to resend.
     fn complete(&mut self, flight: Flight<H, T::Event>) -> Result<Unsettled<T::Event>> {
         let round = flight.round;
         let Some((events, failure)) = self.receive(flight)? else {
@@ -260,7 +273,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         Ok(Some((events, failure)))
     }
 
-    /// `None` if the events were rejected instead.
+    /// Starts a request for `events`. Returns `None` if the events became dead letters instead.
     fn start(&mut self, events: Vec<T::Event>) -> Result<Option<Flight<H, T::Event>>> {
         let round = self.throttle.admit(self.host);
         let request = self.transport.request(&events);
@@ -278,13 +291,14 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         Ok(None)
     }
 
-    /// Rejects the events if their values caused the error.
+    /// Makes dead letters of the events if their values caused `error`. Otherwise returns the
+    /// error.
     fn reject_or_fail(&mut self, events: &[T::Event], error: HttpError) -> Result {
         let why = self.transport.rejection(events, &error).ok_or(error)?;
         self.reject_all(events, &why)
     }
 
-    /// Waits for the response.
+    /// Waits for a response and applies the transport's verdict. Returns the events to resend.
     fn receive(&mut self, flight: Flight<H, T::Event>) -> Result<Unsettled<T::Event>> {
         let events = flight.events;
         let response = match flight.exchange.wait() {
@@ -292,7 +306,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             Err(HttpError::NotSent(why)) => {
                 return Ok(Some((events, Failure::new("not-sent", why))));
             }
-            // An event can make the endpoint hang or crash.
+            // This failure counts towards `max_retries`, because an event's content can make the
+            // endpoint hang or crash.
             Err(HttpError::MaybeSent(why)) => {
                 return self.retry(events, Failure::new("maybe-sent", why));
             }
@@ -350,7 +365,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         stop.map_or(Ok(retry), |failure| Err(Error::Permanent(failure)))
     }
 
-    /// Sends the parts of a request that was refused as a whole.
+    /// Sends the smaller requests into which a refused request was split.
     fn resend(
         &mut self,
         parts: impl IntoIterator<Item = Vec<T::Event>, IntoIter: DoubleEndedIterator>,
@@ -364,21 +379,26 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         parts.into_iter().try_for_each(|part| self.settle(part))
     }
 
-    /// Counts a failure towards `max_retries`. Returns the events if that does not apply.
+    /// Counts a failure towards `max_retries`, and requeues, splits or rejects the events. Returns
+    /// the events to the caller instead if the mode is not per-key, or if the server asked for too
+    /// long a pause.
     fn retry(&mut self, events: Vec<T::Event>, failure: Failure) -> Result<Unsettled<T::Event>> {
         let requested = failure.retry_after_ms.unwrap_or(0);
         let max_retries = self.max_retries();
         let Some(max_retries) = max_retries.filter(|_| Policy::SHORT.can_wait(&failure)) else {
             return Ok(Some((events, failure)));
         };
-        let counts = events.iter().map(|it| self.progress.count_failure(it.id()));
+        let counts = events
+            .iter()
+            .map(|event| self.progress.count_failure(event.id()));
         let failures = counts.min().unwrap_or(1);
         if failures <= max_retries {
             let pause = Policy::SHORT.delay_ms(failures - 1, &failure);
             self.log_retry(&failure, pause);
             self.requeue(events, pause);
         } else if events.len() > 1 {
-            // An event becomes a dead letter only when it has failed alone.
+            // Split the request, because an event becomes a dead letter only after it has failed in
+            // a request of its own.
             for half in self.progress.halve(events).into_iter().rev() {
                 self.requeue(half, requested);
             }
@@ -402,7 +422,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
 
     fn back_off(&mut self, round: Round, failure: Failure) -> Result {
         if !self.throttle.failed(self.host, round, &failure) {
-            // Whatever else was accepted need not be sent again.
+            // Read the remaining responses before failing, so that the next attempt does not resend
+            // the events that they accept.
             for flight in std::mem::take(&mut self.flights) {
                 self.receive(flight)?;
             }

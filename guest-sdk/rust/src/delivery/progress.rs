@@ -1,4 +1,5 @@
-//! Remembers which changes are settled, in case the host writes the same batch again.
+//! Remembers which changes are *settled* (accepted, rejected or skipped), in case the host writes
+//! the same batch again.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,20 +7,20 @@ use super::{Deliverable, EventReader, RowId, SettledRows};
 
 #[derive(Default)]
 struct Retry {
-    /// The failed attempts that count towards `max_retries`.
+    /// The number of the row's failed attempts that count towards `max_retries`.
     failures: u32,
-    /// On the monotonic clock.
+    /// The earliest time of the row's next attempt, on the monotonic clock.
     due_ms: u64,
 }
 
-/// The state that outlives an attempt at a batch.
+/// The delivery state that is kept between attempts to write the same batch.
 #[derive(Default)]
 pub struct Progress {
-    /// Whether the last attempt was deferred, so that the next one can have more rows.
+    /// Whether the last attempt was deferred, in which case the host may add rows to the batch.
     pub(super) is_deferred: bool,
     settled: SettledRows,
     retries: HashMap<RowId, Retry>,
-    /// The requests that were halved, by their first row and their length.
+    /// The requests that were split in half, each identified by its first row and its event count.
     halved: HashSet<(RowId, usize)>,
 }
 
@@ -32,7 +33,7 @@ impl Progress {
         }
     }
 
-    /// Records a failed attempt, and returns how many there have been.
+    /// Records a failed attempt to send a row, and returns the row's number of failures so far.
     pub(super) fn count_failure(&mut self, id: RowId) -> u32 {
         let retry = self.retries.entry(id).or_default();
         retry.failures += 1;
@@ -45,14 +46,17 @@ impl Progress {
         }
     }
 
-    /// When the events may be sent again.
+    /// Returns the earliest time at which all of `events` may be sent again.
     pub(super) fn due_ms(&self, events: &[impl Deliverable]) -> u64 {
-        let retries = events.iter().filter_map(|it| self.retries.get(&it.id()));
+        let retries = events
+            .iter()
+            .filter_map(|event| self.retries.get(&event.id()));
         retries.map(|retry| retry.due_ms).max().unwrap_or(0)
     }
 
-    /// Splits a request. A later attempt must split it in the same way, or an event whose response was
-    /// lost would come again under another request's key.
+    /// Splits a request in half, and records the split. A later attempt must split the request in
+    /// the same way, or an event whose response was lost would be resent under another request's
+    /// idempotency key.
     pub(super) fn halve<E: Deliverable>(&mut self, mut events: Vec<E>) -> [Vec<E>; 2] {
         self.halved.insert((events[0].id(), events.len()));
         let second = events.split_off(events.len() / 2);
@@ -64,12 +68,12 @@ impl Progress {
         events.first().is_some_and(is_halved)
     }
 
-    /// Whether the row was accepted, rejected or skipped.
+    /// Returns whether the row was accepted, rejected or skipped.
     pub fn is_settled(&self, id: RowId) -> bool {
         self.settled.contains(id)
     }
 
-    /// Never sends this row again.
+    /// Marks the row as settled, so that later attempts at this batch do not send it.
     pub fn skip(&mut self, id: RowId) {
         self.settled.insert(id);
     }

@@ -1,4 +1,4 @@
-//! Turns the rows of a batch into changes with their keys, and those into JSON.
+//! Turns the rows of a batch into [`Change`]s with idempotency keys, and encodes them as JSON.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -20,33 +20,34 @@ pub enum Snapshot {
     Ignore,
 }
 
-/// What the rows of one view are in a batch.
+/// How the rows of one view in a batch are to be interpreted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ViewState {
-    /// Whether they are part of a snapshot.
+    /// Whether the view's rows are part of a snapshot.
     pub is_snapshot: bool,
-    /// As [`Batch::is_resync`].
+    /// Whether the view's rows are a resync; see [`Batch::is_resync`].
     pub is_resync: bool,
-    /// Whether `snapshot = "ignore"` applies to them.
+    /// Whether the view's rows are skipped because of `snapshot = "ignore"`.
     pub is_ignored: bool,
     origin: Option<String>,
 }
 
-/// Interprets the rows of one attempt at a batch.
+/// Interprets the rows of a batch during one attempt to write it.
 pub struct EventReader<'a> {
-    /// As [`Batch::info`].
+    /// The batch's description, from [`Batch::info`].
     pub info: Info,
-    /// By view.
+    /// The state of each view in this batch, by view index.
     pub states: Vec<ViewState>,
     sink_id: &'a str,
     views: &'a [View],
     format: EventFormat,
-    /// How many rows of each view have an id.
+    /// For each view, how many rows [`Self::next_id`] has numbered so far.
     counts: Vec<usize>,
 }
 
 impl<'a> EventReader<'a> {
-    /// The views of `context` must have passed through [`EventFormat::own_views`].
+    /// Creates a reader for `batch`. The views of `context` must have passed through
+    /// [`EventFormat::own_views`].
     pub fn new<C>(
         context: &'a Context<C>,
         batch: &impl Batch,
@@ -54,7 +55,8 @@ impl<'a> EventReader<'a> {
         snapshot: Snapshot,
     ) -> Self {
         let info = batch.info();
-        // A later snapshot stands for changes that were never sent, so it cannot be ignored.
+        // Only the first snapshot may be ignored. A later snapshot replaces changes that were never
+        // sent.
         let ignores_snapshot = snapshot == Snapshot::Ignore && info.committed.is_none();
         let state = |view: usize| {
             let is_snapshot = info.snapshot_of.contains(&(view as u32));
@@ -75,7 +77,7 @@ impl<'a> EventReader<'a> {
         }
     }
 
-    /// The view of a row, and its state.
+    /// Returns the view that a row belongs to, and that view's state in this batch.
     ///
     /// # Errors
     /// Returns [`PullError::Malformed`] if the sink has no such view.
@@ -84,17 +86,17 @@ impl<'a> EventReader<'a> {
         found.ok_or_else(|| PullError::Malformed("a row has an unknown view".into()))
     }
 
-    /// Numbers a row. Call it once for every row, in order.
+    /// Assigns the next [`RowId`] of the row's view. Call this once for every row, in order.
     ///
     /// # Errors
-    /// As [`Self::view`].
+    /// Returns [`PullError::Malformed`] if the row's view is unknown.
     pub fn next_id(&mut self, row: &JsonRow) -> Result<RowId, PullError> {
         self.view(row)?;
         let count = &mut self.counts[row.view];
         Ok((row.view, std::mem::replace(count, *count + 1)))
     }
 
-    /// Reads a row.
+    /// Converts a row into a [`Change`], deriving its key and its idempotency key.
     ///
     /// # Errors
     /// Returns an error if the row does not match its view.
@@ -129,17 +131,18 @@ impl<'a> EventReader<'a> {
     }
 }
 
-/// A row with its keys.
+/// A changed row, with its key and its idempotency key.
 pub struct Change<'a> {
-    /// Its view.
+    /// The view that the row belongs to.
     pub view: &'a View,
-    /// The row as the host wrote it.
+    /// The row as the host encoded it.
     pub row: JsonRow<'a>,
-    /// Whether it is part of a resync.
+    /// Whether the row is part of a resync.
     pub is_resync: bool,
-    /// The same for every repeat. It includes [`Batch::origin`].
+    /// A digest that is the same each time this change is delivered. [`Batch::origin`] is one of
+    /// its inputs.
     pub idempotency_key: String,
-    /// As [`JsonRow::key`].
+    /// The values of the key columns as a JSON array; see [`JsonRow::key`].
     pub key: String,
     is_snapshot: bool,
     sink_id: &'a str,
@@ -148,7 +151,7 @@ pub struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// `put` or `delete`.
+    /// Returns the name of the operation: `put` or `delete`.
     pub fn op_name(&self) -> &'static str {
         match self.row.op {
             Op::Put => "put",
@@ -156,7 +159,7 @@ impl Change<'_> {
         }
     }
 
-    /// The change with its previous row; `None` in the plain format.
+    /// Returns the change together with its previous row, or `None` in the plain format.
     pub fn paired(&self) -> Option<PairedChange<'_>> {
         self.transition.as_ref().map(|transition| PairedChange {
             sink_id: self.sink_id,
@@ -171,10 +174,14 @@ impl Change<'_> {
         })
     }
 
-    /// The envelope of the format, or else an [`Event`] with any previous row.
+    /// Encodes the change as JSON: in the format's standard envelope if it has one, and otherwise
+    /// as an [`Event`], extended by the previous row unless the format is plain.
     pub(crate) fn to_json(&self) -> Result<String> {
         let paired = self.paired();
-        if let Some(envelope) = paired.as_ref().and_then(|it| self.format.envelope(it)) {
+        if let Some(envelope) = paired
+            .as_ref()
+            .and_then(|change| self.format.envelope(change))
+        {
             return Ok(envelope);
         }
         let event = Event {

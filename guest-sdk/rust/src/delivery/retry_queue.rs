@@ -5,17 +5,18 @@ use std::rc::Rc;
 
 use super::transport::{Deliverable, total_bytes};
 
-/// Beyond either limit, the sink pulls no more rows until requests have left the queue.
+/// While the queue exceeds `MAX_REQUESTS` or `MAX_BYTES`, the sink pulls no more rows.
 const MAX_REQUESTS: usize = 1000;
 const MAX_BYTES: usize = 8 << 20;
 
 struct Waiting<E> {
     events: Vec<E>,
-    /// On the monotonic clock.
+    /// The earliest time at which the request may be sent, on the monotonic clock.
     due_ms: u64,
 }
 
-/// The changes of each key leave it in their order.
+/// A queue of delayed requests. Requests may overtake each other, but the changes of one key always
+/// leave the queue in order.
 pub(super) struct RetryQueue<E> {
     waiting: VecDeque<Waiting<E>>,
     bytes: usize,
@@ -37,19 +38,20 @@ impl<E: Deliverable> RetryQueue<E> {
         self.waiting.len() > MAX_REQUESTS || self.bytes > MAX_BYTES
     }
 
-    /// Adds events that follow all queued ones.
+    /// Adds a request whose events are newer than all queued events.
     pub fn push_back(&mut self, events: Vec<E>, due_ms: u64) {
         self.bytes += total_bytes(&events);
         self.waiting.push_back(Waiting { events, due_ms });
     }
 
-    /// Adds events that were in flight, and so precede all other changes of their keys.
+    /// Requeues events that were in flight, and so precede all queued changes of their keys.
     pub fn push_front(&mut self, events: Vec<E>, due_ms: u64) {
         self.bytes += total_bytes(&events);
         self.waiting.push_front(Waiting { events, due_ms });
     }
 
-    /// Removes the first request that is due, and shares no key with an earlier one or with `busy`.
+    /// Removes the first request that is due and shares no key with an earlier queued request or
+    /// with `busy`, the keys in flight.
     pub fn pop_ready(&mut self, now_ms: u64, busy: &HashSet<Rc<str>>) -> Option<Vec<E>> {
         let mut blocked = HashSet::new();
         let ready = self.waiting.iter().position(|waiting| {
@@ -64,7 +66,7 @@ impl<E: Deliverable> RetryQueue<E> {
         Some(events)
     }
 
-    /// When the next retry is due.
+    /// Returns the earliest due time after `now_ms`, if any request is still waiting for one.
     pub fn next_due_ms(&self, now_ms: u64) -> Option<u64> {
         let times = self.waiting.iter().map(|waiting| waiting.due_ms);
         times.filter(|due_ms| *due_ms > now_ms).min()

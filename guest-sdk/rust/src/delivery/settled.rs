@@ -2,8 +2,8 @@
 
 use super::{EventReader, ViewState};
 
-/// A row's view, and its index among the rows of that view. Unlike its position, this stays the same
-/// when a deferred batch grows.
+/// A row's view index, and the row's index among the rows of that view. Unlike a position in the
+/// batch, the id stays the same when the host adds rows to a deferred batch.
 pub type RowId = (usize, usize);
 
 /// The rows of the current batch that were accepted or became dead letters.
@@ -11,15 +11,17 @@ pub type RowId = (usize, usize);
 pub struct SettledRows {
     start: [u64; 2],
     end: [u64; 2],
-    /// A resync, a swap or a replay can have other rows in the same interval.
+    /// The view states of the batch. They are part of its identity, because a resync, a swap or a
+    /// replay can have different rows for the same time interval.
     views: Vec<ViewState>,
-    /// A bit set for each view.
+    /// For each view, a bit set of the indexes of its settled rows.
     bits: Vec<Vec<u64>>,
 }
 
 impl SettledRows {
-    /// Starts an attempt, and returns whether it is at the same batch as the last one. If not, all rows
-    /// are forgotten. After a deferred attempt, the same batch can have more rows.
+    /// Starts an attempt, and returns whether it repeats the batch of the previous attempt. If not,
+    /// the set is cleared. After a deferred attempt, a batch with added rows counts as the same
+    /// batch.
     pub fn begin(&mut self, reader: &EventReader, was_deferred: bool) -> bool {
         let info = &reader.info;
         let (start, end) = ([info.generation, info.lower], [info.upper, info.rows]);
@@ -35,7 +37,7 @@ impl SettledRows {
         is_same
     }
 
-    /// Whether the row is settled.
+    /// Returns whether the row is settled.
     pub fn contains(&self, (view, index): RowId) -> bool {
         let word = self.bits.get(view).and_then(|words| words.get(index / 64));
         word.is_some_and(|word| word & (1 << (index % 64)) != 0)

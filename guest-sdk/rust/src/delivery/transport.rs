@@ -1,19 +1,19 @@
-//! What [`Delivery`](super::Delivery) needs to know about a receiver.
+//! The interface between [`Delivery`](super::Delivery) and the protocol of a receiver.
 
 use std::rc::Rc;
 
 use super::RowId;
 use crate::{Error, Failure, HttpError, Request, Response, Result};
 
-/// An encoded change.
+/// An encoded change that is ready to be sent.
 pub trait Deliverable {
-    /// Identifies its row in every attempt at the batch.
+    /// Returns the id of the event's row, which is the same in every attempt at the batch.
     fn id(&self) -> RowId;
-    /// The position of its row in this attempt.
+    /// Returns the position of the event's row in the batch of this attempt.
     fn position(&self) -> u64;
-    /// Events with the same key are delivered in order.
+    /// Returns the ordering key. Events with the same key are delivered in order.
     fn ordering_key(&self) -> &Rc<str>;
-    /// The memory that it holds.
+    /// Returns the event's size in memory, in bytes.
     fn bytes(&self) -> usize;
 }
 
@@ -21,77 +21,80 @@ pub(super) fn total_bytes(events: &[impl Deliverable]) -> usize {
     events.iter().map(Deliverable::bytes).sum()
 }
 
-/// Encodes requests and interprets responses. Each method gets at least one event.
+/// Encodes requests and interprets responses. Every `events` argument has at least one event.
 pub trait Transport {
-    /// What a request carries.
+    /// The encoded change that requests carry.
     type Event: Deliverable;
 
-    /// The number of concurrent requests.
+    /// Returns the maximum number of concurrent requests.
     fn max_in_flight(&self) -> usize;
 
-    /// How failed requests are repeated.
+    /// Returns how failed requests are retried.
     fn retry_mode(&self) -> RetryMode;
 
-    /// Encodes a request. A failure makes dead letters of the events.
+    /// Encodes a request. If this fails, the events become dead letters.
     fn request(&self, events: &[Self::Event]) -> Result<Request, Failure>;
 
     /// Interprets a response. An error fails the write.
     fn verdict(&mut self, events: &[Self::Event], response: &Response) -> Result<Verdict>;
 
-    /// Returns the reason for dead letters, if the events' values made the host refuse a request.
+    /// Returns the reason to make dead letters of the events, if their values made the host refuse
+    /// the request. `None` fails the write instead.
     fn rejection(&self, _events: &[Self::Event], _error: &HttpError) -> Option<Failure> {
         None
     }
 }
 
-/// How failed requests are repeated.
+/// How failed requests are retried.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RetryMode {
-    /// All keys pause, and no other request starts until the failed one has succeeded. If a long write is
-    /// throttled, they continue together.
+    /// All keys pause, and no other request starts until the failed one has succeeded. As an
+    /// exception, a rate-limited write that has had many successes retries concurrently.
     Serial,
-    /// All keys pause, and then continue together.
+    /// All keys pause, and then the failed request is retried concurrently with the others.
     Concurrent,
-    /// Only the request's keys pause, unless the receiver is unreachable or throttles.
+    /// Only the keys of the failed request pause, unless the receiver is unreachable or rate-limits
+    /// the sink.
     PerKey {
-        /// After this many, an event becomes a dead letter.
+        /// The number of retries after which an event becomes a dead letter.
         max_retries: u32,
     },
 }
 
 /// What a response means for the events of its request.
 pub enum Verdict {
-    /// Send them again in two requests. There must be at least two.
+    /// Resend the events in two requests. The request must have had at least two events.
     Halve,
-    /// Send each of them again alone.
+    /// Resend each event in a request of its own.
     Isolate,
-    /// Each has its own outcome.
+    /// Each event has its own outcome.
     Each {
-        /// In the order of the events. Events beyond its end are retried.
+        /// The outcomes, in the order of the events. Events without an outcome are retried.
         outcomes: Vec<Outcome>,
-        /// Whether the retries are due to a rate limit, and so not the events' fault.
+        /// Whether the failures are due to a rate limit, and so do not count towards `max_retries`.
         is_throttled: bool,
     },
 }
 
-/// What became of a message. A [`Failure`] never contains row values.
+/// The result of sending one message. A [`Failure`] never contains row values.
 #[derive(Clone)]
 pub enum Outcome {
-    /// The service has stored it.
+    /// The service has stored the message.
     Accepted,
-    /// It may be accepted later.
+    /// The message failed, but a retry may succeed.
     Retry(Failure),
-    /// It will never be accepted, and becomes a dead letter with the server's own explanation.
+    /// The message will never be accepted, and becomes a dead letter. The string is the server's
+    /// own explanation.
     Reject(Failure, String),
     /// No message will be accepted until the operator acts.
     Stop(Failure),
 }
 
 impl Outcome {
-    /// The outcome of a request that had no message.
+    /// Converts the outcome into a `Result`, for a request that carried no message.
     ///
     /// # Errors
-    /// Returns its failure, if it has one.
+    /// Returns a retryable error for `Retry`, and a permanent error for `Reject` and `Stop`.
     pub fn into_result(self) -> Result {
         match self {
             Self::Accepted => Ok(()),

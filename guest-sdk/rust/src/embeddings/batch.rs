@@ -1,44 +1,48 @@
-//! A batch whose chunks get further columns as they are pulled.
+//! A batch adapter that adds columns to each chunk as it is pulled.
 
 use super::Embedder;
 use crate::{Batch, Chunk, Error, Info, PullError};
 
-/// The most numbers in the vectors of one chunk, which bounds its size in memory.
+/// The maximum total number of vector elements in one chunk, which bounds its size in memory.
 const MAX_NUMBERS: usize = 768 << 10;
 
-/// The most rows of a chunk, which are looked up together.
+/// The maximum number of rows in a chunk. The stored vectors of a chunk's rows are looked up
+/// together.
 const MAX_ROWS: usize = 1024;
 
 const MIN_PULL_BYTES: u64 = 16 << 10;
 
-/// Passes the chunks of views with embedders through `extend`, in small pieces.
+/// A [`Batch`] that splits the chunks of views with embedders into small pieces, and passes each
+/// piece through the `extend` callback.
 pub struct Extended<'a, B, F> {
     batch: &'a mut B,
-    /// For each view, the most rows of a piece. `None` if it has no embedders.
+    /// For each view, the maximum number of rows in a piece. `None` if the view has no embedders.
     piece_rows: Vec<Option<usize>>,
     pull_bytes: u32,
     extend: F,
-    /// A chunk that was pulled, and its first row that has not been returned.
+    /// A partly returned chunk, and the index of its first row that has not been returned yet.
     rest: Option<(Chunk, usize)>,
     error: Option<Error>,
 }
 
 impl<'a, B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Extended<'a, B, F> {
-    /// `embedders` has those of each view.
+    /// Wraps `batch`. `embedders` yields the embedders of each view, in view order.
     pub fn new<'e>(
         batch: &'a mut B,
         embedders: impl Iterator<Item = &'e [Embedder]>,
         extend: F,
     ) -> Self {
         let rows = |embedders: &[Embedder]| {
-            let numbers = embedders.iter().map(|it| it.settings.dimensions as usize);
+            let numbers = embedders
+                .iter()
+                .map(|embedder| embedder.settings.dimensions as usize);
             Some(MAX_NUMBERS.checked_div(numbers.sum())?.clamp(1, MAX_ROWS))
         };
         let piece_rows: Vec<_> = embedders.map(rows).collect();
         let info = batch.info();
         let row_bytes = info.bytes.checked_div(info.rows).unwrap_or(0);
-        let least = piece_rows.iter().flatten().min();
-        let pull_bytes = least.map(|rows| (row_bytes * *rows as u64).max(MIN_PULL_BYTES));
+        let min_rows = piece_rows.iter().flatten().min();
+        let pull_bytes = min_rows.map(|rows| (row_bytes * *rows as u64).max(MIN_PULL_BYTES));
         Extended {
             batch,
             piece_rows,
@@ -49,7 +53,8 @@ impl<'a, B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Extended<'a,
         }
     }
 
-    /// Runs `write` on this batch. If it fails because `extend` did, that is the error.
+    /// Runs `write` on this batch. If `write` fails because `extend` failed, returns the original
+    /// error of `extend`.
     pub fn with<T, E: From<Error>>(
         mut self,
         write: impl FnOnce(&mut Self) -> Result<T, E>,

@@ -5,20 +5,21 @@ use std::cell::Cell;
 /// Why a request was too large.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Oversize {
-    /// The service rejected the request, and accepted its parts.
+    /// The service rejected the request, but accepted the same texts in smaller requests.
     Refused,
     /// The request stayed throttled, so it may exceed the whole quota.
     Throttled,
 }
 
-/// The current maximum of texts in a request. The cause of a lower limit may pass, for example a run of
-/// long texts, so larger requests are tried again at growing intervals.
+/// The adaptive limit on the number of texts in a request. The reason for lowering it may be
+/// temporary, for example a run of long texts, so larger requests are tried again at growing
+/// intervals.
 #[derive(Debug)]
 pub(super) struct BatchLimit {
     configured: usize,
     current: Cell<usize>,
     largest_accepted: Cell<usize>,
-    /// The full requests that must still succeed before the limit doubles.
+    /// How many more full-size requests must succeed before the limit doubles.
     until_growth: Cell<u32>,
     growths: Cell<u32>,
     was_lowered: Cell<bool>,
@@ -57,10 +58,11 @@ impl BatchLimit {
         }
     }
 
-    /// Records that a request with so many texts was too large. Returns true if that has lowered the limit
-    /// for the first time.
+    /// Records that a request with `texts` texts was too large. Returns true only the first time
+    /// that the limit is lowered.
     pub(super) fn lower(&self, texts: usize, cause: Oversize) -> bool {
-        // A few long texts say nothing about the other requests.
+        // If the service has accepted this many texts before, the cause is a few long texts, which
+        // is no reason to shrink other requests.
         let is_outlier = texts < self.get() && self.has_accepted(texts);
         if is_outlier || split_point(texts) >= self.get() {
             return false;
@@ -75,7 +77,8 @@ impl BatchLimit {
     }
 }
 
-/// The size of the first part of a request that is split. Most services' limits are powers of two.
+/// Returns the size of the first part when a request is split: the largest power of two below
+/// `texts`, because most services' limits are powers of two.
 pub(super) fn split_point(texts: usize) -> usize {
     (texts.next_power_of_two() / 2).max(1)
 }

@@ -1,4 +1,4 @@
-//! The transforms of a view, and the text that each embeds.
+//! Binds transforms to the columns of a view, and builds the text to embed for each row.
 
 use std::cell::Cell;
 
@@ -10,12 +10,14 @@ use crate::{Chunk, Column, ColumnType, Error, StoredView, View};
 
 pub(super) const HASH_DIGITS: usize = 32;
 
-/// A transform of one view.
+/// A [`Transform`] bound to the source columns of one view, with what has been learned about its
+/// service.
 #[derive(Debug)]
 pub struct Embedder {
     /// The operator's settings.
     pub settings: Transform,
-    /// The parameter by which requests ask for a size. Many models reject any.
+    /// The name of the request parameter that sets the vector size. `None` sends no such parameter,
+    /// because many models reject it.
     pub(super) size_parameter: Cell<Option<&'static str>>,
     /// Whether the service has returned vectors of the configured size.
     pub(super) is_size_confirmed: Cell<bool>,
@@ -40,12 +42,13 @@ impl Embedder {
         }
     }
 
-    /// Whether it embeds only the test text of `check`, and no rows.
+    /// Returns whether this embedder belongs to the `check` command, which embeds only a test text
+    /// and no rows.
     pub(super) fn is_check(&self) -> bool {
         self.sources.is_empty()
     }
 
-    /// The transforms whose sources are columns of this view.
+    /// Creates an embedder for each transform whose sources are columns of `view`.
     pub fn of_view(transforms: &[Transform], view: &View) -> Result<Vec<Self>, Error> {
         let mut embedders = Vec::new();
         for transform in transforms {
@@ -78,24 +81,25 @@ impl Embedder {
         Ok(embedders)
     }
 
-    /// Whether this column is the only source.
+    /// Returns whether `column` is the transform's only source.
     pub fn has_only_source(&self, column: usize) -> bool {
         matches!(self.sources[..], [(only, _)] if only == column)
     }
 
-    /// Hex digits that follow a stored hash in the keys of [`Vectors`](super::Vectors). They keep the vectors
-    /// of two endpoints apart whose models have the same name, and are empty otherwise.
+    /// Returns the suffix that follows a stored hash in the keys of [`Vectors`](super::Vectors). If
+    /// two endpoints have models with the same name, the suffix is hex digits that keep their
+    /// vectors apart. Otherwise it is empty.
     pub fn scope(&self) -> &str {
         &self.scope
     }
 
-    /// The name of the column that holds the hash of the embedded text.
+    /// Returns the name of the column that holds the hash of the embedded text.
     pub fn hash_column(&self) -> String {
         format!("mz_hash_{}", self.settings.attribute)
     }
 
-    /// The text that is embedded for a row. Each source that is not null is on its own line. Empty
-    /// when there is nothing to embed.
+    /// Returns the text to embed for a row, with each non-null source on its own line. The text is
+    /// empty if there is nothing to embed.
     pub fn text(&self, chunk: &Chunk, row: usize) -> String {
         let mut text = Vec::new();
         for (column, kind) in &self.sources {
@@ -104,7 +108,7 @@ impl Embedder {
             if start > 0 {
                 text.push(b'\n');
             }
-            // Nothing is added for a null.
+            // Skip a null value, and remove the newline that was added for it.
             if !push_plain(value, *kind, &mut text) {
                 text.truncate(start);
             }
@@ -112,7 +116,8 @@ impl Embedder {
         String::from_utf8(text).unwrap_or_default()
     }
 
-    /// Identifies the vector of a text. It is stored, so it must stay the same in later versions.
+    /// Returns the hash that identifies the vector of `text`. Targets store the hash, so its
+    /// derivation must never change.
     pub(super) fn hash(&self, text: &str) -> String {
         let Transform {
             model, dimensions, ..
@@ -130,20 +135,24 @@ impl Embedder {
     }
 }
 
-/// The error for a view in the `checkpoint` that has since lost every source of a transform, and so
-/// would silently stop getting its vectors.
+/// Returns an error if a view has lost all source columns of a transform since `checkpoint` was
+/// written. Without this check, the view would silently stop getting vectors.
 pub fn lost_source(
     transforms: &[Transform],
     views: &[View],
     checkpoint: Option<&str>,
 ) -> Option<Error> {
     views.iter().find_map(|view| {
-        let is_lost =
-            |transform: &&Transform| !transform.sources.iter().any(|it| view.has_setting(it));
+        let is_lost = |transform: &&Transform| {
+            !transform
+                .sources
+                .iter()
+                .any(|source| view.has_setting(source))
+        };
         let mut sources = transforms
             .iter()
             .filter(is_lost)
-            .flat_map(|it| &it.sources)
+            .flat_map(|transform| &transform.sources)
             .peekable();
         sources.peek()?;
         let former = StoredView::find(checkpoint, &view.name)?;
@@ -161,7 +170,8 @@ pub fn lost_source(
     })
 }
 
-/// The view with two more columns for each embedder: its vector as `real[]`, and its hash.
+/// Returns `view` with two more columns for each embedder: the vector as `real[]`, and the hash of
+/// the embedded text.
 pub fn with_columns(view: &View, embedders: &[Embedder]) -> Result<View, Error> {
     let mut extended = view.clone();
     for embedder in embedders {

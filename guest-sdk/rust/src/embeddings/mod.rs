@@ -1,8 +1,8 @@
-//! Vectors that a service with OpenAI's embeddings API computes from the text of rows.
+//! Computes embedding vectors from the text of rows, using a service with OpenAI's embeddings API.
 //!
-//! A [`Transform`] is the operator's setting, and an [`Embedder`] applies it to one view. A sink that
-//! implements [`StoresEmbeddings`] sees two more columns for each transform: the vector, and a hash of
-//! its text by which a stored vector is recognised and reused.
+//! A [`Transform`] is the operator's setting, and an [`Embedder`] applies it to one view. A sink
+//! that implements [`StoresEmbeddings`] sees two more columns for each transform: the vector, and a
+//! hash of its text by which a stored vector is recognised and reused.
 
 mod batch;
 mod batch_limit;

@@ -1,15 +1,17 @@
-//! Parses a vector of a response: a JSON array, or little-endian floats in base64.
+//! Parses a vector in an embeddings response: a JSON array, or little-endian floats in base64.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserializer;
 use serde::de::{Error, SeqAccess, Visitor};
 
-/// Accepts both forms, because a service may ignore `encoding_format`.
+/// Deserializes a vector from a JSON array or from base64. Both are always accepted, because a
+/// service may ignore `encoding_format`.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<f32>, D::Error> {
     from.deserialize_any(Numbers)
 }
 
+/// The serde visitor for both encodings of a vector.
 struct Numbers;
 
 impl<'de> Visitor<'de> for Numbers {

@@ -1,14 +1,14 @@
-//! What the service returns for a text.
+//! The result of embedding one text: a vector or a refusal.
 
 use super::Embedder;
 use crate::{Batch, Error, Response};
 
-/// The most characters of the service's message in an error.
+/// The maximum number of characters of the service's message that an error quotes.
 const MAX_QUOTED: usize = 300;
 
-/// The result for one text.
+/// The result of embedding one text.
 pub enum Embedded {
-    /// Its vector.
+    /// The text's vector.
     Vector(Vec<f32>),
     /// The service rejects this text, and would do so again.
     Refused(Refusal),
@@ -17,7 +17,7 @@ pub enum Embedded {
 /// The service's response to a text that it rejects.
 pub struct Refusal {
     status: u16,
-    /// It may quote the text, so it belongs only in a dead letter.
+    /// The service's error message. It may quote the text, so it belongs only in a dead letter.
     server_message: String,
 }
 
@@ -54,10 +54,13 @@ impl Refusal {
 
     pub(super) fn is_about_length(&self) -> bool {
         let phrases = ["too large", "too long", "context length"];
-        phrases.iter().any(|it| self.server_message.contains(it))
+        phrases
+            .iter()
+            .any(|phrase| self.server_message.contains(phrase))
     }
 
-    /// The message on one line. Use it only if the request had no row values.
+    /// Returns the service's message, shortened and on one line. Use this only if the request
+    /// contained no row values.
     pub(super) fn quoted(&self) -> String {
         let message = self.server_message.chars().take(MAX_QUOTED);
         let message: String = message

@@ -5,7 +5,8 @@
 //!                        └──── reused ──────┘
 //! ```
 //!
-//! The requests to the service stay in flight while later pieces are looked up and earlier rows are stored.
+//! A *piece* is a small part of a chunk. Requests to the embeddings service stay in flight while
+//! later pieces are looked up and earlier rows are stored.
 
 use std::collections::HashMap;
 
@@ -13,25 +14,28 @@ use super::vectors::{TIMEOUT_MS, literal};
 use super::{Embedded, Embedder, EmbeddingQueue, Event, Extended, Vectors};
 use crate::{Batch, Clock, Error, Http, Log};
 
-/// The most pieces that wait for vectors. Each has at most 4 MiB of rows and about 9 MiB of vectors.
+/// The maximum number of pieces that wait for vectors. Each piece has at most 4 MiB of rows and
+/// about 9 MiB of vectors.
 const MAX_PIECES: usize = 12;
 const PULL_BYTES: u32 = 4 << 20;
 
-/// With this many new vectors, a piece's finished rows are stored without waiting for a flush.
+/// Once a piece has received this many new vectors, its finished rows are stored without waiting
+/// for a flush.
 const STORE_VECTORS: usize = 100;
 
-/// Where a sink finds and keeps vectors.
+/// The target in which a sink looks up existing vectors and stores rows with their vectors.
 pub trait VectorStore {
-    /// Why rows could not be stored.
+    /// The error that is returned when rows cannot be stored.
     type Error: From<Error>;
 
-    /// Adds the missing vectors that the target has.
+    /// Looks up the missing vectors in the target, and adds those that it finds to `vectors`.
     fn look_up(&mut self, vectors: &mut Vectors<'_>) -> Result<(), Error>;
 
-    /// Fails if another worker has taken over, because a fenced one must not pay for embeddings.
+    /// Fails if another worker has taken over, because a fenced worker must not pay for embeddings.
     fn check_not_fenced(&mut self) -> Result<(), Error>;
 
-    /// Starts to store rows that need no more vectors. They are in order, and each is passed once.
+    /// Starts to store rows that have all their vectors. `rows` is in ascending order, and each row
+    /// is passed only once.
     fn store(
         &mut self,
         vectors: &Vectors<'_>,
@@ -39,7 +43,8 @@ pub trait VectorStore {
         batch: &mut impl Batch,
     ) -> Result<(), Self::Error>;
 
-    /// Keeps the vectors of rows that await those of another transform, if the target has a place for them.
+    /// Saves the vectors of rows that still wait for another transform's vector, if the target has
+    /// somewhere to keep them.
     fn keep_partial(&mut self, _vectors: &Vectors<'_>, _rows: &[u32]) -> Result<(), Error> {
         Ok(())
     }
@@ -48,10 +53,10 @@ pub trait VectorStore {
     fn settle(&mut self, batch: &mut impl Batch) -> Result<(), Self::Error>;
 }
 
-/// A part of a chunk that has rows without vectors.
+/// A part of a chunk whose rows are waiting for vectors or have not been stored yet.
 struct Piece<'a> {
     vectors: Vectors<'a>,
-    /// By hash, the rows that wait for a vector.
+    /// For each text hash, the rows that are waiting for its vector.
     awaited: HashMap<String, Vec<usize>>,
     unstored: Vec<u32>,
     new_vectors: usize,
@@ -60,13 +65,13 @@ struct Piece<'a> {
 struct Pipeline<'a, H: Http, S> {
     embedders: &'a [&'a [Embedder]],
     store: &'a mut S,
-    /// The tag of a text is its hash.
+    /// The texts to embed, each tagged with its hash.
     queue: EmbeddingQueue<'a, H, String>,
     pieces: Vec<Piece<'a>>,
 }
 
-/// Passes all rows of a batch to `store` with their vectors, and makes dead letters of those whose text the
-/// service rejects. `embedders` has those of each view.
+/// Passes all rows of a batch to `store` with their vectors, and makes dead letters of the rows
+/// whose text the service rejects. `embedders` lists the embedders of each view.
 pub fn embed_batch<B: Batch, S: VectorStore>(
     host: &(impl Http + Clock + Log),
     embedders: &[&[Embedder]],
@@ -106,7 +111,8 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
             }
             match self.queue.wait()? {
                 Some(Event::Embedded(embedder, results)) => {
-                    // The service works while the results are stored.
+                    // Start the next requests first, so that the service is busy while these
+                    // results are stored.
                     self.queue.dispatch();
                     self.record(embedder, results, batch)?;
                     self.store_finished(STORE_VECTORS, batch)?;
@@ -123,7 +129,8 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
         }
     }
 
-    /// Looks the next piece up, and queues its new texts. Returns false at the end of the batch.
+    /// Pulls the next piece, looks up its stored vectors, and queues the texts that have none.
+    /// Returns false at the end of the batch.
     fn pull(&mut self, batch: &mut impl Batch) -> Result<bool, Error> {
         let Some(chunk) = batch.next(PULL_BYTES)? else {
             return Ok(false);
@@ -141,7 +148,8 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
             .missing()
             .map(|(at, row, hash)| (at, row, hash.to_owned()));
         let mut missing = Vec::from_iter(missing);
-        // A row can be stored only with the vectors of all its transforms.
+        // Queue the texts row by row, because a row can be stored only once all its transforms have
+        // a vector.
         missing.sort_by_key(|(_, row, _)| *row);
         if !missing.is_empty() {
             self.store.check_not_fenced()?;
@@ -199,7 +207,8 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
         Ok(())
     }
 
-    /// Stores the finished rows of the pieces that are complete, or have `min_vectors` new vectors.
+    /// Stores the finished rows of each piece that has all its vectors, or at least `min_vectors`
+    /// new ones.
     fn store_finished(
         &mut self,
         min_vectors: usize,

@@ -7,8 +7,8 @@
 //!                                 └─► unexplained: `Service` examines one request at a time
 //! ```
 //!
-//! Every vector is paid for. So before the queue waits for long or fails, it reads the responses in
-//! flight and has the caller store them.
+//! Every vector costs money. So before the queue pauses for long or fails, it reads the responses
+//! in flight and has the caller store their vectors.
 
 mod responses;
 
@@ -23,14 +23,16 @@ use crate::{Clock, Error, Exchange, Http, HttpError, Log, Response};
 /// The longest time for which the caller may hold vectors back to fill its writes.
 const FLUSH_MS: u64 = 1000;
 
-/// After this long without a result, the caller has time to wait for its writes.
+/// After this long without a result, the queue emits [`Event::Stalled`], so that the caller uses
+/// the idle time to wait for its writes.
 const STALL_MS: u64 = 2000;
 
-/// How often other responses are looked for while the oldest request is awaited.
+/// How long to wait for the oldest request before polling the other requests again.
 const POLL_MS: u32 = 10;
 
-/// The memory for the responses in flight, and the approximate size of a number in them.
+/// The memory budget for the responses of all requests in flight.
 const MAX_RESPONSE_BYTES: usize = 96 << 20;
+/// The approximate size of one vector element in a JSON response.
 const JSON_NUMBER_BYTES: usize = 16;
 
 /// What the caller of [`EmbeddingQueue::wait`] must do.
@@ -43,24 +45,27 @@ pub enum Event<'a, T> {
     Stalled,
 }
 
-/// The texts of one write, each with a tag `T`.
+/// Queues the texts of one write for embedding. Each text has a tag `T`, which is returned with its
+/// result.
 pub struct EmbeddingQueue<'a, H: Http, T> {
     host: &'a H,
     timeout_ms: u32,
     max_in_flight: usize,
-    /// By endpoint.
+    /// The throttle of each endpoint URL.
     throttles: BTreeMap<&'a str, Rc<Throttle>>,
     /// The requests that are not full yet, one for each embedder.
     open: Vec<Texts<'a, T>>,
     waiting: VecDeque<Texts<'a, T>>,
     in_flight: Attempts<'a, T, H::Exchange>,
+    /// The failed requests whose cause [`Service`] must diagnose, one at a time.
     unexplained: Attempts<'a, T, Response>,
     error: Option<Error>,
     /// When the first result since the last flush arrived.
     unflushed_ms: Option<u64>,
-    /// When the last result arrived, unless [`Event::Stalled`] has followed.
+    /// When the last result arrived. Cleared when [`Event::Stalled`] is emitted.
     unsettled_ms: Option<u64>,
-    /// Since when requests of the current size have been throttled without any success.
+    /// The start of the current period in which requests were throttled and none succeeded. Cleared
+    /// when requests are made smaller.
     starved_ms: Option<u64>,
 }
 
@@ -74,12 +79,14 @@ struct Texts<'a, T> {
     texts: Vec<String>,
     tags: Vec<T>,
     has_failed: bool,
-    /// The rejected request that this is a part of.
+    /// The larger request, rejected by the service, from which this request was split.
     parent: Option<Rc<Rejected>>,
 }
 
+/// A request that the service rejected as a whole, and whose texts are resent in smaller requests.
 struct Rejected {
-    /// Whether its parameters were known to work, so that only its texts or its size can be at fault.
+    /// Whether the request's parameters were known to work, so that only its texts or its size can
+    /// have caused the rejection.
     is_confirmed: bool,
     texts: usize,
     accepted_texts: Cell<usize>,
@@ -111,7 +118,7 @@ impl<T> Texts<'_, T> {
 }
 
 impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
-    /// An empty queue. `timeout_ms` applies to each request.
+    /// Creates an empty queue. `timeout_ms` applies to each request.
     pub fn new(host: &'a H, timeout_ms: u32, max_in_flight: usize) -> Self {
         Self {
             host,
@@ -129,7 +136,7 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         }
     }
 
-    /// Adds a text. It is sent once its request is full or sealed.
+    /// Adds a text, which is sent once its request is full or [`Self::seal`] is called.
     pub fn push(&mut self, embedder: &'a Embedder, text: String, tag: T) {
         let is_own = |open: &Texts<'a, T>| std::ptr::eq(open.embedder, embedder);
         let at = self.open.iter().position(is_own).unwrap_or(self.open.len());
@@ -152,18 +159,19 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         }
     }
 
-    /// Stops waiting for requests to fill.
+    /// Makes all partly filled requests ready to send.
     pub fn seal(&mut self) {
         self.waiting.extend(self.open.drain(..));
     }
 
-    /// Starts no more requests. [`Self::wait`] returns the first error after the results in flight.
+    /// Stops starting requests. [`Self::wait`] returns the results still in flight, and then the
+    /// first error.
     pub fn fail(&mut self, error: Error) {
         self.error.get_or_insert(error);
     }
 
-    /// Starts the requests that there is room for. Returns whether the caller may push more texts, rather
-    /// than call [`Self::wait`].
+    /// Starts as many waiting requests as the limits allow. Returns true if the caller may push
+    /// more texts, and false if it should call [`Self::wait`].
     pub fn dispatch(&mut self) -> bool {
         if self.error.is_some() || !self.unexplained.is_empty() {
             return false;
@@ -201,7 +209,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         let to_service = requests().filter(|other| Rc::ptr_eq(&other.throttle, &next.throttle));
         let awaits_probe = !next.embedder.is_size_confirmed.get()
             && requests().any(|other| std::ptr::eq(other.embedder, next.embedder));
-        // Only a request that is throttled alone shows that it exceeds the quota.
+        // While throttled, send a request of an unproven size with nothing else in flight. Only
+        // then does a 429 show that the request by itself exceeds the quota.
         let must_go_alone = self.starved_ms.is_some()
             && !next
                 .embedder
@@ -215,8 +224,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
             && next.throttle.remaining_ms(self.host) == 0
     }
 
-    /// Whether a response has arrived or a flush is due. A caller that finds few new texts checks this, so
-    /// that their vectors do not wait until the queue is full.
+    /// Returns whether the oldest request's response has arrived or a flush is due. A caller that
+    /// finds few new texts checks this, so that their vectors do not wait until the queue is full.
     pub fn has_event(&self) -> bool {
         let oldest = self
             .in_flight
@@ -228,7 +237,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
                 .is_some_and(|since_ms| self.now_ms() >= since_ms + FLUSH_MS)
     }
 
-    /// Waits for the next event. `None` if only requests that are neither full nor sealed are left.
+    /// Waits for the next event. Returns `None` if nothing is left except partly filled requests
+    /// that are not sealed.
     pub fn wait(&mut self) -> Result<Option<Event<'a, T>>, Error> {
         loop {
             self.dispatch();
@@ -263,7 +273,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         }
     }
 
-    /// The position of a request whose response has arrived. Waits briefly for one.
+    /// Returns the index of a request whose response has arrived, waiting up to [`POLL_MS`] for
+    /// one.
     fn ready(&self) -> Option<usize> {
         let is_ready = |at: usize, timeout_ms| {
             let exchange = self.in_flight[at].1.as_ref().ok();
@@ -273,7 +284,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         ready.or_else(|| is_ready(0, POLL_MS).then_some(0))
     }
 
-    /// The flush that must precede a wait of this length.
+    /// Returns the `Flush` or `Stalled` event that would fall due during a wait of `wait_ms`, so
+    /// that the caller can handle it before the wait.
     fn due_within(&mut self, wait_ms: u64) -> Option<Event<'a, T>> {
         let end_ms = self.now_ms() + wait_ms;
         if self

@@ -9,19 +9,21 @@ use super::{Embedded, Embedder, Refusal, Transform};
 use crate::convergent::Backoff;
 use crate::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 
-/// Vectors of the wrong size are billed too, so one text goes ahead of more than this many.
+/// Until the vector size is confirmed, more than this many texts are preceded by a probe with a
+/// single text, because vectors of the wrong size are billed too.
 const PROBE_ABOVE: usize = 4;
 
-/// What OpenAI and Voyage call the size of a vector.
+/// The names of the request parameter for the vector size, at OpenAI and at Voyage.
 const SIZE_PARAMETERS: [&str; 2] = ["dimensions", "output_dimension"];
 
 const TEST_TEXT: &str = "probe";
 const CHECK_TIMEOUT_MS: u32 = 30_000;
 
-/// How often a text must get a 403 or an unexplained 500, while the test text gets none, to be rejected.
+/// How many times a text must fail (for example with a 403 or an unexplained 500) while
+/// [`TEST_TEXT`] succeeds, before the text is rejected.
 const FAILURES_TO_REJECT: u32 = 5;
 
-/// Embeds a test text as a run would, but without retries.
+/// Checks a transform's service by embedding a test text, as a run would but without retries.
 pub fn check_service(host: &(impl Http + Clock + Log), transform: &Transform) -> Result<(), Error> {
     let service = Service {
         host,
@@ -32,11 +34,11 @@ pub fn check_service(host: &(impl Http + Clock + Log), transform: &Transform) ->
     service.embed(&[TEST_TEXT.into()], &mut Vec::new())
 }
 
-/// The service behind one transform.
+/// A client for the embeddings service of one transform.
 pub struct Service<'a, H> {
-    /// Sends the requests.
+    /// The host, which sends the requests.
     pub host: &'a H,
-    /// The transform.
+    /// The transform whose endpoint and model are used.
     pub embedder: &'a Embedder,
     /// The timeout of each request.
     pub timeout_ms: u32,
@@ -63,7 +65,7 @@ pub struct PendingEmbeddings<E> {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct ResponseBody {
     data: Vec<Item>,
 }
 
@@ -74,10 +76,10 @@ struct Item {
     embedding: Vec<f32>,
 }
 
-/// Whether a response has a vector with NaN or an infinity. JSON has neither, so services write `null`,
-/// a string, or a bare word.
+/// Returns whether a response has a vector with NaN or an infinity. JSON has neither, so services
+/// write `null`, a string, or a bare word.
 fn has_non_finite(body: &[u8]) -> bool {
-    if let Ok(Answer { data }) = serde_json::from_slice(body) {
+    if let Ok(ResponseBody { data }) = serde_json::from_slice(body) {
         let mut numbers = data.iter().flat_map(|item| &item.embedding);
         return numbers.any(|number| !number.is_finite());
     }
@@ -86,15 +88,19 @@ fn has_non_finite(body: &[u8]) -> bool {
     let body = words.fold(body, |body, word| body.replace(word, "null"));
     let body: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
     let items = body["data"].as_array().into_iter().flatten();
-    let mut numbers = items.filter_map(|it| it["embedding"].as_array()).flatten();
-    numbers.any(|it| {
-        it.is_null() || it == "null" || it.as_f64().is_some_and(|n| (n as f32).is_infinite())
+    let mut numbers = items
+        .filter_map(|item| item["embedding"].as_array())
+        .flatten();
+    numbers.any(|value| {
+        value.is_null()
+            || value == "null"
+            || value.as_f64().is_some_and(|n| (n as f32).is_infinite())
     })
 }
 
 impl<H: Http + Clock + Log> Service<'_, H> {
-    /// Appends the result for each text, in the same order. After an error, `embedded` has those of
-    /// the first texts.
+    /// Appends the result for each text to `embedded`, in order. After an error, `embedded` holds
+    /// the results of the texts that were finished before it.
     pub fn embed(&self, mut texts: &[String], embedded: &mut Vec<Embedded>) -> Result<(), Error> {
         if self.needs_probe(texts.len()) {
             self.settle(
@@ -118,7 +124,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         }
     }
 
-    /// Whether one text must be embedded alone before so many are sent.
+    /// Returns whether a single text must confirm the vector size before `texts` texts are sent.
     pub fn needs_probe(&self, texts: usize) -> bool {
         texts > PROBE_ABOVE && !self.embedder.is_size_confirmed.get()
     }
@@ -133,7 +139,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         }
     }
 
-    /// Waits for a request, retries it as [`Self::embed`] would, and returns the result for each text.
+    /// Waits for a request, retries it as [`Self::embed`] would, and returns the result for each
+    /// text.
     pub fn finish(&self, pending: PendingEmbeddings<H::Exchange>) -> Result<Vec<Embedded>, Error> {
         let request = InFlight {
             texts: &pending.texts,
@@ -144,8 +151,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         self.settle(request, &mut embedded).map(|()| embedded)
     }
 
-    /// Continues a request whose response the caller has read, and appends the result for each text.
-    /// `is_healthy` says that the service has just returned a vector.
+    /// Continues a request whose response the caller has read, and appends the result for each
+    /// text. `is_healthy` means that the service has just returned a vector.
     pub(super) fn resume(
         &self,
         texts: &[String],
@@ -154,7 +161,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         is_healthy: bool,
         embedded: &mut Vec<Embedded>,
     ) -> Result<(), Error> {
-        // `settle` takes a preceding vector as proof that the service works.
+        // `settle` skips its probe if the previous result is a vector, so prepend a placeholder.
         let mut results = Vec::from_iter(is_healthy.then_some(Embedded::Vector(Vec::new())));
         let reply = Reply::Received(response);
         let outcome = self.settle(
@@ -191,7 +198,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         let (texts, size_parameter) = (request.texts, request.size_parameter);
         let response = self.wait_for_rows(request)?;
         let vectors = (response.status == 200).then(|| self.vectors(texts.len(), &response.body));
-        let is_invalid = |it: &Response| it.status == 200 && has_non_finite(&it.body);
+        let is_invalid =
+            |response: &Response| response.status == 200 && has_non_finite(&response.body);
         let is_rejected = matches!(vectors, Some(Err(Error::Retryable(_))))
             && is_invalid(&response)
             && self.is_caused_by(texts, size_parameter, is_invalid);
@@ -203,13 +211,15 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 vectors => vectors?,
             }),
             _ if texts.len() == 1 && size_parameter.is_none() => {
-                // The service may have begun to reject every text since it returned a vector.
+                // Probe before blaming this text, because the service may have begun to reject all
+                // texts.
                 if !matches!(embedded.last(), Some(Embedded::Vector(_))) {
                     self.probe()?;
                 }
                 embedded.push(Embedded::Refused(Refusal::of(&response)));
             }
-            // The parameters may be at fault, and must not turn every row into a dead letter.
+            // Retry without the optional parameters: if they are at fault, every row would
+            // otherwise become a dead letter.
             _ if texts.len() == 1 => {
                 let was_sent = self.embedder.size_parameter.take();
                 let had_base64 = self.embedder.wants_base64.take();
@@ -233,13 +243,17 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         Ok(())
     }
 
-    /// Asks for the configured size by each parameter but `tried`, and keeps the first that works.
+    /// Tries each size parameter except `tried`, and remembers the first that yields vectors of the
+    /// configured size.
     fn negotiate_size(
         &self,
         texts: &[String],
         tried: Option<&str>,
     ) -> Result<Option<Vec<Embedded>>, Error> {
-        for name in SIZE_PARAMETERS.into_iter().filter(|it| Some(*it) != tried) {
+        for name in SIZE_PARAMETERS
+            .into_iter()
+            .filter(|name| Some(*name) != tried)
+        {
             let response = self.wait(self.start(texts, Some(name)), |_| false)?;
             if response.status != 200 {
                 continue;
@@ -256,7 +270,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         Ok(None)
     }
 
-    /// Fails if the service also rejects a harmless text, so that no row is blamed for a wrong model.
+    /// Fails if the service also rejects a harmless text, so that no row is blamed for a wrong
+    /// model.
     fn probe(&self) -> Result<(), Error> {
         let response = self.wait(self.start(&[TEST_TEXT.into()], None), |_| false)?;
         if response.status == 200 {
@@ -273,18 +288,20 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         ))
     }
 
-    /// Like [`Self::wait`], but two failures that texts can cause also count as rejections.
+    /// Like [`Self::wait`], but also treats a 429 or 500 as a rejection if the texts seem to cause
+    /// it.
     fn wait_for_rows(&self, request: InFlight<'_, H::Exchange>) -> Result<Response, Error> {
         let can_split = request.texts.len() > 1;
         let (mut throttled, mut failures) = (0, 0);
         self.wait(request, |response| match response.status {
-            // The request alone may exceed the token rate.
+            // After a second 429, split the request: it may exceed the token rate limit by itself.
             429 => {
                 throttled += 1;
                 can_split && throttled > 1
             }
-            // llama.cpp's response to an overlong text. The number of tests grows, so that a load
-            // balancer with one broken backend cannot fail the row each time but never a test.
+            // llama.cpp returns 500 for an overlong text, so check whether the test text works.
+            // Each failure needs one more successful test, so that a load balancer with one broken
+            // backend cannot keep failing the row while every test passes.
             500 => {
                 let is_healthy = (0..=failures).all(|_| self.accepts_test_text());
                 failures = if is_healthy { failures + 1 } else { 0 };
@@ -302,8 +319,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         response.is_ok_and(|response| response.status == 200 && !has_non_finite(&response.body))
     }
 
-    /// Whether `texts` caused the failure that they just had, rather than the key or the service. A single
-    /// text must fail repeatedly, each time followed by a growing number of successful tests.
+    /// Returns whether `texts` caused their last failure, rather than the API key or the service. A
+    /// single text must fail repeatedly, with a growing number of successful test requests between.
     fn is_caused_by(
         &self,
         texts: &[String],
@@ -343,7 +360,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 Ok(response) if matches!(response.status, 200 | 400 | 413 | 422) => {
                     return Ok(response);
                 }
-                // A content filter has the same status as a wrong key.
+                // A 403 can mean a content filter or a wrong API key. Only the filter rejects the
+                // texts.
                 Ok(response)
                     if is_forbidden(&response)
                         && self.is_caused_by(
@@ -377,12 +395,12 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 format!("{} returned {what}", self.embedder.settings.endpoint),
             )
         };
-        let answer: Answer = serde_json::from_slice(body)
+        let parsed: ResponseBody = serde_json::from_slice(body)
             .map_err(|_| malformed("a response without embeddings: check `endpoint`"))?;
         let mut vectors: Vec<_> = (0..texts).map(|_| None).collect();
         // Gemini omits an index of 0.
-        let has_indexes = answer.data.iter().any(|item| item.index.is_some());
-        for (position, item) in answer.data.into_iter().enumerate() {
+        let has_indexes = parsed.data.iter().any(|item| item.index.is_some());
+        for (position, item) in parsed.data.into_iter().enumerate() {
             let index = item.index.unwrap_or(if has_indexes { 0 } else { position });
             let dimensions = self.embedder.settings.dimensions;
             if item.embedding.len() != dimensions as usize {
@@ -398,8 +416,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 ));
             }
             match vectors.get_mut(index) {
-                Some(place) if item.embedding.iter().all(|n| n.is_finite()) => {
-                    *place = Some(Embedded::Vector(item.embedding));
+                Some(slot) if item.embedding.iter().all(|n| n.is_finite()) => {
+                    *slot = Some(Embedded::Vector(item.embedding));
                 }
                 _ => return Err(malformed("an invalid or unexpected embedding")),
             }
@@ -425,7 +443,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         let mut body = json!({ "model": self.embedder.settings.model_name(), "input": texts });
         if let Some(name) = size_parameter {
             body[name] = json!(self.embedder.settings.dimensions);
-            // It is a third as long and far cheaper to parse.
+            // Base64 is a third of the size of JSON numbers, and far cheaper to parse.
             if self.embedder.wants_base64.get() {
                 body["encoding_format"] = json!("base64");
             }
@@ -439,11 +457,12 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         }
     }
 
-    /// A request for embeddings changes nothing, so it can always be sent again when that may help.
+    /// Converts an HTTP failure into an error. An embeddings request has no side effects, so it is
+    /// retryable even if it may have been sent.
     pub(super) fn unanswered(&self, error: &HttpError) -> Error {
         let endpoint = &self.embedder.settings.endpoint;
         match error {
-            // The host's text names the line to add to the configuration.
+            // Pass the denial on unchanged. The host's log names the configuration line to add.
             HttpError::Denied(text) => Error::permanent("http-denied", text),
             HttpError::Invalid(text) => Error::permanent(
                 "invalid-request",
@@ -458,7 +477,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         }
     }
 
-    /// The service's own text is left out if it may quote a row or a part of the key.
+    /// Converts an error status into an error. The service's message is omitted if it may quote a
+    /// row or part of the API key.
     pub(super) fn failed(&self, status: u16, response: &Response) -> Error {
         let endpoint = &self.embedder.settings.endpoint;
         let may_quote = self.embedder.is_check() && !matches!(status, 401 | 403);

@@ -51,19 +51,20 @@ fn default_batch_texts() -> u32 {
 }
 
 impl Transform {
-    /// The name under which the service knows the model, without a revision.
+    /// Returns the model name to send to the service, without the `#revision=` suffix.
     #[doc(hidden)]
     pub fn model_name(&self) -> &str {
         let parts = self.model.split_once("#revision=");
         parts.map_or(&self.model, |(name, _)| name)
     }
 
-    /// Whether the model is known to accept `dimensions` and `encoding_format`.
+    /// Returns whether the model is known to accept `dimensions` and `encoding_format`.
     pub(super) fn is_openai_model(&self) -> bool {
         self.model.starts_with("text-embedding-3-")
     }
 
-    /// Checks what the JSON Schema cannot express. `native` is an endpoint that is not a URL.
+    /// Validates the rules that the JSON Schema cannot express. `native` is a non-URL `endpoint`
+    /// value to allow, for a target that computes embeddings itself.
     #[doc(hidden)]
     pub fn check(&self, native: Option<&str>) -> Result<(), Error> {
         if let Some(secret) = &self.api_key_secret {
@@ -89,7 +90,8 @@ impl Transform {
     }
 }
 
-/// Refuses a setting that holds a key instead of the name of a secret.
+/// Returns an error if `name` is not a valid secret name, for example because the setting `field`
+/// holds the API key itself.
 pub fn check_secret_name(field: &str, name: &str) -> Result<(), Error> {
     let word = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
     if name.is_empty() || !name.chars().all(word) {

@@ -1,4 +1,5 @@
-//! Adds the setting `transforms` to a sink whose released settings and capabilities are fixed.
+//! Adds the setting `transforms` to a sink by wrapping it, because the sink's own settings type and
+//! host bounds are released API and cannot change.
 
 use std::borrow::Cow;
 
@@ -13,25 +14,26 @@ use crate::{
     Result, Retire, Sink,
 };
 
-/// The settings of a transform that only a snapshot applies to all rows.
-const STORED: [&str; 5] = ["attribute", "sources", "model", "dimensions", "element"];
+/// The transform settings that affect stored rows, so that a change needs a new snapshot.
+const STORED_SETTINGS: [&str; 5] = ["attribute", "sources", "model", "dimensions", "element"];
 
 /// A sink that can store embeddings.
 pub trait StoresEmbeddings: Sink {
-    /// [`Sink::open`] with transforms, which have been checked.
+    /// Opens the sink like [`Sink::open`], with transforms that have already been validated.
     fn open_with(
         host: Self::Host,
         context: Context<Self::Config>,
         transforms: Vec<Transform>,
     ) -> Result<(Self, Option<String>)>;
 
-    /// The sink's own part of [`Diagnose::diagnose`].
+    /// Runs the sink's own checks for [`Diagnose::diagnose`], after the embeddings services have
+    /// been checked.
     #[doc(hidden)]
     fn diagnose_target(&mut self) -> Result<Vec<String>> {
         Ok(Vec::new())
     }
 
-    /// [`Sink::write`] for a sink that was opened in that way.
+    /// Writes a batch like [`Sink::write`], for a sink that was opened with [`Self::open_with`].
     fn write_embedded<B: Batch>(
         &mut self,
         batch: &mut B,
@@ -42,13 +44,13 @@ pub trait StoresEmbeddings: Sink {
     }
 }
 
-/// The settings `C`, and `transforms` beside them.
+/// The sink's own settings `C`, extended by the setting `transforms`.
 pub struct WithTransforms<C> {
     settings: C,
     transforms: Vec<Transform>,
 }
 
-// `#[serde(flatten)]` would accept unknown settings.
+// Written by hand, because `#[serde(flatten)]` would accept unknown settings.
 impl<'de, C: DeserializeOwned> Deserialize<'de> for WithTransforms<C> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut all = Map::deserialize(deserializer)?;
@@ -76,18 +78,19 @@ impl<C: JsonSchema> JsonSchema for WithTransforms<C> {
             properties.insert("transforms".into(), transforms.into());
         }
         if let Value::Array(stored) = members.entry("mz:stored-settings").or_insert(json!([])) {
-            stored.extend(STORED.map(|name| format!("transforms/*/{name}").into()));
+            stored.extend(STORED_SETTINGS.map(|name| format!("transforms/*/{name}").into()));
         }
         schema
     }
 }
 
-/// The sink `S` with the setting `transforms`.
+/// Wraps the sink `S`, and adds the setting `transforms` to it.
 pub struct WithEmbeddings<S> {
     sink: S,
     transforms: Vec<Transform>,
-    /// Why no data can be written. `open` succeeds, so that the sink can be retired.
-    obstacle: Option<Error>,
+    /// The error that every write with data returns. `open` does not report it, so that the sink
+    /// can still be retired.
+    write_error: Option<Error>,
 }
 
 impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
@@ -105,7 +108,7 @@ impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
         } = context.config;
         for transform in &transforms {
             transform.check(None)?;
-            let is_known = |name: &&String| context.views.iter().any(|it| it.has_setting(name));
+            let is_known = |name: &&String| context.views.iter().any(|view| view.has_setting(name));
             if let Some(name) = transform.sources.iter().find(|name| !is_known(name)) {
                 return Err(invalid(format!(
                     "`transforms.sources` names `{name}`, which no view has: use a column's name \
@@ -120,12 +123,12 @@ impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
         };
         let views = context.views.clone();
         let (sink, stored) = S::open_with(host, context, transforms.clone())?;
-        let obstacle = lost_source(&transforms, &views, stored.as_deref());
+        let write_error = lost_source(&transforms, &views, stored.as_deref());
         Ok((
             Self {
                 sink,
                 transforms,
-                obstacle,
+                write_error,
             },
             stored,
         ))
@@ -136,10 +139,10 @@ impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, expected: Option<&str>, next: &str) -> Result {
-        if let Some(obstacle) = &self.obstacle
+        if let Some(write_error) = &self.write_error
             && batch.info().upper > batch.info().lower
         {
-            return Err(obstacle.clone());
+            return Err(write_error.clone());
         }
         self.sink.write_embedded(batch, expected, next)
     }

@@ -9,21 +9,24 @@ use crate::{Batch, Chunk, Clock, ColumnData, Error, Http, Log, Op, Values};
 
 pub(super) const TIMEOUT_MS: u32 = 60_000;
 
-/// With the default `batch_texts`, the texts of the largest chunk take one round trip.
+/// The number of concurrent requests. With the default `batch_texts`, this embeds the largest chunk
+/// in one round trip.
 const IN_FLIGHT: usize = 8;
 
-/// Collects vectors from the target and from the service. Each is in the text form of `real[]`.
+/// Collects the vectors for a chunk's rows, from the target and from the embeddings service. Each
+/// vector is held in the text form of `real[]`.
 pub struct Vectors<'a> {
     embedders: &'a [Embedder],
     chunk: Cow<'a, Chunk>,
-    /// For each embedder and row. `None` for a delete and for a row without text.
+    /// The hash of each text, indexed by embedder and then by row. `None` for a delete and for a
+    /// row without text.
     hashes: Vec<Vec<Option<String>>>,
     found: BTreeMap<String, String>,
     refused: HashSet<String>,
 }
 
 impl<'a> Vectors<'a> {
-    /// Starts without any vector.
+    /// Hashes the texts of `chunk`. All vectors start out as missing.
     pub fn new(embedders: &'a [Embedder], chunk: &'a Chunk) -> Self {
         Self::of(embedders, Cow::Borrowed(chunk))
     }
@@ -47,12 +50,12 @@ impl<'a> Vectors<'a> {
         }
     }
 
-    /// The rows.
+    /// Returns the chunk whose rows need the vectors.
     pub fn chunk(&self) -> &Chunk {
         &self.chunk
     }
 
-    /// The hash and the value of each vector that a row has.
+    /// Returns the hash and the value of each vector that has been collected for a row.
     pub fn of_row(&self, row: usize) -> impl Iterator<Item = (&str, &str)> {
         let hashes = self
             .hashes
@@ -61,7 +64,7 @@ impl<'a> Vectors<'a> {
         hashes.filter_map(|hash| Some((hash, self.get(hash)?)))
     }
 
-    /// The embedder's index, the row and the hash of each vector that is still needed.
+    /// Returns the embedder index, row index and hash of each vector that is still needed.
     pub fn missing(&self) -> impl Iterator<Item = (usize, usize, &str)> {
         let all = self.hashes.iter().enumerate().flat_map(|(at, hashes)| {
             let hashes = hashes.iter().enumerate();
@@ -70,25 +73,26 @@ impl<'a> Vectors<'a> {
         all.filter(|(.., hash)| !self.found.contains_key(*hash) && !self.refused.contains(*hash))
     }
 
-    /// Adds a stored vector.
+    /// Records the vector for the text with this hash.
     pub fn insert(&mut self, hash: String, vector: String) {
         self.found.insert(hash, vector);
     }
 
-    /// The vector with this hash.
+    /// Returns the vector for the text with this hash, if it has been collected.
     pub fn get(&self, hash: &str) -> Option<&str> {
         self.found.get(hash).map(String::as_str)
     }
 
-    /// Marks the missing texts that the service is known to reject.
+    /// Marks missing texts as rejected without asking the service, if `is_refused` returns true for
+    /// their hash.
     pub fn refuse(&mut self, is_refused: impl Fn(&str) -> bool) {
         let refused = self.missing().filter(|(.., hash)| is_refused(hash));
         let refused: Vec<_> = refused.map(|(.., hash)| hash.to_owned()).collect();
         self.refused.extend(refused);
     }
 
-    /// Asks the service for the missing vectors, once for each distinct text, and makes dead letters
-    /// of the rows whose text it rejects. The vectors received before an error are kept.
+    /// Asks the service for the missing vectors, once for each distinct text, and makes dead
+    /// letters of the rows whose text it rejects. The vectors received before an error are kept.
     pub fn compute(
         &mut self,
         host: &(impl Http + Clock + Log),
@@ -135,13 +139,13 @@ impl<'a> Vectors<'a> {
         positions.try_for_each(|position| refusal.reject(embedder, position, batch))
     }
 
-    /// The hashes of the texts that the service rejects.
+    /// Returns the hashes of the texts that the service rejects.
     pub fn refused(&self) -> impl Iterator<Item = &String> {
         self.refused.iter()
     }
 
-    /// The chunk with the columns of [`with_columns`](super::with_columns). A row whose text was
-    /// rejected becomes a delete with count 2, like a key violation.
+    /// Returns the chunk, extended by the columns of [`with_columns`](super::with_columns). A row
+    /// whose text was rejected becomes a delete with count 2, like a key violation.
     pub fn into_chunk(self) -> Result<Chunk, Error> {
         if self.missing().next().is_some() {
             let message = "embeddings were lost before their rows were written";

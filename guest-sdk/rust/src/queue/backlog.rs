@@ -9,11 +9,11 @@ use crate::delivery::{Deliverable, RowId};
 
 /// Bounds the memory of messages that are waiting or in flight.
 const MAX_BYTES: usize = 8 << 20;
-/// Bounds the successive requests that empty the backlog, because the host ends a call that pulls no
-/// rows for `limits.idle_timeout`.
+/// Limits how many sequential round trips it can take to drain the backlog, because the host aborts
+/// a call that pulls no rows for `limits.idle_timeout`.
 const MAX_ROUND_TRIPS: usize = 1000;
 
-/// A [`Message`](super::Message) that is not settled yet.
+/// A [`Message`](super::Message) that has not been accepted or rejected yet.
 pub(super) struct Pending {
     pub id: RowId,
     pub position: u64,
@@ -43,7 +43,7 @@ impl Deliverable for Pending {
 pub(super) struct Backlog {
     limits: Limits,
     max_messages: usize,
-    /// No group is empty.
+    /// The waiting messages of each group, oldest first. A group is removed when it becomes empty.
     groups: HashMap<Rc<str>, VecDeque<Pending>>,
     /// The keys of `groups`, in round-robin order.
     order: VecDeque<Rc<str>>,
@@ -53,7 +53,8 @@ pub(super) struct Backlog {
 
 impl Backlog {
     pub fn new(limits: Limits, in_flight: usize) -> Self {
-        // At worst, all messages are of one group, or each is of another.
+        // Assume the worst case. With `DistinctGroups`, all messages share one group and go one at
+        // a time. With `SingleGroup`, each has its own group and needs its own request.
         let per_round_trip = match limits.packing {
             Packing::DistinctGroups => 1,
             Packing::SingleGroup => in_flight,
@@ -84,7 +85,7 @@ impl Backlog {
         }
     }
 
-    /// Whether more rows would not make the next request larger.
+    /// Returns whether a full request is ready, so that pulling more rows would not make it larger.
     pub fn has_full_request(&self, is_busy: impl Fn(&str) -> bool) -> bool {
         let mut ready = self.order.iter().filter(|group| !is_busy(group));
         let available = match self.limits.packing {
@@ -97,7 +98,8 @@ impl Backlog {
         available >= self.limits.request_messages
     }
 
-    /// Removes the messages of the next request, from groups that are not busy.
+    /// Removes and returns the messages of the next request, skipping groups that have a request in
+    /// flight.
     pub fn take_request(&mut self, is_busy: impl Fn(&str) -> bool) -> Option<Vec<Pending>> {
         let (max_groups, per_group) = match self.limits.packing {
             Packing::DistinctGroups => (self.limits.request_messages, 1),

@@ -1,4 +1,5 @@
-//! Sinks for message queues with an HTTP API, one message for each change. Internal; not a stable API.
+//! Sinks for message queues with an HTTP API, one message for each change. Internal; not a stable
+//! API.
 //!
 //! ```text
 //!  batch ─► EventReader ─► Queue::message ─► Backlog ─────► Delivery ──► Queue::outcomes
@@ -27,94 +28,101 @@ use crate::{
 };
 use publisher::Publisher;
 
-/// Leaves room within the 1,024 bytes of a Pub/Sub attribute or ordering key.
+/// The maximum length of a view name, chosen to leave room within the 1,024 bytes of a Pub/Sub
+/// attribute or ordering key.
 const MAX_VIEW_NAME_BYTES: usize = 1000;
 
-/// A message queue, implemented by the sink's settings.
+/// The protocol of a message queue service. A sink implements this trait on its settings type.
 pub trait Queue: DeserializeOwned + JsonSchema {
     /// The name of the sink.
     const NAME: &str;
-    /// What fits into a request.
+    /// The service's limits on a request.
     const LIMITS: Limits;
 
-    /// Checks the settings, and returns those that all queues have.
+    /// Validates the settings, and returns the options that are common to all queues.
     fn options(&self) -> Result<Options>;
 
-    /// Encodes a change, whose JSON is `body`.
+    /// Encodes a change as a message. `body` is the change's JSON.
     fn message(&self, change: &Change, body: String) -> Result<Message>;
 
-    /// The request that sends these entries, which are separated by commas.
+    /// Builds the request that sends `entries`, a comma-separated list of [`Message::entry`]
+    /// values.
     fn request(&self, entries: &str) -> Request;
 
-    /// Interprets the response to a request with the rows at these positions.
+    /// Interprets a response. `positions` are the batch positions of the request's rows, in order.
     fn outcomes(&self, response: &Response, positions: &[u64]) -> Outcomes;
 
-    /// As [`Diagnose::diagnose`]. It must not send a message.
+    /// Checks the queue for [`Diagnose::diagnose`], without sending a message.
     fn diagnose(&self, host: &impl Http) -> Result<Vec<String>>;
 }
 
-/// The settings that all queues have.
+/// The settings that are common to all queue sinks.
 #[derive(Clone, Copy)]
 pub struct Options {
-    /// What a message says about a change.
+    /// The format of each message's body.
     pub event_format: EventFormat,
     /// Whether the first snapshot is sent.
     pub snapshot: Snapshot,
-    /// The number of concurrent requests.
+    /// The maximum number of concurrent requests.
     pub in_flight: NonZeroUsize,
-    /// A change with more JSON becomes a dead letter.
+    /// The maximum size of a change's JSON. A larger change becomes a dead letter.
     pub max_bytes: Option<usize>,
 }
 
-/// What fits into a request. Sizes are in the unit of [`Message::size`].
+/// A service's limits on one request. Sizes are in the unit of [`Message::size`].
 #[derive(Clone, Copy)]
 pub struct Limits {
-    /// Which messages may share it.
+    /// Which messages may share a request.
     pub packing: Packing,
-    /// The number of messages.
+    /// The maximum number of messages in a request.
     pub request_messages: usize,
-    /// The total size, if there are several messages.
+    /// The maximum total size of a request with several messages.
     pub request_bytes: usize,
-    /// A larger message becomes a dead letter.
+    /// The maximum size of one message. A larger message becomes a dead letter.
     pub message_bytes: usize,
 }
 
 /// Which messages may share a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Packing {
-    /// Each is from another group, because one can fail while the next is accepted.
+    /// Every message of a request is from a different group, because the service can fail one
+    /// message and accept the next, which would reorder a group.
     DistinctGroups,
-    /// All are from one group, and the service accepts all or none.
+    /// All messages of a request are from one group, and the service accepts all or none.
     SingleGroup,
 }
 
-/// An encoded change.
+/// A change, encoded for the queue service.
 pub struct Message {
-    /// A message is sent only when the earlier ones of its group are settled, or in their request.
+    /// The ordering group. A message is sent only after the earlier messages of its group are
+    /// accepted or rejected, or in the same request as them.
     pub group: String,
-    /// Its part of a request's body.
+    /// The message's part of a request body.
     pub entry: String,
-    /// What counts towards the service's limits.
+    /// The message's size, as the service counts it towards its limits.
     pub size: usize,
 }
 
-/// What became of a request.
+/// The outcomes of the messages in one request.
 pub enum Outcomes {
-    /// The same for all messages. Several rejected ones are sent again in halves, to find the cause.
+    /// One outcome for all messages. If several messages are rejected together, they are resent in
+    /// halves to find the message at fault.
     All(Outcome),
-    /// One for each message, in order.
+    /// One outcome for each message, in order.
     Each(Vec<Outcome>),
 }
 
-/// A digest of the view's name and the row's key, which is the same for every sink and every run.
+/// Returns a digest of the view's name and the row's key, which is the same for every sink and
+/// every run.
 pub fn key_digest(change: &Change) -> [u8; 32] {
-    // A name has no control characters, so the separator is unambiguous.
+    // A view name has no control characters, so the newline is an unambiguous separator.
     let parts = [change.view.name.as_str(), "\n", &change.key];
     let digest = parts.iter().fold(Sha256::new(), Sha256::chain_update);
     digest.finalize().into()
 }
 
-/// Splits an HTTP URL without a login, query or fragment into its origin and its path.
+/// Splits an HTTP URL into its origin and its path. Returns `None` if the URL is invalid, or has
+/// credentials, a query or a fragment.
 pub fn split_url(url: &str) -> Option<(&str, &str)> {
     let rest = url
         .strip_prefix("https://")
@@ -125,7 +133,7 @@ pub fn split_url(url: &str) -> Option<(&str, &str)> {
         .then(|| url.split_at(url.len() - path.len()))
 }
 
-/// A [`Queue`] as a sink: `export!(QueueSink<Imports, MyQueue>, Diagnose)`.
+/// Adapts a [`Queue`] to [`Sink`]: `export!(QueueSink<Imports, MyQueue>, Diagnose)`.
 pub struct QueueSink<H, Q> {
     host: H,
     context: Context<Q>,
@@ -153,7 +161,7 @@ impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
         let is_refused = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');
         let mut names = context.views.iter().map(|view| &view.name);
         if let Some(name) =
-            names.find(|it| it.len() > MAX_VIEW_NAME_BYTES || it.contains(is_refused))
+            names.find(|name| name.len() > MAX_VIEW_NAME_BYTES || name.contains(is_refused))
         {
             let message = format!(
                 "the view name {name:?} cannot be a message attribute; give the view a `name` of at \

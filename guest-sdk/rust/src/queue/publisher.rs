@@ -6,7 +6,8 @@ use crate::delivery::{Delivery, EventReader, Progress, RetryMode, RowId, Transpo
 use crate::documents::Host;
 use crate::{Batch, Failure, Request, Response, Result, TypedRow, typed_rows};
 
-/// Small, so that encoding overlaps with the open requests.
+/// The size of one pull from the batch. It is small so that encoding overlaps with the requests in
+/// flight.
 const PULL_BYTES: u32 = 64 << 10;
 
 struct QueueTransport<'a, Q> {
@@ -26,12 +27,12 @@ impl<Q: Queue> Transport for QueueTransport<'_, Q> {
     }
 
     fn request(&self, messages: &[Pending]) -> Result<Request, Failure> {
-        let entries: Vec<_> = messages.iter().map(|it| &*it.entry).collect();
+        let entries: Vec<_> = messages.iter().map(|message| &*message.entry).collect();
         Ok(self.queue.request(&entries.join(",")))
     }
 
     fn verdict(&mut self, messages: &[Pending], response: &Response) -> Result<Verdict> {
-        let positions: Vec<_> = messages.iter().map(|it| it.position).collect();
+        let positions: Vec<_> = messages.iter().map(|message| message.position).collect();
         let outcomes = match self.queue.outcomes(response, &positions) {
             Outcomes::All(Outcome::Reject(..)) if messages.len() > 1 => return Ok(Verdict::Halve),
             Outcomes::All(outcome) => vec![outcome; messages.len()],
@@ -72,7 +73,7 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
         }
     }
 
-    /// Succeeds once every row is accepted, rejected or ignored.
+    /// Publishes the batch, and succeeds once every row is accepted, rejected or ignored.
     pub fn run(mut self) -> Result {
         if let Err(error) = self.publish() {
             self.delivery.abort();

@@ -1,4 +1,5 @@
-//! The component under attack. `mz-wasm-sink test` alone is quicker, and can repeat a single test.
+//! Runs the component through the host's fault-injection tests. Running `mz-wasm-sink test`
+//! directly is quicker, and can repeat a single test.
 
 use std::process::Command;
 
@@ -6,7 +7,7 @@ use std::process::Command;
 fn the_sink_survives_every_fault() {
     let attack = Command::new("mz-wasm-sink").arg("test").output();
     let attack = attack.expect("mz-wasm-sink must be installed");
-    let told = String::from_utf8_lossy(&attack.stdout);
-    let failed = String::from_utf8_lossy(&attack.stderr);
-    assert!(attack.status.success(), "{told}{failed}");
+    let stdout = String::from_utf8_lossy(&attack.stdout);
+    let stderr = String::from_utf8_lossy(&attack.stderr);
+    assert!(attack.status.success(), "{stdout}{stderr}");
 }

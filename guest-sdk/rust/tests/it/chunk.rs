@@ -91,7 +91,7 @@ fn every_list_must_have_an_entry_for_each_row() {
 }
 
 #[test]
-fn a_broken_source_may_be_tried_again_and_a_limit_or_a_malformed_chunk_not() {
+fn a_lost_source_is_retryable_but_a_limit_or_a_malformed_chunk_is_permanent() {
     let text = || "text".to_owned();
     assert!(matches!(
         PullError::SourceLost(text()).into(),

@@ -1,4 +1,4 @@
-//! A struct of columns gives both the declaration and exact values.
+//! Tests that a `columns!` struct declares its SQL types and parses values exactly.
 
 use mz_sink_guest::columns::Columns;
 use mz_sink_guest::documents::Document;

@@ -1,4 +1,4 @@
-//! A sink that only puts and deletes.
+//! Tests of `DocumentSink`, with a store that only puts and deletes.
 
 use std::cell::RefCell;
 
@@ -25,7 +25,7 @@ impl DocumentStore for Store {
     }
 }
 
-/// The context of a sink `sink` with one view `v`.
+/// Returns the context of a sink with the id `sink` and a single view `v`.
 pub fn context<C: serde::de::DeserializeOwned>(config: Value) -> Context<C> {
     let column = Column {
         name: "k".into(),
@@ -43,7 +43,7 @@ pub fn context<C: serde::de::DeserializeOwned>(config: Value) -> Context<C> {
     }
 }
 
-/// A batch with these operations on the keys 1, 2, ...
+/// Returns a batch that applies `ops` to the keys 1, 2 and so on.
 pub fn batch(ops: &[&str]) -> JsonBatch {
     let rows = ops.iter().zip(0..).map(|(op, i)| {
         json!({"i": i, "view": 0, "ts": 1_796_084_174_074_u64, "ord": i, "op": op, "n": 1, "row": {"k": i + 1}})
@@ -51,7 +51,8 @@ pub fn batch(ops: &[&str]) -> JsonBatch {
     JsonBatch::new([Value::from_iter(rows).to_string()])
 }
 
-/// The result of a write to a server that answers `status`, and the method and rows of each request.
+/// Writes `batch` to a server that always responds with `status`. Returns the result, and the
+/// method and row count of each request.
 fn write(overwrite: bool, status: u16, mut batch: JsonBatch) -> (Result, Vec<(String, usize)>) {
     let calls = RefCell::new(Vec::new());
     let server = |request: Request| {

@@ -1,4 +1,4 @@
-//! The embeddings client against the dialects and failures of real services.
+//! Tests the embeddings client against the API dialects and failures of real services.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use std::cell::Cell;
@@ -31,7 +31,7 @@ fn host(service: impl Fn(&Value) -> Reply) -> impl Fn(Request) -> Result<Respons
     }
 }
 
-/// Embeds each text as its length.
+/// Returns a successful response in which every element of a text's vector is the text's length.
 fn vectors(request: &Value, size: u64) -> Reply {
     let item = |(index, text): (usize, &Value)| {
         let embedding = vec![text.as_str().unwrap().len(); size as usize];
@@ -42,7 +42,7 @@ fn vectors(request: &Value, size: u64) -> Reply {
     (200, json!({ "data": data }))
 }
 
-/// The first number of the vector of each of [`TEXTS`], or 0 if it is rejected.
+/// Embeds [`TEXTS`], and returns the first element of each vector, or 0 for a rejected text.
 fn embed(service: impl Fn(&Value) -> Reply) -> Result<Vec<usize>, Error> {
     let view = View {
         name: "view".into(),
@@ -158,13 +158,13 @@ fn a_content_filter_rejects_its_text_but_a_wrong_key_rejects_none() {
         [1, 2, 3, 0, 4, 1]
     );
     let is_unauthorized =
-        |error| matches!(error, Error::Permanent(it) if it.code == "embeddings-unauthorized");
+        |error| matches!(error, Error::Permanent(why) if why.code == "embeddings-unauthorized");
     for n in 0..12 {
         let revoked = forbidding(&|request, is_filtered| is_filtered || request >= n);
         assert!(revoked.is_err_and(is_unauthorized), "{n}");
         let on_one_backend = forbidding(&|request, _| request % (n + 2) == 1);
         assert!(
-            on_one_backend.map_or_else(is_unauthorized, |it| it == LENGTHS),
+            on_one_backend.map_or_else(is_unauthorized, |lengths| lengths == LENGTHS),
             "{n}"
         );
     }

@@ -1,4 +1,4 @@
-//! A sink that only sends events.
+//! Tests of `EventSink`, with a target that posts its events as JSON.
 
 use std::cell::RefCell;
 
@@ -37,7 +37,8 @@ fn events_are_sent_in_order_with_the_idempotency_keys_of_the_vectors() {
     let sent = send(batch(&["put", "delete"]));
     let first = json!({
         "view": "v", "op": "put", "timestamp": 1_796_084_174_074_u64, "count": 1, "snapshot": false,
-        // The case "one change" in conformance/fixtures/vectors/keys.json.
+        // The expected key comes from the case "one change" in
+        // conformance/fixtures/vectors/keys.json.
         "idempotency_key": "0abb44a6a5373e51a2ad33e1472ba7126a5abfb0ff9d0a601a68ebc2cce4d43e",
         "row": { "k": 1 },
     });

@@ -1,4 +1,5 @@
-//! A short-form sink cannot commit after a failed request, and can reject single rows.
+//! Tests that a `DocumentSink` or `EventSink` cannot commit after a failed request, and can reject
+//! single rows.
 
 use std::cell::RefCell;
 
@@ -9,7 +10,8 @@ use serde_json::json;
 
 use crate::documents::{batch, context};
 
-/// Follows a script for the last row of each call, and ignores every response.
+/// A sink that runs the steps in `script` for the last row of each call, and ignores every
+/// response.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 struct Careless {
     script: String,
@@ -47,7 +49,7 @@ impl EventTarget for Careless {
     }
 }
 
-/// A server that responds with these statuses in turn; 0 loses the response.
+/// Returns a server that responds with `statuses` in turn. Status 0 simulates a lost response.
 fn server(statuses: &[u16]) -> impl Fn(Request) -> Result<Response, HttpError> {
     let statuses = RefCell::new(statuses.iter().copied());
     move |_| match statuses.borrow_mut().next().expect("a status") {
@@ -60,12 +62,16 @@ fn server(statuses: &[u16]) -> impl Fn(Request) -> Result<Response, HttpError> {
     }
 }
 
-/// The error of a write, or the positions that it rejected.
+/// Writes a batch, and returns a string with the error's kind and code, or with the rejected
+/// positions.
 fn write<S: Sink>(host: S::Host, script: &str, ops: &[&str]) -> String {
     let (mut sink, _) = S::open(host, context(json!({ "script": script }))).expect("open");
     let mut batch = batch(ops);
     match sink.write(&mut batch, None, "next") {
-        Ok(()) => format!("{:?}", Vec::from_iter(batch.rejected.iter().map(|it| it.0))),
+        Ok(()) => format!(
+            "{:?}",
+            Vec::from_iter(batch.rejected.iter().map(|row| row.0))
+        ),
         Err(Error::Retryable(failure)) => format!("retryable {}", failure.code),
         Err(Error::Permanent(failure)) => format!("permanent {}", failure.code),
         Err(other) => panic!("{other}"),

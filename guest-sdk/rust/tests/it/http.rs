@@ -1,8 +1,8 @@
-//! HTTP responses: what the SDK reads from them, and what it never shows.
+//! Tests how the SDK parses `Retry-After`, and that `Debug` hides bodies and headers.
 
 use mz_sink_guest::{Request, Response};
 
-fn answer(headers: &[(&str, &str)]) -> Response {
+fn response(headers: &[(&str, &str)]) -> Response {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
     Response {
         status: 429,
@@ -25,7 +25,7 @@ fn retry_after_is_understood_in_seconds_and_in_milliseconds() {
         (&[("retry-after", "-1")], None),
         (&[], None),
     ] {
-        assert_eq!(answer(headers).retry_after_ms(), expected, "{headers:?}");
+        assert_eq!(response(headers).retry_after_ms(), expected, "{headers:?}");
     }
 }
 
@@ -40,14 +40,14 @@ fn a_date_to_retry_after_is_read_by_the_clock_of_the_server() {
         ("Wed, 32 Oct 2015 07:28:00 GMT", None),
     ] {
         let headers = [at, ("retry-after", date)];
-        assert_eq!(answer(&headers).retry_after_ms(), expected, "{date}");
-        assert_eq!(answer(&headers[1..]).retry_after_ms(), None, "{date}");
+        assert_eq!(response(&headers).retry_after_ms(), expected, "{date}");
+        assert_eq!(response(&headers[1..]).retry_after_ms(), None, "{date}");
     }
 }
 
 #[test]
 fn debug_output_holds_no_body_and_no_header() {
-    let shown = format!("{:?}", answer(&[("set-cookie", "secret")]));
+    let shown = format!("{:?}", response(&[("set-cookie", "secret")]));
     assert_eq!(shown, "status 429 (10 bytes)");
     let request = Request {
         method: "POST".into(),

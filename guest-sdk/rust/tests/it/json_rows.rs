@@ -1,4 +1,4 @@
-//! Rows as JSON: exact values, and keys that are the same in every language.
+//! Tests that JSON rows keep exact values, and have the same keys as in the other languages' SDKs.
 
 use mz_sink_guest::{Column, ColumnType, Op, PullError, View, json_rows, typed_rows};
 
@@ -57,7 +57,7 @@ fn a_key_is_text_and_the_same_in_every_language() {
 }
 
 #[test]
-fn what_is_not_rows_is_refused_without_a_word_of_it() {
+fn malformed_rows_are_refused_without_quoting_them() {
     for text in ["", "{}", r#"[{"i":"secret"}]"#] {
         let Err(PullError::Malformed(message)) = json_rows(text) else {
             panic!("{text:?} is taken");

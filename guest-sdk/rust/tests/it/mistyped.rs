@@ -1,10 +1,10 @@
-//! Stored values that have the wrong JSON type.
+//! Tests the detection of stored values that have the wrong JSON type.
 
 use mz_sink_guest::mistyped::is_mistyped;
 use mz_sink_guest::text::Type;
 
 #[test]
-fn what_the_sdk_writes_is_well_typed_and_its_lookalike_is_not() {
+fn sdk_output_is_well_typed_and_its_lookalike_is_not() {
     let array = |ty| Type::Array(Box::new(ty));
     for (ty, text, lookalike) in [
         (Type::Int32, "1", r#""1""#),

@@ -1,4 +1,4 @@
-//! The embeddings pipeline against services with quotas and latency. Time is virtual.
+//! Tests the embeddings pipeline, in virtual time, against services with quotas and latency.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
 use std::cell::{Cell, RefCell};
@@ -14,23 +14,24 @@ use serde_json::{Value, json};
 
 const LATENCY_MS: u64 = 200;
 
-/// What the service does with a request.
+/// How the simulated service responds to a request. Durations are in milliseconds.
 enum Reply {
     After(u64),
     Status(u16),
     RetryAfter(u64),
 }
 
-/// Decides by the time and the body.
+/// Chooses the service's reply from the current time in milliseconds and the request body.
 type Rule = dyn FnMut(u64, &Value) -> Reply;
 
-/// A service that embeds a number as itself, and a target.
+/// Simulates the clock, the target, and an embeddings service that returns a numeric text's own
+/// value as its vector.
 struct World {
     rule: RefCell<Box<Rule>>,
     now_ms: Cell<u64>,
-    /// Each text that was paid for, and when its vector arrived.
+    /// Each text that the service embedded and billed, with the time at which its vector arrived.
     paid: RefCell<Vec<(u64, u64)>>,
-    /// By position, when a row was stored.
+    /// The time at which each row was stored, by the row's position.
     stored: RefCell<BTreeMap<u64, u64>>,
     logged: RefCell<Vec<String>>,
 }
@@ -198,7 +199,7 @@ impl World {
         Ok(batch.rejected.iter().map(|rejected| rejected.row).collect())
     }
 
-    /// Checks that each paid vector was stored once, within two seconds.
+    /// Asserts that each billed vector was stored exactly once, within two seconds of its arrival.
     fn assert_nothing_is_wasted(&self) {
         let (paid, stored) = (self.paid.borrow(), self.stored.borrow());
         assert_eq!(paid.len(), stored.len());

@@ -1,10 +1,10 @@
-//! Compare-and-set over HTTP.
+//! Tests of `Version`, which does compare-and-set over HTTP.
 
 use std::cell::RefCell;
 
 use mz_sink_guest::{Error, Request, Response, Version};
 
-fn answer(status: u16, tag: &str, body: &str) -> Response {
+fn response(status: u16, tag: &str, body: &str) -> Response {
     Response {
         status,
         headers: vec![("ETag".into(), tag.into())],
@@ -18,12 +18,12 @@ fn condition(request: &Request) -> Option<(&str, &str)> {
 }
 
 #[test]
-fn each_change_names_the_version_that_the_last_answer_gave() {
+fn each_patch_sends_the_etag_of_the_last_response() {
     let requests = RefCell::new(Vec::new());
     let server = |request: Request| {
         let tag = requests.borrow().len().to_string();
         requests.borrow_mut().push(request);
-        Ok(answer(200, &tag, "\"text\""))
+        Ok(response(200, &tag, "\"text\""))
     };
     let (value, mut version) = Version::read::<String>(&server, "/k").unwrap();
     assert_eq!(value.as_deref(), Some("text"));
@@ -40,7 +40,7 @@ fn more_headers_are_in_the_first_request_and_in_every_change() {
     let requests = RefCell::new(Vec::new());
     let server = |request: Request| {
         requests.borrow_mut().push(request);
-        Ok(answer(200, "a", "7"))
+        Ok(response(200, "a", "7"))
     };
     let secret = "Bearer {{secret:token}}";
     let read = Request::new("GET", "/k").header("authorization", secret);
@@ -54,7 +54,7 @@ fn more_headers_are_in_the_first_request_and_in_every_change() {
 }
 
 #[test]
-fn what_is_not_there_is_made_only_if_it_is_still_not_there() {
+fn a_missing_resource_is_created_only_if_it_is_still_missing() {
     let last = RefCell::new(None);
     let server = |request: Request| {
         let status = if request.method == "GET" { 404 } else { 204 };
@@ -82,7 +82,7 @@ fn each_status_says_what_the_host_does_next() {
     ] {
         let server = |request: Request| {
             let status = if request.method == "GET" { 200 } else { status };
-            Ok(answer(status, "a", "7"))
+            Ok(response(status, "a", "7"))
         };
         let (_, mut version) = Version::read::<u8>(&server, "/k").unwrap();
         let found = match version.patch(&server, "/s", &()).unwrap_err() {
@@ -96,8 +96,8 @@ fn each_status_says_what_the_host_does_next() {
 }
 
 #[test]
-fn an_answer_that_is_not_json_is_refused_without_a_word_of_it() {
-    let server = |_: Request| Ok(answer(200, "a", "\"secret\""));
+fn an_unparsable_response_is_refused_without_quoting_it() {
+    let server = |_: Request| Ok(response(200, "a", "\"secret\""));
     let error = Version::read::<u8>(&server, "/k").unwrap_err();
     assert!(!error.to_string().contains("secret"), "{error}");
 }

@@ -1,4 +1,5 @@
-//! Decides what follows a response of the service.
+//! Handles a response of the embeddings service: accepts its vectors, or retries, splits or
+//! diagnoses the request.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -8,15 +9,17 @@ use crate::embeddings::batch_limit::{Oversize, split_point};
 use crate::embeddings::{Embedded, Embedder};
 use crate::{Clock, Error, Failure, Http, HttpError, Level, Log, Response};
 
-/// How long a request of a size that the service has accepted may be throttled before it is split. Quotas
-/// are renewed within a minute, and splitting wastes one that counts requests.
+/// How long a request may be throttled before it is split, if the service has accepted its size
+/// before. Quotas are renewed within a minute, and splitting wastes a quota that counts requests.
 const KNOWN_SIZE_WAIT_MS: u64 = 65_000;
 
-/// The same for a larger request, if the service does not say how long to wait.
+/// How long a request that is larger than any accepted one may be throttled before it is split, if
+/// the service sends no `Retry-After`.
 const NEW_SIZE_WAIT_MS: u64 = 5_000;
 
 impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
-    /// Returns the results of a request, or queues its next step.
+    /// Handles a response. Returns the request's results, or `None` after queueing the request to
+    /// be retried, split or diagnosed.
     pub(super) fn receive(
         &mut self,
         attempt: Attempt<'a, T>,
@@ -45,7 +48,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
                 });
                 return None;
             }
-            // A text can cause this status.
+            // A 500 on a retry may be caused by one of the texts, so diagnose it instead of
+            // retrying again.
             (_, Some(500)) if attempt.request.has_failed => None,
             (Ok(response), _) => Some(service.failed(response.status, response)),
             (Err(HttpError::Limit(_)), _) => None,
@@ -61,7 +65,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
     fn accept(&mut self, attempt: Attempt<'a, T>, vectors: Vec<Embedded>) -> Event<'a, T> {
         let request = attempt.request;
         request.throttle.succeeded();
-        // A service that computes one request at a time would let the last ones in flight time out.
+        // Lower the concurrency after a slow response. If the service processes requests one at a
+        // time, the last requests in flight would otherwise time out.
         if self.now_ms().saturating_sub(attempt.started_ms) > u64::from(self.timeout_ms / 2) {
             request.throttle.shrink();
         }
@@ -75,7 +80,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         self.deliver(request, vectors)
     }
 
-    /// Finds out whether the texts, the parameters or the service are at fault.
+    /// Diagnoses a failed request, to find out whether its texts, its parameters or the service are
+    /// at fault. Returns the results that were obtained meanwhile.
     pub(super) fn examine(
         &mut self,
         attempt: Attempt<'a, T>,
@@ -118,7 +124,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         request.has_failed |= !is_throttled;
         let (embedder, texts) = (request.embedder, request.texts.len());
         let gives_up = !request.throttle.failed(self.host, attempt.round, &cause);
-        // Otherwise the host would repeat a request for which the service asks to wait too long, for ever.
+        // Lower the limit also when giving up on a size that was never accepted. Otherwise the host
+        // would forever retry an oversized request whose `Retry-After` is too long to wait for.
         if exceeds_quota
             || (gives_up && is_throttled && texts > 1 && !embedder.batch_limit.has_accepted(texts))
         {
@@ -134,7 +141,7 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         }
     }
 
-    /// Whether a throttled request has waited for so long that it may never fit the quota.
+    /// Returns whether a throttled request has waited for so long that it may never fit the quota.
     fn exceeds_quota(&mut self, attempt: &Attempt<'a, T>, failure: &Failure) -> bool {
         let Texts {
             embedder,

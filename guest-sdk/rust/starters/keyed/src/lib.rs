@@ -37,7 +37,8 @@ impl DocumentStore for Store {
 
 impl ListDocuments for Store {
     fn list(&self, host: &impl Host, view: &str, after: Option<&[u8]>, max: u32) -> Result<Page> {
-        let encode = |text: &[u8]| String::from_iter(text.iter().map(|it| format!("%{it:02X}")));
+        let encode =
+            |text: &[u8]| String::from_iter(text.iter().map(|byte| format!("%{byte:02X}")));
         let (view, after) = (encode(view.as_bytes()), encode(after.unwrap_or_default()));
         let url = format!("{}?prefix={view}/&after={after}&limit={max}", self.url);
         let response = host.send(Request::new("GET", url))?;
@@ -53,7 +54,8 @@ impl ListDocuments for Store {
     }
 }
 
-/// A page of the store. The values stay unparsed, so that numbers keep their digits.
+/// One page of the store's listing. The values stay unparsed, so that numbers keep all their
+/// digits.
 #[derive(Default, Deserialize)]
 struct Listing {
     items: Vec<BTreeMap<String, Box<RawValue>>>,
