@@ -1,18 +1,15 @@
-//! Runs one sink.
+//! Prepares and runs one sink.
+
+mod run;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config};
-use mz_sink_core::catalog::CatalogError;
-use mz_sink_core::message::{Message, command};
-use mz_sink_core::session::context::PriorRun;
-use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
-use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
-use mz_sink_driver::state::SinkState as _;
-use mz_sink_driver::{Options, Progress, SpillFiles};
+use mz_sink_core::types::Guarantee;
+use mz_sink_driver::{Progress, SpillFiles};
 use mz_sink_http::{HttpClient, RateLimiter};
 use mz_sink_sandbox::{Counts, Engine, Inspection, Usage};
 use mz_sink_scheduler::Share;
@@ -20,38 +17,32 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::caught_up;
 use crate::checkpoints;
 use crate::dead_letters::WorkerDeadLetters;
 use crate::deployment::{DeployedSink, Deployment, LoadedComponent};
-use crate::escape::one_line;
 use crate::failure::Failure;
-use crate::fall_through;
-use crate::machine;
-use crate::notices;
-use crate::random_seed;
-use crate::route::{self, Route};
-use crate::staleness;
+use crate::route::Route;
 use crate::upstream::UpstreamSlot;
-use crate::verify::Verifier;
 
 /// State shared with other workers. The default shares nothing.
 #[derive(Default)]
 pub struct WorkerContext {
-    /// Runs components and caches their compiled code.
+    /// The engine that runs components and caches their compiled code.
     pub engine: Option<Engine>,
-    /// The component, if an earlier worker had the same. Its file is not read again.
+    /// The component that an earlier worker has loaded. If set, the component's file is not read
+    /// again.
     pub loaded: Option<LoadedComponent>,
-    /// What earlier workers of the sink have used, and what it shares with the sinks of its tenant: the
-    /// processor, and the rate of HTTP.
+    /// The quota usage of the sink's earlier workers, the tenant's CPU share, and the tenant's HTTP
+    /// rate limiter.
     pub accounting: Option<(Counts, Share, RateLimiter)>,
     /// The runtime for guest code; by default the current one.
     pub sink_threads: Option<Handle>,
-    /// See [`SessionConfig::take_over_after`](mz_sink_core::session::SessionConfig).
+    /// How long another writer must be idle before this worker takes over. See
+    /// [`SessionConfig::take_over_after`](mz_sink_core::session::SessionConfig).
     pub take_over_after: Option<Duration>,
     /// Progress counters carried over from earlier workers.
     pub progress: Option<Arc<Progress>>,
-    /// The connections to Materialize that it shares with other workers.
+    /// The connections to Materialize that this worker shares with other workers.
     pub upstream: Arc<UpstreamSlot>,
 }
 
@@ -70,8 +61,9 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Loads the component and reads the secrets. Contacts nobody but a registry. This blocks the
-    /// thread: it may compile the component, and run the commands of secrets.
+    /// Loads the component and reads the secrets, without connecting to Materialize or the target.
+    /// Blocks the thread, because it may compile the component and run the commands that supply
+    /// secrets.
     ///
     /// # Errors
     /// Returns an error if the component, the configuration or a secret cannot be used.
@@ -106,7 +98,7 @@ impl Worker {
         })
     }
 
-    /// Lets an interposer observe the sink. Internal.
+    /// Installs a hook that intercepts the calls of the sandboxed sink. Internal.
     #[doc(hidden)]
     pub fn interpose(&mut self, interposer: Arc<dyn mz_sink_sandbox::interpose::Interposer>) {
         self.sink.sink.0.interpose(interposer);
@@ -119,14 +111,15 @@ impl Worker {
         self.once = Some(has_finished);
     }
 
-    /// Makes a run of [`Self::set_once`] leave its history held in [`WorkerContext::upstream`], and fail
-    /// if the sink has no checkpoint. Internal.
+    /// Prepares a [`Self::set_once`] run for a command that follows it: the run leaves its history
+    /// held in [`WorkerContext::upstream`], and fails if the sink has no checkpoint. Internal.
     #[doc(hidden)]
     pub fn precede_command(&mut self) {
         self.precedes_command = true;
     }
 
-    /// Sets the tenant's share of connections, from which comparisons take theirs. Internal.
+    /// Sets the tenant's share of Materialize connections, which comparisons also draw from.
+    /// Internal.
     #[doc(hidden)]
     pub fn set_sessions(&mut self, sessions: Share) {
         self.sessions = Some(sessions);
@@ -136,40 +129,41 @@ impl Worker {
         self.sink.sink.http_client()
     }
 
-    /// The component, for the next worker.
+    /// Returns the loaded component, so that the next worker can reuse it.
     pub fn loaded(&self) -> LoadedComponent {
         self.deployment.loaded()
     }
 
-    /// The number of connections to Materialize that count towards `sessions`.
+    /// Returns the number of Materialize connections that count towards the tenant's `sessions`
+    /// limit.
     pub fn connections(&self) -> usize {
         self.deployment
             .spec()
             .charged_connections(&self.deployment.session())
     }
 
-    /// What the component uses of its limits.
+    /// Returns the component's resource usage, measured against its limits.
     pub fn usage(&self) -> Arc<Usage> {
         self.sink.sink.0.usage()
     }
 
-    /// The counters. They can be read while it works and afterwards.
+    /// Returns the progress counters, which can be read during and after the run.
     pub fn progress(&self) -> Arc<Progress> {
         self.progress.clone()
     }
 
-    /// The configuration and the component.
+    /// Returns the worker's configuration and component.
     pub fn deployment(&self) -> &Deployment {
         &self.deployment
     }
 
-    /// The worker's views and target. Internal.
+    /// Returns a description of the worker's views and target. Internal.
     #[doc(hidden)]
     pub fn route(&self) -> Route {
         Route::of(&self.deployment.config, &self.deployment.inspection.name)
     }
 
-    /// The name of the sink's guarantee.
+    /// Returns the name of the sink's delivery guarantee, such as `transactional`.
     pub fn guarantee(&self) -> &'static str {
         guarantee(&self.deployment.inspection)
     }
@@ -191,259 +185,13 @@ impl Worker {
     ) -> Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>> {
         Box::pin(self.run_session(shutdown))
     }
-
-    async fn run_session(self, mut shutdown: watch::Receiver<bool>) -> Result<(), Failure> {
-        let Deployment {
-            config, inspection, ..
-        } = &self.deployment;
-        let state = self.deployment.state()?;
-        let warnings = config.limits.warnings(machine::memory());
-        let of_config = config.warnings().chain(config.unset_variables());
-        for warning in warnings.iter().cloned().chain(of_config) {
-            tracing::warn!(sink_id = %config.sink_id, "{warning}");
-        }
-        for warning in route::schema_warnings(config, &inspection.name) {
-            tracing::warn!(message = warning.logged(), sink_id = %config.sink_id);
-        }
-        tracing::info!(
-            sink_id = %config.sink_id,
-            component = %inspection.name,
-            guarantee = guarantee(inspection),
-            "starting: {}",
-            self.route()
-        );
-        tracing::debug!(
-            sink_id = %config.sink_id,
-            version = %inspection.version,
-            digest = %inspection.digest,
-            checkpoint = %checkpoints::location(config, inspection),
-            // Only opening the sink shows whether it has a checkpoint of its own.
-            checkpoint_optional = (config.checkpoint.is_offered
-                && inspection.guarantee == Guarantee::AtLeastOnce)
-                .then_some(true),
-            ledger = state.ledger().map(|_| tracing::field::display(state.ledger_location())),
-            "{}",
-            promise(inspection)
-        );
-        let usage = self.usage();
-        let first = self.progress.snapshot();
-        let (spec, spill) = (self.deployment.spec(), Arc::new(self.spill));
-        let waits =
-            self.once.is_none() && (spec.settings().schema.follows() || config.source.refollow);
-        let mut sink = self.sink;
-        let mut verifier = Verifier::new(
-            &self.deployment,
-            &self.progress,
-            &self.context.upstream,
-            self.sessions,
-            &shutdown,
-        )?;
-        let is_unverifiable =
-            checkpoints::is_leased(inspection) && !self.deployment.can_read_back();
-        let stale_watch = staleness::watch(&self.deployment, self.progress.clone());
-        let announcement = self
-            .once
-            .is_none()
-            .then(|| caught_up::announce(config.sink_id.clone(), self.progress.clone()));
-        let mut prefetched = first
-            .epoch
-            .is_none()
-            .then(|| self.deployment.prefetched_objects());
-        let mut outcome = loop {
-            let mut upstream = self.context.upstream.services(&self.deployment);
-            upstream.ledger = state.ledger();
-            upstream.prefetched = prefetched.take().unwrap_or_default();
-            upstream.is_once = self.once.is_some();
-            upstream.keeps_hold = upstream.is_once && (self.precedes_command || verifier.is_some());
-            let connected = (self.precedes_command.then_some(PriorRun::Checkpointed))
-                .or(first.epoch.map(|_| PriorRun::Connected));
-            upstream.prior =
-                connected.or(state.has_read_objects().then_some(PriorRun::ReadObjects));
-            let mut log = notices::logger(config.sink_id.clone(), &spec, state.clone());
-            let dead_letters = self.dead_letters.clone();
-            let failures = self.deployment.failures();
-            let sink_id = config.sink_id.clone();
-            let tell = move |notice: &Notice| {
-                if let Notice::Committed { .. } = notice {
-                    failures.committed();
-                }
-                if let Notice::Claimed { .. } = notice {
-                    // The first dead letter tries again, and reports the error.
-                    drop(dead_letters.open());
-                }
-                log(notice);
-                if is_unverifiable && matches!(notice, Notice::Resyncing { .. }) {
-                    let message = Message::with(
-                        "a resync writes only what has changed in the view, and this sink has no \
-                         `list` to check its target; if the target has lost rows, only \
-                         {} restores them",
-                        [command("resnapshot")],
-                    );
-                    tracing::warn!(message = message.logged(), %sink_id);
-                }
-            };
-            let options = Options {
-                session: SessionConfig {
-                    take_over_after: self.context.take_over_after,
-                    ..self.deployment.session()
-                },
-                seed: random_seed(),
-                spill: spill.clone(),
-                dead_letters: self.dead_letters.clone(),
-                progress: self.progress.clone(),
-                tell: Box::new(tell),
-                shutdown: shutdown.clone(),
-                sink_threads: self.context.sink_threads.clone(),
-            };
-            let connections = spec.peak_connections(&options.session);
-            let sources = (0..connections).map(|_| self.deployment.source());
-            let session = mz_sink_driver::run_spec(sources, sink, options, spec.clone(), upstream);
-            let outcome = match verifier.as_mut().filter(|_| self.once.is_none()) {
-                Some(verifier) => verifier.beside(session).await,
-                None => session.await,
-            };
-            let Some(name) = fall_through::dropped_object(&self.deployment, &outcome).await else {
-                break outcome;
-            };
-            if !waits {
-                break Outcome::Failed(CatalogError::Dropped(name).into());
-            }
-            let error = SessionError::from(CatalogError::Awaited(one_line(&name)));
-            let message = error.message();
-            tracing::warn!(message = message.logged(), sink_id = %config.sink_id);
-            self.progress.begin();
-            self.progress.mention_message(error.code(), message);
-            tokio::select! {
-                () = fall_through::wait(&self.deployment, &name) => {}
-                true = async { shutdown.wait_for(|is_asked| *is_asked).await.is_ok() } => {
-                    break Outcome::ShutDown;
-                }
-            }
-            sink = self.deployment.sink()?;
-        };
-        drop((stale_watch, announcement));
-        let last = self.progress.snapshot();
-        if let Outcome::Failed(SessionError::SinkPermanent(call)) = &outcome
-            && call.failure.code == "snapshot-needs-clear"
-            && (last.rows_committed, last.retries) == (first.rows_committed, first.retries)
-        {
-            state.withdraw(last.committed > 0);
-        }
-        if outcome == Outcome::Finished {
-            self.deployment.failures().committed();
-        }
-        if let Some(observer) = self.observer {
-            observer.abort();
-            // After this, the line that changes in place is gone.
-            let _ = observer.await;
-        }
-        let mut verified = Ok(true);
-        if let Some(verifier) = verifier.as_mut().filter(|_| self.once.is_some())
-            && outcome == Outcome::Finished
-        {
-            verified = verifier.before_exit().await;
-        }
-        if let Ok(false) = verified {
-            outcome = Outcome::ShutDown;
-        }
-        let end = self.progress.snapshot();
-        // The totals of a worker that never got to write would only precede its error.
-        if end.epoch.is_some() || !matches!(outcome, Outcome::Failed(_)) {
-            tracing::info!(
-                sink_id = %config.sink_id,
-                rows = end.rows_committed - first.rows_committed,
-                batches = end.batches - first.batches,
-                frontier = open(end.committed),
-                retries = end.retries - first.retries,
-                fell_behind = end.fell_behind - first.fell_behind,
-                dead_letters = end.dead_letters - first.dead_letters,
-                dead_letters_by_category = by_category(&self.progress),
-                near_limits = near_limits(&usage),
-                "{}",
-                match outcome {
-                    Outcome::Finished if self.once.is_some() => "stopped: the sink has caught up",
-                    Outcome::Finished => "stopped: everything up to the end of the stream is committed",
-                    _ => "stopped",
-                }
-            );
-        }
-        if let Some(has_finished) = self.once.as_ref().filter(|_| outcome == Outcome::Finished) {
-            has_finished.store(true, Ordering::Relaxed);
-            report_dead_letters(&state.config(), end.dead_letters);
-        }
-        match outcome {
-            Outcome::Finished | Outcome::ShutDown => verified.map(drop),
-            Outcome::Failed(error @ SessionError::CheckpointMissing) => {
-                let earlier = state.earlier_sinks();
-                Err(Failure::of_session(&error).map_message(|it| it.append(earlier)))
-            }
-            Outcome::Failed(error) => Err(Failure::of_session(&error)),
-        }
-    }
 }
 
-/// Includes those of earlier runs, which are stored until they are replayed or discarded.
-fn report_dead_letters(config: &Config, rejected: u64) {
-    let stored = match crate::dead_letters::list(config) {
-        Ok(None) if rejected > 0 => Message::new("they are not stored; set dead_letter.path"),
-        Ok(Some(stored)) if !stored.is_empty() => Message::new(format!("{} stored", stored.len()))
-            .advise_with("see {}", [command("dlq list")]),
-        Ok(_) => return,
-        Err(failure) => failure
-            .message()
-            .clone()
-            .after("the stored ones cannot be read: "),
-    };
-    let message = stored.after(format!("dead letters: {rejected} in this run, and "));
-    tracing::warn!(message = message.logged(), sink_id = %config.sink_id);
-}
-
-/// `category=count` of each, if there is any.
-fn by_category(progress: &Progress) -> Option<String> {
-    let counts = progress.dead_letters();
-    let counts: Vec<_> = counts
-        .iter()
-        .map(|(word, n)| format!("{word}={n}"))
-        .collect();
-    (!counts.is_empty()).then(|| counts.join(" "))
-}
-
-/// `metric=most/allowed` of each limit of which more than half was used, if there is any.
-fn near_limits(usage: &Usage) -> Option<String> {
-    let near = usage.near_limit();
-    let near: Vec<_> = near
-        .iter()
-        .map(|(limit, most, allowed)| format!("{}={most}/{allowed}", limit.metric()))
-        .collect();
-    (!near.is_empty()).then(|| near.join(" "))
-}
-
-/// The frontier if it is a time, and not one of the special values.
-fn open(frontier: Frontier) -> Option<Frontier> {
-    (frontier != 0 && frontier != CLOSED).then_some(frontier)
-}
-
-/// The guarantee's name.
 fn guarantee(inspection: &Inspection) -> &'static str {
     match inspection.guarantee {
         Guarantee::Transactional => "transactional",
         Guarantee::Convergent if checkpoints::is_leased(inspection) => "leased",
         Guarantee::Convergent => "convergent",
         Guarantee::AtLeastOnce => "at-least-once",
-    }
-}
-
-/// What the guarantee means for the target.
-fn promise(inspection: &Inspection) -> &'static str {
-    match inspection.guarantee {
-        Guarantee::Transactional => "each change is applied to the target exactly once",
-        Guarantee::Convergent if checkpoints::is_leased(inspection) => {
-            "the target matches the view once the sink has caught up, unless a request is delayed \
-             past the lease"
-        }
-        Guarantee::Convergent => "the target matches the view after each completed batch",
-        Guarantee::AtLeastOnce => {
-            "each change is sent at least once, and duplicates have the same key"
-        }
     }
 }

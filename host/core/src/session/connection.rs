@@ -1,4 +1,5 @@
-//! One connection to Materialize. It runs queued statements in order, and then fetches a cursor.
+//! The state of one connection to Materialize, which runs queued statements in order and then
+//! fetches from a cursor.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,10 +14,10 @@ use crate::server_error::ServerError;
 use crate::slice::Size;
 use crate::statements;
 
-/// How long one FETCH stays open. Rows arrive while it is open, so this adds no latency.
+/// How long one FETCH stays open. Rows are streamed during the FETCH, so this adds no latency.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// If the server sends nothing for this long after the timeout of a FETCH, it counts as dead.
+/// The connection counts as dead if the server stays silent for this long beyond a FETCH's timeout.
 const SILENCE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
@@ -24,39 +25,40 @@ enum State {
     Closed,
     Connecting,
     Idle,
-    Running(Phase, Then),
+    Running(Phase, OnResult),
     Sizing(Option<Size>),
     Selecting,
     Fetching {
         since: Now,
         has_rows: bool,
-        /// Whether an empty response proves the end.
+        /// Whether this FETCH has no timeout, so that an empty response proves that the stream has
+        /// ended.
         proves_end: bool,
     },
     Ended,
 }
 
-/// What follows a statement.
+/// The action to take with a queued statement's result.
 #[derive(Clone, Copy, Debug)]
-enum Then {
+enum OnResult {
     Continue,
     Respond,
     Fetch,
-    /// Its own rows are streamed.
+    /// Stream the statement's rows like the rows of a FETCH.
     Stream,
 }
 
-/// The result of an event.
+/// The state change that results from an event on the connection.
 #[derive(Debug)]
 pub(super) enum Step {
     Pending,
-    /// The queue is empty.
+    /// All queued statements have finished.
     Idle,
     /// The response to [`Connection::query`].
     Response(Table),
     /// The response to [`Connection::size`].
     Sized(Size),
-    /// The end of the rows of [`Connection::select`].
+    /// The query from [`Connection::select`] has delivered its last row.
     Selected,
     /// A FETCH reached its timeout without a row.
     Quiet,
@@ -69,7 +71,7 @@ pub(super) enum Step {
 pub(super) enum SourceError {
     /// An error of the server or the network that is not classified yet.
     Server(Phase, ServerError),
-    /// An error that a later attempt may not meet.
+    /// An error that may not recur when the read is retried.
     Temporary(SessionError),
     /// An error that ends the session.
     Final(SessionError),
@@ -85,7 +87,7 @@ impl<E: Into<SessionError>> From<E> for SourceError {
 pub(super) struct Connection {
     index: usize,
     state: State,
-    queue: VecDeque<(String, Phase, Then)>,
+    queue: VecDeque<(String, Phase, OnResult)>,
 }
 
 impl Connection {
@@ -109,10 +111,10 @@ impl Connection {
         matches!(self.state, State::Ended)
     }
 
-    /// The queued statements that will follow the running one as [`SourceCommand::Run`].
+    /// Returns the queued statements that will be sent next as [`SourceCommand::Run`].
     pub(super) fn next_statements(&self) -> Vec<String> {
         let queued = self.queue.iter();
-        let run = queued.take_while(|(_, _, then)| !matches!(then, Then::Stream));
+        let run = queued.take_while(|(_, _, on_result)| !matches!(on_result, OnResult::Stream));
         run.map(|(sql, ..)| sql.clone()).collect()
     }
 
@@ -141,35 +143,41 @@ impl Connection {
 
     /// Runs a statement and discards its rows.
     pub(super) fn execute(&mut self, sql: String, phase: Phase, out: &mut VecDeque<Command>) {
-        self.enqueue(sql, phase, Then::Continue, out);
+        self.enqueue(sql, phase, OnResult::Continue, out);
     }
 
     /// Runs a statement whose rows come back as [`Step::Response`].
     pub(super) fn query(&mut self, sql: String, phase: Phase, out: &mut VecDeque<Command>) {
-        self.enqueue(sql, phase, Then::Respond, out);
+        self.enqueue(sql, phase, OnResult::Respond, out);
     }
 
-    /// Runs [`statements::size`] on an idle connection. Like a FETCH, it may take long and can be
-    /// interrupted.
+    /// Runs a [`statements::size`] query on an idle connection. The query is sent as a FETCH,
+    /// because it may take long and must be interruptible.
     pub(super) fn size(&mut self, sql: String, out: &mut VecDeque<Command>) {
         let silence = statements::SIZE_TIMEOUT;
         self.send(SourceCommand::Fetch { sql, silence }, out);
         self.state = State::Sizing(None);
     }
 
-    /// Runs a query that may take as long as [`Self::size`], and whose rows arrive like those of a FETCH.
+    /// Runs a query whose rows are streamed as in a FETCH, with the same timeout as [`Self::size`].
     pub(super) fn select(&mut self, sql: String, out: &mut VecDeque<Command>) {
-        self.enqueue(sql, Phase::Declare, Then::Stream, out);
+        self.enqueue(sql, Phase::Declare, OnResult::Stream, out);
     }
 
     /// Declares a cursor and fetches it to its end.
     pub(super) fn subscribe(&mut self, [begin, declare]: [String; 2], out: &mut VecDeque<Command>) {
         self.execute(begin, Phase::Declare, out);
-        self.enqueue(declare, Phase::Declare, Then::Fetch, out);
+        self.enqueue(declare, Phase::Declare, OnResult::Fetch, out);
     }
 
-    fn enqueue(&mut self, sql: String, phase: Phase, then: Then, out: &mut VecDeque<Command>) {
-        self.queue.push_back((sql, phase, then));
+    fn enqueue(
+        &mut self,
+        sql: String,
+        phase: Phase,
+        on_result: OnResult,
+        out: &mut VecDeque<Command>,
+    ) {
+        self.queue.push_back((sql, phase, on_result));
         self.connect(out);
         if self.is_idle() {
             self.run_next(out);
@@ -177,22 +185,23 @@ impl Connection {
     }
 
     fn run_next(&mut self, out: &mut VecDeque<Command>) -> Step {
-        let Some((sql, phase, then)) = self.queue.pop_front() else {
+        let Some((sql, phase, on_result)) = self.queue.pop_front() else {
             self.state = State::Idle;
             return Step::Idle;
         };
-        if matches!(then, Then::Stream) {
+        if matches!(on_result, OnResult::Stream) {
             let silence = statements::SIZE_TIMEOUT;
             self.send(SourceCommand::Fetch { sql, silence }, out);
             self.state = State::Selecting;
         } else {
             self.send(SourceCommand::Run { sql }, out);
-            self.state = State::Running(phase, then);
+            self.state = State::Running(phase, on_result);
         }
         Step::Pending
     }
 
-    /// Notes a row. Returns false if no FETCH is running, so that the row must be ignored.
+    /// Records that a row has arrived. Returns whether the caller should process the row, which is
+    /// the case only during a FETCH or a [`Self::select`].
     pub(super) fn accepts_row(&mut self, row: &(impl Fields + ?Sized)) -> bool {
         if let State::Sizing(size) = &mut self.state {
             *size = Size::parse(row);
@@ -218,20 +227,21 @@ impl Connection {
                 result.map_err(|error| failed(Phase::SetUp, error))?;
                 let settings = statements::session_settings(config.cluster.as_deref());
                 for sql in settings.into_iter().rev() {
-                    self.queue.push_front((sql, Phase::SetUp, Then::Continue));
+                    self.queue
+                        .push_front((sql, Phase::SetUp, OnResult::Continue));
                 }
                 Ok(self.run_next(out))
             }
-            (State::Running(phase, then), SourceEvent::Ran(result)) => {
+            (State::Running(phase, on_result), SourceEvent::Ran(result)) => {
                 self.state = State::Idle;
                 let table = result.map_err(|error| failed(phase, error))?;
-                Ok(match then {
-                    Then::Continue | Then::Stream => self.run_next(out),
-                    Then::Respond => {
+                Ok(match on_result {
+                    OnResult::Continue | OnResult::Stream => self.run_next(out),
+                    OnResult::Respond => {
                         self.run_next(out);
                         Step::Response(table)
                     }
-                    Then::Fetch => {
+                    OnResult::Fetch => {
                         self.fetch(now, false, out);
                         Step::Pending
                     }

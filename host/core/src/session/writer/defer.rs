@@ -1,9 +1,10 @@
-//! Lets a batch grow while an event sink waits to retry some of its rows, so that they delay no others.
+//! Adds new rows to a batch while an event sink waits to retry some of its rows, so that the
+//! failing rows do not delay later changes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{InFlight, Outcome, Purpose, State, Then, Writer};
+use super::{InFlight, NextCall, Outcome, Purpose, State, Writer};
 use crate::batch::{Failure, SinkError};
 use crate::cut::Taken;
 use crate::ledger::Mode;
@@ -14,16 +15,19 @@ use crate::types::Frontier;
 /// The code of a retryable error with which a sink defers a write.
 const DEFERRED: &str = "mz-deferred";
 
-/// A batch must stop growing, or a steady trickle of failing rows would prevent every commit.
+/// How long a deferred batch may grow. Without a limit, a steady trickle of failing rows would
+/// prevent every commit.
 const GROWTH_TIME: Duration = Duration::from_secs(60);
-/// The sink pulls the whole batch in each attempt.
+/// The size limit for a growing batch, needed because the sink pulls the whole batch in each
+/// attempt.
 const GROWTH_BYTES: usize = 16 << 20;
-/// After this, a deferral is an ordinary failure, which operators see.
+/// How long a write may be deferred before further deferrals count as ordinary failures, which are
+/// reported to operators.
 const DEFERRAL_TIME: Duration = Duration::from_secs(600);
 const MIN_WAIT: Duration = Duration::from_millis(10);
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
-/// When a write was deferred.
+/// The times at which a write was first and most recently deferred.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deferral {
     first: Now,
@@ -39,16 +43,16 @@ impl Writer {
         mut in_flight: Box<InFlight>,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let first = in_flight.deferral.map_or(now, |it| it.first);
+        let first = in_flight.deferral.map_or(now, |deferral| deferral.first);
         if failure.code != DEFERRED || now.saturating_sub(first) >= DEFERRAL_TIME {
             let error = SinkError::Retryable(failure);
-            return self.retry(now, "write", error, Then::Write(in_flight), out);
+            return self.retry(now, "write", error, NextCall::Write(in_flight), out);
         }
         in_flight.deferral = Some(Deferral { first, last: now });
         let wait = Duration::from_millis(failure.retry_after_ms.unwrap_or(0).into());
         self.state = State::Waiting {
             until: now.saturating_add(wait.clamp(MIN_WAIT, MAX_WAIT)),
-            then: Then::Deferred(in_flight),
+            then: NextCall::Deferred(in_flight),
         };
         Outcome::Nothing
     }
@@ -57,16 +61,17 @@ impl Writer {
         matches!(
             self.state,
             State::Waiting {
-                then: Then::Deferred(_),
+                then: NextCall::Deferred(_),
                 ..
             }
         )
     }
 
-    /// When the deferred batch may get the rows from `lower` on, and how many bytes of them.
+    /// Returns when the rows from `lower` on may be added to the deferred batch, and the most bytes
+    /// to add. Returns `None` if no batch can grow.
     pub(in crate::session) fn next_extension(&self, lower: Frontier) -> Option<(Now, usize)> {
         let State::Waiting {
-            then: Then::Deferred(in_flight),
+            then: NextCall::Deferred(in_flight),
             ..
         } = &self.state
         else {
@@ -82,7 +87,8 @@ impl Writer {
             && info.upper == lower
             && info.snapshot_of.is_empty()
             && in_flight.plan.iter().all(|plan| plan.mode == Mode::Append)
-            // A late attempt would commit fewer rows under the same ledger tag.
+            // An earlier attempt that is applied late would commit fewer rows under the same ledger
+            // tag.
             && !in_flight.may_land_late
             && deferral.last.saturating_sub(deferral.first) < GROWTH_TIME
             && room > 0;
@@ -90,14 +96,14 @@ impl Writer {
         can_grow.then_some((at, room))
     }
 
-    /// Writes the deferred batch again, with these rows after the earlier ones of their views.
+    /// Appends `taken` to the deferred batch, and sends the batch again.
     pub(in crate::session) fn extend(
         &mut self,
         taken: Taken,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
         let State::Waiting {
-            then: Then::Deferred(mut in_flight),
+            then: NextCall::Deferred(mut in_flight),
             ..
         } = std::mem::replace(&mut self.state, State::Stopped)
         else {

@@ -1,9 +1,9 @@
-//! Takes the results of the sink's calls.
+//! Handles the results of the sink's `open`, `write` and `checkpoint` calls.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Outcome, State, Then, Writer};
+use super::{NextCall, Outcome, State, Writer};
 use crate::batch::SinkError;
 use crate::checkpoint::Checkpoint;
 use crate::planted::{self, Planted};
@@ -22,8 +22,8 @@ impl Writer {
             other => return self.unexpected("SinkOpened", other),
         };
         match (result, pending) {
-            // The write was not applied. The retry needs no wait: that came before the sink was
-            // opened.
+            // The checkpoint is unchanged, so the write was not applied. Retry immediately, because
+            // the backoff already elapsed before the sink was reopened.
             (Ok(stored), Some(in_flight)) if stored == self.expected => {
                 self.not_applied(in_flight, out)
             }
@@ -46,7 +46,7 @@ impl Writer {
                     Err(error) => Outcome::Failed(error.into()),
                 }
             }
-            (Err(error), pending) => self.retry(now, "open", error, Then::Open(pending), out),
+            (Err(error), pending) => self.retry(now, "open", error, NextCall::Open(pending), out),
         }
     }
 
@@ -69,14 +69,14 @@ impl Writer {
             Err(SinkError::Conflict(found)) => self.settle(now, found.as_deref(), in_flight, out),
             Err(SinkError::Retryable(failure)) => self.defer_or_retry(now, failure, in_flight, out),
             Err(error @ SinkError::Trapped(_)) => {
-                self.retry(now, "write", error, Then::Open(Some(in_flight)), out)
+                self.retry(now, "write", error, NextCall::Open(Some(in_flight)), out)
             }
             Err(SinkError::Unknown(_)) if planted::is(Planted::UnknownIsCommitted) => {
                 let text = in_flight.next_text.clone();
                 self.commit(now, text, in_flight, out)
             }
             Err(error @ SinkError::Unknown(_)) if planted::is(Planted::NoReadBack) => {
-                self.retry(now, "write", error, Then::Write(in_flight), out)
+                self.retry(now, "write", error, NextCall::Write(in_flight), out)
             }
             Err(SinkError::Unknown(failure)) => {
                 in_flight.unknown = Some(failure.clone());
@@ -108,10 +108,14 @@ impl Writer {
         };
         match result {
             Ok(stored) => self.settle(now, stored.as_deref(), in_flight, out),
-            Err(error @ SinkError::Trapped(_)) => {
-                self.retry(now, "checkpoint", error, Then::Open(Some(in_flight)), out)
-            }
-            Err(error) => self.retry(now, "checkpoint", error, Then::ReadBack(in_flight), out),
+            Err(error @ SinkError::Trapped(_)) => self.retry(
+                now,
+                "checkpoint",
+                error,
+                NextCall::Open(Some(in_flight)),
+                out,
+            ),
+            Err(error) => self.retry(now, "checkpoint", error, NextCall::ReadBack(in_flight), out),
         }
     }
 }

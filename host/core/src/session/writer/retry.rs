@@ -1,24 +1,25 @@
-//! Retries calls of the sink.
+//! Retries failed sink calls with backoff.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Outcome, State, Then, Writer};
+use super::{NextCall, Outcome, State, Writer};
 use crate::batch::SinkError;
 use crate::session::command::{Command, Notice};
 use crate::session::{Now, OnFailure, SessionError};
 
 impl Writer {
-    /// Schedules `then` after a failed call, or gives up.
+    /// Schedules the retry `then` after a failed sink call, or gives up if the error is permanent
+    /// or the retries are exhausted.
     pub(super) fn retry(
         &mut self,
         now: Now,
         call: &'static str,
         error: SinkError,
-        then: Then,
+        then: NextCall,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
-        let asked = match &error {
+        let retry_after = match &error {
             SinkError::Retryable(f) | SinkError::Unknown(f) => f
                 .retry_after_ms
                 .map(|ms| Duration::from_millis(u64::from(ms))),
@@ -36,10 +37,11 @@ impl Writer {
         let jitter = self.entropy.unit();
         let wait = self
             .retries
-            .next_wait(&self.config.retry, now, asked, jitter);
-        // Stopping would release the holds, and so turn an outage into a new snapshot. A target that
-        // asks to wait is available, and gets as long without holds.
-        let limit = asked.map_or(self.outage_limit, |_| self.throttle_limit);
+            .next_wait(&self.config.retry, now, retry_after, jitter);
+        // Keep retrying beyond the budget, because stopping would release the history holds and
+        // turn an outage into a new snapshot. A target that asks for a later retry is not down, so
+        // it gets the extra time even without holds.
+        let limit = retry_after.map_or(self.outage_limit, |_| self.throttle_limit);
         let outlasts = self.committed.is_some()
             && self.config.on_failure == OnFailure::Stall
             && !matches!(error, SessionError::SinkTrapped(_))
