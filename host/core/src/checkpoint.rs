@@ -9,6 +9,7 @@ pub(crate) mod annotations;
 #[doc(hidden)]
 pub mod binding;
 mod component;
+pub(crate) mod digest;
 mod endpoints;
 pub(crate) mod settings;
 pub(crate) mod target;

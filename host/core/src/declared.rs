@@ -15,8 +15,7 @@ mod parse;
 mod tests;
 
 use crate::catalog::{CatalogError, Object, column_type};
-use crate::evolution::widens;
-use crate::typed::Type;
+use crate::typed::{Type, widens};
 use crate::types::{Column, ColumnType, View};
 
 /// The keyword in a sink's configuration schema that declares its columns.

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-pub use crate::checkpoint::settings::{StoredSettings, address};
+pub use crate::checkpoint::digest::address;
+pub use crate::checkpoint::settings::StoredSettings;
 
 use crate::admission::Templates;
 use crate::catalog::{CatalogError, Change, Object, Reconciled};
@@ -19,7 +20,7 @@ use crate::checkpoint::target::OtherRows;
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::declared::Declaration;
 use crate::session::SessionConfig;
-use crate::typed::{KEYWORD, SETTING, ValueForm, is_same_type, lacks_element_types};
+use crate::typed::{KEYWORD, SETTING, ValueForm, lacks_element_types, widens};
 use crate::types::{Guarantee, View};
 use crate::view_identity::is_query;
 
@@ -287,26 +288,5 @@ impl SchemaPolicy {
             }
             error => Err(error),
         }
-    }
-}
-
-/// Returns whether the SQL type `to` can represent every value of the type `from`.
-pub(crate) fn widens(from: &str, to: &str) -> bool {
-    let wider: &[&str] = match from {
-        "smallint" => &["integer", "real"],
-        "integer" => &["bigint", "double precision"],
-        "uint2" => &["uint4", "integer", "real"],
-        "uint4" => &["uint8", "bigint", "double precision"],
-        "bigint" | "uint8" => &["numeric"],
-        "real" => &["double precision"],
-        "character" => &["character varying"],
-        "character varying" => &["text"],
-        "date" => &["timestamp without time zone"],
-        _ => &[],
-    };
-    let elements = |suffix: &str| from.strip_suffix(suffix).zip(to.strip_suffix(suffix));
-    match elements("[]").or_else(|| elements(" list")) {
-        Some((from, to)) => widens(from, to),
-        None => is_same_type(from, to) || wider.iter().any(|step| widens(step, to)),
     }
 }

@@ -121,6 +121,27 @@ pub(crate) fn lacks_element_types(sql: &str) -> bool {
     matches!(sql.trim_end_matches("[]"), "list" | "map" | "record")
 }
 
+/// Returns whether the SQL type `to` can represent every value of the type `from`.
+pub(crate) fn widens(from: &str, to: &str) -> bool {
+    let wider: &[&str] = match from {
+        "smallint" => &["integer", "real"],
+        "integer" => &["bigint", "double precision"],
+        "uint2" => &["uint4", "integer", "real"],
+        "uint4" => &["uint8", "bigint", "double precision"],
+        "bigint" | "uint8" => &["numeric"],
+        "real" => &["double precision"],
+        "character" => &["character varying"],
+        "character varying" => &["text"],
+        "date" => &["timestamp without time zone"],
+        _ => &[],
+    };
+    let elements = |suffix: &str| from.strip_suffix(suffix).zip(to.strip_suffix(suffix));
+    match elements("[]").or_else(|| elements(" list")) {
+        Some((from, to)) => widens(from, to),
+        None => is_same_type(from, to) || wider.iter().any(|step| widens(step, to)),
+    }
+}
+
 /// Returns whether two SQL types are equal. Element types are compared only if both names have
 /// them.
 pub(crate) fn is_same_type(a: &str, b: &str) -> bool {

@@ -3,6 +3,7 @@
 
 use std::process::ExitCode;
 
+use mz_sink_core::batch::{self, SinkError};
 use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
 use mz_sink_core::message::{Audience, Message, Part};
 use mz_sink_core::session::SessionError;
@@ -200,4 +201,14 @@ impl Failure {
     pub fn exit_status(&self) -> u8 {
         self.kind as u8
     }
+}
+
+/// Creates a retryable error for a ledger or dead-letter store that is temporarily unreachable.
+pub(crate) fn unreachable_store(code: &str, message: String) -> SessionError {
+    let failure = batch::Failure {
+        code: code.into(),
+        message,
+        retry_after_ms: None,
+    };
+    SessionError::of_sink("open", SinkError::Retryable(failure))
 }

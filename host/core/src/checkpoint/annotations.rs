@@ -12,7 +12,8 @@ use serde_json::json;
 
 use super::binding::Binding;
 use super::component::Component;
-use super::settings::{Digests, FULL_NAME, StoredSettings, changed, digest};
+use super::digest::{Digests, digest};
+use super::settings::{FULL_NAME, StoredSettings, changed};
 use super::target::ClaimedTarget;
 use crate::catalog::CatalogError;
 use crate::owner::Owner;

@@ -6,7 +6,7 @@
 
 use serde_json::{Value, json};
 
-use super::settings::{Digests, address, digest};
+use super::digest::{Digests, address, digest};
 
 /// Limits the number of transforms, because they come from an untrusted configuration and are
 /// stored with every commit.

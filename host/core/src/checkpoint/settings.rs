@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
-use sha2::{Digest, Sha256};
 
 use super::Checkpoint;
 use super::component::Component;
+use super::digest::{Digests, address, digest};
 use super::endpoints::Endpoints;
 use crate::view_identity::ViewIdentity;
 
@@ -18,10 +18,6 @@ const MAX_PATH_BYTES: usize = 128;
 
 /// The prefix that marks a key in [`Digests`] as the full name of a setting, rather than a path.
 pub(super) const FULL_NAME: &str = "=";
-
-/// Maps each setting path to the digest of the values that it selects. A path that selects nothing
-/// is absent.
-pub(super) type Digests = BTreeMap<String, String>;
 
 /// The settings of a sink that affect its stored rows.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -221,15 +217,6 @@ fn locations(name: &str, value: &Value, only_urls: bool, found: &mut Vec<String>
     }
 }
 
-/// Returns `url` without its credentials and trailing slashes. Internal to the host.
-#[doc(hidden)]
-pub fn address(url: &str) -> String {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    let authority = rest.find(['/', '?']).unwrap_or(rest.len());
-    let host = rest[..authority].rfind('@').map_or(0, |at| at + 1);
-    format!("{scheme}://{}", rest[host..].trim_end_matches('/'))
-}
-
 fn select(
     value: &Value,
     path: &[&str],
@@ -288,9 +275,4 @@ pub(super) fn changed(view: &str, then: &Digests, now: &Digests) -> Vec<String> 
         .filter(|path| then.get(*path) != now.get(*path))
         .map(name)
         .collect()
-}
-
-pub(super) fn digest(value: &Value) -> String {
-    let canonical = serde_json_canonicalizer::to_vec(value).unwrap_or_default();
-    hex::encode(&Sha256::digest(canonical)[..8])
 }

@@ -11,7 +11,8 @@ use mz_sink_core::owner::Stamp;
 use mz_sink_core::session::SessionError;
 
 use super::store::{list, table_at};
-use crate::state::{record, unreachable_store};
+use crate::failure::unreachable_store;
+use crate::state::record;
 
 /// Calls `action` on the rows of the dead-letter table that are stored under `key`. Returns `None`
 /// if the store is not a table.

@@ -3,13 +3,13 @@
 use mz_sink_config::provenance::Resolution;
 use mz_sink_config::{Config, closest};
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::catalog::{CatalogError, ObjectRef, split_name};
+use mz_sink_core::catalog::{CatalogError, Object, ObjectRef, split_name};
 use mz_sink_core::message::{Message, shell_word};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements;
 use mz_sink_driver::{Source as _, look_up};
 
-use super::source::{SourceObject, sql_name};
+use super::source::{SourceObject, keys_by_source, sql_name};
 use super::{PASSWORD, URL, bad_flag, bad_flag_with, variable};
 use crate::deployment::connect_options;
 use crate::failure::Failure;
@@ -173,5 +173,76 @@ impl Catalog {
         let name =
             similar.max_by_key(|name| name.iter().filter(|part| typed.contains(part)).count())?;
         Some(sql_name(name.get(if typed.len() == 1 { 2 } else { 0 }..)?))
+    }
+}
+
+impl SourceObject {
+    /// Looks up an object, together with the keys that Materialize can prove unique.
+    ///
+    /// # Errors
+    /// Returns an error if Materialize is unreachable, or the object cannot be subscribed to.
+    pub async fn look_up(name: &str) -> Result<Self, Failure> {
+        Self::find(ObjectRef::from_released(name), "--from").await
+    }
+
+    async fn find(object: ObjectRef, flag: &str) -> Result<Self, Failure> {
+        let mut catalog = Catalog::connect(options_from_environment(flag)?, None).await?;
+        let found = match catalog
+            .find(&[object])
+            .await
+            .map(|mut results| results.remove(0))
+        {
+            Ok(Ok(found)) => Ok(found),
+            Ok(Err(error)) => Err(catalog.explain(error).await),
+            Err(failure) => Err(failure),
+        };
+        catalog.close().await;
+        found
+    }
+
+    /// Looks up the objects of `new --from` with their element types. Returns the SQL name, the
+    /// catalog entry and the key of each. `keys` has the values of `--key`. Internal.
+    #[doc(hidden)]
+    pub async fn describe(
+        names: &[String],
+        keys: &[String],
+    ) -> Result<Vec<(String, Object, Vec<String>)>, Failure> {
+        let mut catalog = Catalog::connect(options_from_environment("--from")?, None).await?;
+        catalog.needs_element_types = true;
+        let objects: Vec<_> = names.iter().cloned().map(ObjectRef::Named).collect();
+        let sources = match catalog
+            .find(&objects)
+            .await?
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()
+        {
+            Ok(sources) => sources,
+            Err(error) => return Err(catalog.explain(error).await),
+        };
+        catalog.close().await;
+        let described =
+            sources
+                .iter()
+                .zip(keys_by_source(&sources, keys)?)
+                .map(|(source, given)| {
+                    Ok((
+                        sql_name(source.full_name()),
+                        source.resolved.object.clone(),
+                        source.key(&given)?,
+                    ))
+                });
+        described.collect()
+    }
+
+    /// Like [`Self::look_up`], but for a query, which the sink sees under `name`. Internal.
+    ///
+    /// # Errors
+    /// Returns an error if Materialize is unreachable, or the query cannot be subscribed to.
+    #[doc(hidden)]
+    pub async fn look_up_query(sql: &str, name: &str) -> Result<Self, Failure> {
+        Ok(Self {
+            query: Some((sql.into(), name.into())),
+            ..Self::find(ObjectRef::query(sql), "--query").await?
+        })
     }
 }

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use mz_sink_config::Config;
 use mz_sink_config::provenance::Resolution;
-use mz_sink_core::catalog::{Object, ObjectRef, ResolvedObject, split_name};
+use mz_sink_core::catalog::{Object, ResolvedObject, split_name};
 use mz_sink_core::statements::identifier;
 use mz_sink_core::types::{Column, ColumnType};
 use mz_sink_driver::{Source as _, look_up};
 
-use super::catalog::{Catalog, options_from_environment};
 use super::{bad_flag, split_key};
 use crate::check::plan;
 use crate::deployment::connect_options;
@@ -109,63 +108,6 @@ impl SourceObject {
         &self.resolved.object.full_name
     }
 
-    /// Looks up an object, together with the keys that Materialize can prove unique.
-    ///
-    /// # Errors
-    /// Returns an error if Materialize is unreachable, or the object cannot be subscribed to.
-    pub async fn look_up(name: &str) -> Result<Self, Failure> {
-        Self::find(ObjectRef::from_released(name), "--from").await
-    }
-
-    async fn find(object: ObjectRef, flag: &str) -> Result<Self, Failure> {
-        let mut catalog = Catalog::connect(options_from_environment(flag)?, None).await?;
-        let found = match catalog
-            .find(&[object])
-            .await
-            .map(|mut results| results.remove(0))
-        {
-            Ok(Ok(found)) => Ok(found),
-            Ok(Err(error)) => Err(catalog.explain(error).await),
-            Err(failure) => Err(failure),
-        };
-        catalog.close().await;
-        found
-    }
-
-    /// Looks up the objects of `new --from` with their element types. Returns the SQL name, the
-    /// catalog entry and the key of each. `keys` has the values of `--key`. Internal.
-    #[doc(hidden)]
-    pub async fn describe(
-        names: &[String],
-        keys: &[String],
-    ) -> Result<Vec<(String, Object, Vec<String>)>, Failure> {
-        let mut catalog = Catalog::connect(options_from_environment("--from")?, None).await?;
-        catalog.needs_element_types = true;
-        let objects: Vec<_> = names.iter().cloned().map(ObjectRef::Named).collect();
-        let sources = match catalog
-            .find(&objects)
-            .await?
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()
-        {
-            Ok(sources) => sources,
-            Err(error) => return Err(catalog.explain(error).await),
-        };
-        catalog.close().await;
-        let described =
-            sources
-                .iter()
-                .zip(keys_by_source(&sources, keys)?)
-                .map(|(source, given)| {
-                    Ok((
-                        sql_name(source.full_name()),
-                        source.resolved.object.clone(),
-                        source.key(&given)?,
-                    ))
-                });
-        described.collect()
-    }
-
     /// Returns whether the snapshot of any of `sources` must be read in slices. Errors are ignored,
     /// because the preflight check that runs afterwards reports them.
     pub(super) async fn is_any_large(sources: &[Self], config: &Config) -> bool {
@@ -184,18 +126,6 @@ impl SourceObject {
         }
         source.disconnect().await;
         is_large
-    }
-
-    /// Like [`Self::look_up`], but for a query, which the sink sees under `name`. Internal.
-    ///
-    /// # Errors
-    /// Returns an error if Materialize is unreachable, or the query cannot be subscribed to.
-    #[doc(hidden)]
-    pub async fn look_up_query(sql: &str, name: &str) -> Result<Self, Failure> {
-        Ok(Self {
-            query: Some((sql.into(), name.into())),
-            ..Self::find(ObjectRef::query(sql), "--query").await?
-        })
     }
 
     pub(super) fn view(&self, key: Vec<String>) -> View {

@@ -19,9 +19,9 @@ use mz_sink_driver::state::{IdentifyFuture, Identity, Intent, Opening, SinkState
 
 use super::decision::{Conflict, Verdict};
 use super::facts::{Facts, Stored};
-use super::home::{Home, Location};
+use super::home::Home;
 use super::record::Record;
-use super::selection::Selection;
+use super::selection::{Location, Selection};
 use super::{State, address};
 use crate::dead_letters::{ownership, store};
 use crate::escape::one_line;

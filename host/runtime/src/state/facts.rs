@@ -21,8 +21,8 @@ use super::address::{self, absolute};
 use super::home::Home;
 use super::named::Partition;
 use super::record::{self, Record};
-use super::unreachable_store;
 use crate::dead_letters::ownership;
+use crate::failure::unreachable_store;
 use crate::{checkpoints, random_seed};
 
 /// The properties of a sink that follow from its configuration and its component.

@@ -18,7 +18,6 @@ use mz_sink_core::owner::{Hex, Owner};
 use mz_sink_core::recovery::Runner;
 
 use super::address::{self, absolute};
-use super::decision::Decision;
 use super::record::{self, Record};
 use crate::escape::one_line;
 
@@ -32,27 +31,6 @@ pub(super) fn state_directory() -> Option<PathBuf> {
         .map(PathBuf::from)
         .or_else(|| Some(env::home_dir()?.join(".local/state")));
     of_unit.or(of_user.map(|base| base.join("mz-wasm-sink")))
-}
-
-/// The location of a sink's ledger file or dead-letter file.
-#[derive(Clone, Debug)]
-pub(super) struct Location {
-    pub(super) own: PathBuf,
-    /// A file of another address that is read instead of `own` until the claim copies it.
-    pub(super) borrowed: Option<PathBuf>,
-}
-
-impl Location {
-    fn at(own: PathBuf) -> Self {
-        Self {
-            own,
-            borrowed: None,
-        }
-    }
-
-    pub(super) fn readable(&self) -> &PathBuf {
-        self.borrowed.as_ref().unwrap_or(&self.own)
-    }
 }
 
 /// The state folder of one sink id, and the records found in it.
@@ -87,7 +65,7 @@ impl<'a> Home<'a> {
         }
     }
 
-    fn file(&self, Owner { identity, address }: Owner, extension: &str) -> PathBuf {
+    pub(super) fn file(&self, Owner { identity, address }: Owner, extension: &str) -> PathBuf {
         self.folder
             .join(format!("{identity}-{address}.{extension}"))
     }
@@ -220,50 +198,6 @@ impl<'a> Home<'a> {
 
     pub(super) fn ledger_beside_checkpoint(&self) -> Option<PathBuf> {
         Some(self.checkpoint_file()?.with_added_extension("ledger"))
-    }
-
-    pub(super) fn default_ledger(&self, decision: &Decision) -> Location {
-        let (known, beside) = (&decision.record.ledger, self.ledger_beside_checkpoint());
-        self.locate(decision, known.as_ref(), beside, "ledger")
-    }
-
-    pub(super) fn default_dead_letters(&self, decision: &Decision) -> Location {
-        let known = decision.record.dead_letters.as_ref();
-        let beside = self
-            .checkpoint_file()
-            .map(|checkpoint| checkpoint.with_extension(DEAD_LETTERS));
-        self.locate(decision, known, beside, DEAD_LETTERS)
-    }
-
-    fn locate(
-        &self,
-        decision: &Decision,
-        known: Option<&PathBuf>,
-        beside_checkpoint: Option<PathBuf>,
-        extension: &str,
-    ) -> Location {
-        let has_used = |file: &PathBuf| {
-            let is_here = |owner: Owner| owner.address == decision.owner.address;
-            let records = self.records.iter();
-            let own =
-                records.filter(|record| !record.is_borrowed && record.owner.is_some_and(is_here));
-            own.flat_map(Record::files).any(|used| used == file)
-        };
-        // If a file exists beside the checkpoint and no record of this address names it, it was
-        // moved here together with the checkpoint.
-        let has_moved = beside_checkpoint
-            .as_ref()
-            .is_some_and(|file| file.exists() && !decision.record.is_borrowed && !has_used(file));
-        let own = beside_checkpoint.unwrap_or_else(|| self.file(decision.owner, extension));
-        let known = known.filter(|file| !has_moved && file.exists() && **file != own);
-        if decision.borrows_record() {
-            Location {
-                own,
-                borrowed: known.cloned(),
-            }
-        } else {
-            Location::at(known.cloned().unwrap_or(own))
-        }
     }
 
     /// Returns sentences that name the earlier checkpoint of this sink or of a similar sink, and

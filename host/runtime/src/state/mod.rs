@@ -34,7 +34,6 @@ use mz_sink_checkpoints::ledger::{FileLedger, LedgerKeys, PostgresLedger};
 use mz_sink_config::Config;
 use mz_sink_config::provenance::Resolution;
 use mz_sink_connect::ConnectSource;
-use mz_sink_core::batch::{self, SinkError};
 use mz_sink_core::recovery::SinkSpec;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::Guarantee;
@@ -47,7 +46,7 @@ use crate::failure::Failure;
 use crate::{checkpoints, load};
 use decision::Verdict;
 use home::Home;
-use selection::{Selection, as_configured};
+use selection::{Location, Selection, as_configured};
 
 /// The maximum length of a component's name in a checkpoint.
 const MAX_NAME_CHARS: usize = 128;
@@ -57,7 +56,7 @@ const MAX_NAME_CHARS: usize = 128;
 pub fn keep_by_default(config: &mut Config) {
     if config.dead_letter.path.is_none() && config.dead_letter_store.is_none() {
         let home = Home::read(config);
-        let location = home.default_dead_letters(&Selection::presumed(config).decision);
+        let location = Location::default_dead_letters(&home, &Selection::presumed(config).decision);
         let path = location.readable().clone();
         let folder = path.parent().unwrap_or(&path);
         // Create only the sink's own state folder. A missing folder of the checkpoint file may be a
@@ -100,16 +99,6 @@ pub(crate) fn relocated(config: &Config) -> Option<Config> {
     let is_open = config.provenance.dead_letters.is_none()
         && (config.has_default_dead_letters() || has_partitions());
     is_open.then(|| presume(config).config)
-}
-
-/// Creates a retryable error for a ledger or dead-letter store that is temporarily unreachable.
-pub(crate) fn unreachable_store(code: &str, message: String) -> SessionError {
-    let failure = batch::Failure {
-        code: code.into(),
-        message,
-        retry_after_ms: None,
-    };
-    SessionError::of_sink("open", SinkError::Retryable(failure))
 }
 
 /// Returns a replacement for a derived checkpoint file that does not exist in the working

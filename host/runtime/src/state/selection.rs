@@ -4,12 +4,14 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_config::provenance::LocatedDeadLetters;
 use mz_sink_config::{Config, LedgerStore};
+use mz_sink_core::owner::Owner;
 
 use super::address::absolute;
 use super::decision::{Decision, Partitions, Verdict, decide};
 use super::facts::{Configured, Facts, Stored};
-use super::home::{Home, Location};
+use super::home::{DEAD_LETTERS, Home};
 use super::named::Partition;
+use super::record::Record;
 
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
@@ -47,15 +49,14 @@ impl Selection {
                 Some(Location::in_store(&path, partitions))
             }
             Some(_) => None,
-            None => Some(home.default_ledger(&decision)),
+            None => Some(Location::default_ledger(home, &decision)),
         };
         let dead_letters = match &facts.named_dead_letters {
             Some(store) => {
                 (store.file.as_ref()).map(|file| Location::in_store(file, decision.dead_letters))
             }
-            None => {
-                (config.dead_letter.path.as_ref()).map(|_| home.default_dead_letters(&decision))
-            }
+            None => (config.dead_letter.path.as_ref())
+                .map(|_| Location::default_dead_letters(home, &decision)),
         };
         let has_older_worker = matches!(&facts.checkpoint, Stored::Found(claimed) if claimed.owner.is_none())
             && decision.record.owner.is_some();
@@ -157,7 +158,70 @@ pub(super) fn as_configured(config: &Config) -> Config {
     config
 }
 
+/// The location of a sink's ledger file or dead-letter file.
+#[derive(Clone, Debug)]
+pub(super) struct Location {
+    pub(super) own: PathBuf,
+    /// A file of another address that is read instead of `own` until the claim copies it.
+    pub(super) borrowed: Option<PathBuf>,
+}
+
 impl Location {
+    fn at(own: PathBuf) -> Self {
+        Self {
+            own,
+            borrowed: None,
+        }
+    }
+
+    pub(super) fn readable(&self) -> &PathBuf {
+        self.borrowed.as_ref().unwrap_or(&self.own)
+    }
+
+    fn default_ledger(home: &Home<'_>, decision: &Decision) -> Self {
+        let (known, beside) = (&decision.record.ledger, home.ledger_beside_checkpoint());
+        Self::by_default(home, decision, known.as_ref(), beside, "ledger")
+    }
+
+    pub(super) fn default_dead_letters(home: &Home<'_>, decision: &Decision) -> Self {
+        let known = decision.record.dead_letters.as_ref();
+        let beside = home
+            .checkpoint_file()
+            .map(|checkpoint| checkpoint.with_extension(DEAD_LETTERS));
+        Self::by_default(home, decision, known, beside, DEAD_LETTERS)
+    }
+
+    fn by_default(
+        home: &Home<'_>,
+        decision: &Decision,
+        known: Option<&PathBuf>,
+        beside_checkpoint: Option<PathBuf>,
+        extension: &str,
+    ) -> Self {
+        let has_used = |file: &PathBuf| {
+            let is_here = |owner: Owner| owner.address == decision.owner.address;
+            let records = home.records.iter();
+            let own =
+                records.filter(|record| !record.is_borrowed && record.owner.is_some_and(is_here));
+            own.flat_map(Record::files).any(|used| used == file)
+        };
+        // If a file exists beside the checkpoint and no record of this address names it, it was
+        // moved here together with the checkpoint.
+        let has_moved = beside_checkpoint
+            .as_ref()
+            .is_some_and(|file| file.exists() && !decision.record.is_borrowed && !has_used(file));
+        let own = beside_checkpoint.unwrap_or_else(|| home.file(decision.owner, extension));
+        let known = known.filter(|file| !has_moved && file.exists() && **file != own);
+        if decision.borrows_record() {
+            Self {
+                own,
+                borrowed: known.cloned(),
+            }
+        } else {
+            Self::at(known.cloned().unwrap_or(own))
+        }
+    }
+
     fn in_store(named: &Path, partitions: Partitions) -> Self {
         Self {
             own: partitions.own.file(named),
