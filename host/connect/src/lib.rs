@@ -36,7 +36,8 @@ mod warnings;
 #[doc(hidden)]
 pub use connect::finish_cancel_requests;
 pub use connect::{Connected, ConnectionTask, Lost, connect};
-pub use error::{TooLong, connection as not_connected};
+pub use error::TooLong;
+pub use error::connection as not_connected;
 pub use options::{ConnectOptions, ConnectSource, Names};
 pub use refusal::OptionsError;
 #[doc(hidden)]

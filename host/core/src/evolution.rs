@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-pub use crate::checkpoint::digest::address;
-pub use crate::checkpoint::settings::StoredSettings;
+pub use crate::checkpoint::{digest::address, settings::StoredSettings};
 
 use crate::admission::Templates;
 use crate::catalog::{CatalogError, Change, Object, Reconciled};
