@@ -240,9 +240,8 @@ impl SourceObject {
     /// Returns an error if Materialize is unreachable, or the query cannot be subscribed to.
     #[doc(hidden)]
     pub async fn look_up_query(sql: &str, name: &str) -> Result<Self, Failure> {
-        Ok(Self {
-            query: Some((sql.into(), name.into())),
-            ..Self::find(ObjectRef::query(sql), "--query").await?
-        })
+        let mut source = Self::find(ObjectRef::query(sql), "--query").await?;
+        source.query = Some((sql.into(), name.into()));
+        Ok(source)
     }
 }
