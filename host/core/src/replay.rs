@@ -196,6 +196,10 @@ pub struct ViewReplay {
     /// The time of the snapshot that is read.
     as_of: Timestamp,
     started: bool,
+    /// The timestamp of the last progress row. All changes below it have been read.
+    progress: Frontier,
+    /// Whether the stream has had a change after its snapshot.
+    has_changes: bool,
     entries: Vec<Entry>,
     /// The correlation keys for which no row of the view has been read yet.
     missing: BTreeSet<String>,
@@ -247,6 +251,8 @@ impl ViewReplay {
             last,
             as_of: last.saturating_sub(1),
             started: false,
+            progress: 0,
+            has_changes: false,
             missing: selected.keys().cloned().collect(),
             selected,
             inexact,
@@ -292,8 +298,8 @@ impl ViewReplay {
                 Decoded::Progress(found) if !self.started && found != expected => {
                     return Err(StreamError::WrongStart { expected, found }.into());
                 }
-                Decoded::Progress(_) => {
-                    self.started = true;
+                Decoded::Progress(time) => {
+                    (self.started, self.progress) = (true, time);
                     return Ok(());
                 }
                 Decoded::Change(time) => (time, false),
@@ -302,6 +308,7 @@ impl ViewReplay {
         if !self.started {
             return Err(StreamError::NoStart.into());
         }
+        self.has_changes |= time > self.as_of;
         let at = self.rows.rows() - 1;
         let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, at);
         self.resolve_aliases(&key, at);

@@ -184,7 +184,16 @@ async fn knows_objects(source: &mut impl Source) -> Result<bool, SessionError> {
     if known.is_empty() || !known.iter().all(ResolvedObject::follows_clock) {
         return Ok(false);
     }
+    let first = known[0].clone();
+    is_server_of(source, &first).await
+}
+
+/// Whether this connection has reached the server on which `object` was looked up.
+pub(crate) async fn is_server_of(
+    source: &mut impl Source,
+    object: &ResolvedObject,
+) -> Result<bool, SessionError> {
     let environment = run(source, statements::ENVIRONMENT).await?;
     let release = source.server_version().and_then(spelling::release);
-    Ok(source.known_objects()[0].is_from_server(&environment, release))
+    Ok(object.is_from_server(&environment, release))
 }

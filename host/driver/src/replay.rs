@@ -1,5 +1,6 @@
 //! Replays dead letters into a target. A running worker waits meanwhile.
 
+mod prefetch;
 mod read;
 
 use std::pin::Pin;
@@ -16,10 +17,11 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use crate::command::{CommandFailure, MAX_ATTEMPTS, release, write};
 use crate::command_rows::Rows;
 use crate::dead_letter::DeadLetters;
-use crate::open::{Opened, admit, inspect_any_environment, open};
+use crate::open::{Inspection, Opened, admit, inspect_any_environment, open};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
 use crate::writer::Writer;
+use prefetch::Prefetch;
 use read::{PageReader, for_current_rows, read_all};
 
 /// Why a replay failed. Nothing was written unless the error says so.
@@ -88,12 +90,23 @@ pub type PauseWorker<'a> = Pin<Box<dyn Future<Output = Option<u64>> + Send + 'a>
 
 /// The services that a repair needs and a replay does not. Internal.
 #[doc(hidden)]
-#[derive(Default)]
-pub struct RepairHooks<'a> {
+pub struct RepairHooks<'a, C> {
     /// Stores rejected rows before the commit.
     pub dead_letters: Option<Arc<dyn DeadLetters>>,
     /// Pauses the worker. It is awaited only after Materialize is connected and the sink is open.
     pub pause: Option<PauseWorker<'a>>,
+    /// A second connection to Materialize, on which a few keys are read before the pause.
+    pub prefetch_source: Option<C>,
+}
+
+impl<C> Default for RepairHooks<'_, C> {
+    fn default() -> Self {
+        Self {
+            dead_letters: None,
+            pause: None,
+            prefetch_source: None,
+        }
+    }
 }
 
 /// Replays the dead letters in `entries`: determines the rows to write and, unless `is_rehearsal`,
@@ -123,7 +136,7 @@ pub async fn replay(
         is_rehearsal,
         ..ReplayOptions::default()
     };
-    let outcome = attempt::<_, NoPages>(
+    let outcome = attempt::<_, _, NoPages>(
         source,
         sink,
         config,
@@ -172,7 +185,7 @@ pub async fn replay_keeping(
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     let hooks = RepairHooks {
         dead_letters,
-        pause: None,
+        ..RepairHooks::default()
     };
     repair(source, sink, config, seed, entries, options, hooks).await
 }
@@ -182,14 +195,14 @@ pub async fn replay_keeping(
 /// # Errors
 /// Returns the same errors as [`replay`].
 #[doc(hidden)]
-pub async fn repair(
-    source: &mut impl Source,
+pub async fn repair<C: Source>(
+    source: &mut C,
     sink: &mut impl ReadBack,
     config: &SessionConfig,
     seed: u64,
     entries: Vec<Entry>,
     options: ReplayOptions,
-    hooks: RepairHooks<'_>,
+    hooks: RepairHooks<'_, C>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     const PAGE_ROWS: u32 = 1000;
     struct Pages;
@@ -202,24 +215,25 @@ pub async fn repair(
             sink.rows(view, after, PAGE_ROWS).await
         }
     }
-    let outcome = attempt::<_, Pages>(source, sink, config, seed, entries, options, hooks).await;
+    let outcome = attempt::<_, _, Pages>(source, sink, config, seed, entries, options, hooks).await;
     sink.close().await;
     source.disconnect().await;
     outcome
 }
 
-async fn attempt<S: Sink, R: PageReader<S>>(
-    source: &mut impl Source,
+async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
+    source: &mut C,
     sink: &mut S,
     config: &SessionConfig,
     seed: u64,
-    entries: Vec<Entry>,
+    mut entries: Vec<Entry>,
     options: ReplayOptions,
-    hooks: RepairHooks<'_>,
+    hooks: RepairHooks<'_, C>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     let RepairHooks {
         dead_letters,
         pause,
+        mut prefetch_source,
     } = hooks;
     let writer = &mut Writer::for_command(sink, config, seed);
     if options.is_rehearsal {
@@ -227,11 +241,24 @@ async fn attempt<S: Sink, R: PageReader<S>>(
         let opened = opened.ok_or(ReplayError::NothingCommitted)?;
         return read_all::<S, R>(source, writer, config, &opened, entries, options).await;
     }
-    let (opened, writes) = hold(source, writer, config, seed, options.owner_epoch, pause).await?;
+    let inspection = inspect_any_environment(source, writer, config).await?;
+    let prefetch = match &mut prefetch_source {
+        Some(source) => Prefetch::start(source, &inspection, config, &entries).await,
+        None => None,
+    };
+    let owner_epoch = match pause {
+        Some(pause) => Some(pause.await.ok_or(CommandFailure::Overtaken)?),
+        None => options.owner_epoch,
+    };
+    let (opened, writes) = claim(source, writer, config, seed, owner_epoch, inspection).await?;
     let mut held = writes.claim.clone();
     let outcome = async {
-        let mut replayed =
-            read_all::<S, R>(source, writer, config, &opened, entries, options).await?;
+        let mut replayed = Vec::new();
+        if let Some(prefetch) = prefetch {
+            replayed.extend(prefetch.finish(&opened, &mut entries).await);
+        }
+        let remaining = read_all::<S, R>(source, writer, config, &opened, entries, options);
+        replayed.extend(remaining.await?);
         // Write the original events before the views' current rows, which are newer.
         replayed.sort_by_key(|group| group.events.is_none());
         let events = replayed.partition_point(|group| group.events.is_some());
@@ -333,22 +360,18 @@ async fn write_rows(
     Ok(())
 }
 
-/// Opens the sink and claims it with a new epoch. A running worker then waits, so the committed
+/// Claims the inspected sink with a new epoch. A running worker then waits, so the committed
 /// frontier stays fixed during the replay.
-async fn hold(
+async fn claim(
     source: &mut impl Source,
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
     seed: u64,
-    mut owner_epoch: Option<u64>,
-    mut pause: Option<PauseWorker<'_>>,
+    owner_epoch: Option<u64>,
+    mut inspection: Inspection,
 ) -> Result<(Opened, Writes), ReplayFailure> {
     let mut attempt = 0;
     loop {
-        let inspection = inspect_any_environment(source, writer, config).await?;
-        if let Some(pause) = pause.take() {
-            owner_epoch = Some(pause.await.ok_or(CommandFailure::Overtaken)?);
-        }
         let opened = admit(inspection, writer, config).await?;
         let mut opened = opened.ok_or(ReplayError::NothingCommitted)?;
         if owner_epoch.is_some_and(|epoch| epoch != opened.found.epoch) {
@@ -367,5 +390,6 @@ async fn hold(
             Err(failure) if failure.is_outdated() && attempt < MAX_ATTEMPTS => {}
             Err(error) => return Err(error.into()),
         }
+        inspection = inspect_any_environment(source, writer, config).await?;
     }
 }

@@ -249,6 +249,13 @@ impl Control {
         self.world.inner().statement_failure = failure.map(|it| (part.into(), it));
     }
 
+    /// Makes every statement that contains `part` wait. `None` lets them run.
+    #[doc(hidden)]
+    pub fn hold_statements(&self, part: Option<&str>) {
+        self.world.inner().held_statements = part.map(String::from);
+        self.world.notify();
+    }
+
     /// Adds this to the reported size of each object, so that a few rows are read like a large view.
     #[doc(hidden)]
     pub fn overstate_sizes(&self, bytes: u64) {

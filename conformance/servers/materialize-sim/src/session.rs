@@ -261,6 +261,16 @@ impl Session {
         Ok(())
     }
 
+    /// Waits while a test holds the statement `text`.
+    async fn until_released(&self, text: &str) {
+        let mut changed = self.world.changed.subscribe();
+        let is_held = || {
+            let part = &self.world.inner().held_statements;
+            part.as_ref().is_some_and(|part| text.contains(part))
+        };
+        while is_held() && changed.changed().await.is_ok() {}
+    }
+
     async fn execute(&mut self, statement: Statement, text: &str) -> Result<(), Stop> {
         let ends = matches!(statement, Statement::Commit | Statement::Rollback);
         if self.transaction == TransactionStatus::Error && !ends {
@@ -269,6 +279,7 @@ impl Session {
             return Err(SqlError::new("25P02", text).into());
         }
         self.fits_in(&statement, text)?;
+        self.until_released(text).await;
         let failure = self.world.inner().statement_failure.clone();
         if let Some((_, failure)) = failure.filter(|(part, _)| text.contains(part)) {
             return Err(failure.error().into());

@@ -111,6 +111,8 @@ pub(crate) struct Inner {
     /// The error for all queries of the catalog.
     pub(crate) catalog_failure: Option<Failure>,
     pub(crate) statement_failure: Option<(String, Failure)>,
+    /// Statements that contain this text wait before they run.
+    pub(crate) held_statements: Option<String>,
     pub(crate) extra_size: u64,
     pub(crate) sent_row_bytes: u64,
     /// The error for the next change of rows, and whether that is committed anyway.
@@ -189,6 +191,7 @@ impl World {
                 source_statuses: BTreeMap::new(),
                 catalog_failure: None,
                 statement_failure: None,
+                held_statements: None,
                 extra_size: 0,
                 sent_row_bytes: 0,
                 write_failure: None,

@@ -120,16 +120,7 @@ impl Inputs {
                 .of(&found.object.id)
                 .map(|input| Ok(input?.object.clone()));
             found.named_inputs = named.collect::<Result<_, CatalogError>>()?;
-            // Checkpoints store this digest, so the way it is computed must never change. It hashes
-            // the configured SQL rather than the server's definition, because a server upgrade can
-            // print the definition differently, and a replacement changes its ids but not the
-            // history.
-            let inputs = found.named_inputs.iter();
-            let inputs: BTreeSet<_> = inputs
-                .map(|input| (&input.full_name, &input.shard))
-                .collect();
-            let digest = Sha256::digest(json!([sql, inputs]).to_string());
-            found.object.shard = Some(query_shard(&digest[..16]));
+            found.object.shard = Some(found.query_identity(sql));
         }
         Ok(())
     }
@@ -176,6 +167,20 @@ impl From<&Object> for HoldTarget {
 
 #[doc(hidden)]
 impl ResolvedObject {
+    /// Returns the value that stands in for the shard of the query `sql` over this object's inputs.
+    ///
+    /// Checkpoints store this digest, so the way it is computed must never change. It hashes the
+    /// configured SQL rather than the server's definition, because a server upgrade can print the
+    /// definition differently, and a replacement changes its ids but not the history.
+    pub(super) fn query_identity(&self, sql: &str) -> String {
+        let inputs = self.named_inputs.iter();
+        let inputs: BTreeSet<_> = inputs
+            .map(|input| (&input.full_name, &input.shard))
+            .collect();
+        let digest = Sha256::digest(json!([sql, inputs]).to_string());
+        query_shard(&digest[..16])
+    }
+
     /// Refuses a query that reads an object outside a tenant's `patterns`. This needs a lookup
     /// because only the server knows what a query reads. Plain object names are checked when the
     /// configuration is loaded.

@@ -143,12 +143,16 @@ impl ObjectName {
     }
 
     /// Derives this name's lookup result from `found`, an earlier result. Returns `None` if `found`
-    /// has a different full name, lacks needed element types, or has unpredictable frontiers.
+    /// is another object or query, lacks needed element types, or has unpredictable frontiers.
     /// Internal to the host.
     #[doc(hidden)]
     pub fn reuse(&self, found: &ResolvedObject) -> Option<ResolvedObject> {
         let lacks_types = self.needs_element_types && found.object.element_types_query().is_some();
-        if self.parts != found.object.full_name || lacks_types || !found.follows_clock() {
+        let is_same = match &self.query {
+            Some(sql) => found.object.shard == Some(found.query_identity(sql)),
+            None => self.parts == found.object.full_name,
+        };
+        if !is_same || lacks_types || !found.follows_clock() {
             return None;
         }
         let mut found = found.clone();

@@ -2,8 +2,10 @@
 
 use super::{ViewReplay, kept};
 use crate::duplicates::is_exact;
+use crate::release::resume_as_of;
 use crate::slice::Relation;
 use crate::statements;
+use crate::types::Frontier;
 
 /// The maximum number of keys that a filter lists as SQL literals.
 const MAX_KEYS: usize = 100;
@@ -29,9 +31,24 @@ impl ViewReplay {
         (filter.len() <= MAX_FILTER_BYTES).then_some(relation)
     }
 
-    /// Returns whether the view had a row for the key of every dead letter that is a put.
-    pub fn has_found_all_puts(&self) -> bool {
+    /// Returns whether a filtered read is enough. The whole view has to be read if a key is
+    /// duplicated, or if the filter has missed a key that the view was known to have.
+    pub fn has_exact_rows(&self) -> bool {
         let mut puts = self.entries.iter().filter(|entry| entry.change.op == "put");
-        puts.all(|entry| !self.missing.contains(&entry.key))
+        puts.all(|entry| !self.missing.contains(&entry.key)) && self.duplicates().is_none()
+    }
+
+    /// Returns the frontier below which all changes have been read.
+    pub fn progress(&self) -> Frontier {
+        self.progress
+    }
+
+    /// Makes a filtered read write its rows at a later committed `frontier`. Returns `None` unless
+    /// the stream proves that the rows of its snapshot are still current there.
+    pub fn advance_to(mut self, frontier: Frontier) -> Option<Self> {
+        let last = resume_as_of(frontier);
+        let is_current = !self.has_changes && self.last <= last && frontier <= self.progress;
+        self.last = last;
+        (is_current && self.has_exact_rows()).then_some(self)
     }
 }

@@ -492,3 +492,28 @@ fn without_read_back_a_row_is_written_only_if_its_count_is_known() {
     found.annotate(|annotations| annotations.snapshots.clear());
     assert_eq!(replay(&found, &[(30, 1)], 30, &[(30, 1)]), None);
 }
+
+#[test]
+fn rows_that_were_read_early_are_written_only_if_they_are_still_current() {
+    let advanced = |frontier, later_rows: &[_]| {
+        let entries = dead_letters(Envelope::Upsert, &[change(10, 1, "damaged")]);
+        let mut replay = replay(Envelope::Upsert, 100, entries);
+        let decoder = decoder_for(TYPES, Envelope::Upsert);
+        let snapshot = [progress(98), change(98, 1, "early")];
+        for row in snapshot.iter().chain(later_rows) {
+            replay.accept(&decoder, row).unwrap();
+        }
+        Some(written(&replay.advance_to(frontier)?.finish().unwrap()))
+    };
+    let early_row = vec![(199, Op::Put, 1, Some("early".into()))];
+    assert_eq!(advanced(200, &[progress(200)]), Some(early_row));
+    assert_eq!(advanced(200, &[progress(199)]), None, "199 is still open");
+    assert_eq!(advanced(99, &[progress(200)]), None, "a rewound checkpoint");
+    for time in [99, 100, 199] {
+        assert_eq!(
+            advanced(200, &[change(time, 1, "new"), progress(200)]),
+            None
+        );
+        assert_eq!(advanced(200, &[deletion(time, 1), progress(200)]), None);
+    }
+}

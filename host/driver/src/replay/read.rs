@@ -208,7 +208,7 @@ async fn read_keys(
         run(source, "ROLLBACK").await?;
         return Ok(None);
     }
-    Ok((replay.has_found_all_puts() && replay.duplicates().is_none()).then_some(replay))
+    Ok(replay.has_exact_rows().then_some(replay))
 }
 
 /// Returns the configuration for reading current rows. With previous rows, a key violation switches
@@ -262,12 +262,7 @@ async fn read_view(
     replay: &mut impl AcceptsRows,
 ) -> Result<(), ReplayFailure> {
     let mut cursor = Cursor::open(source, scan).await?;
-    let mut rows = CurrentRows {
-        view,
-        envelope,
-        decoder: None,
-        replay,
-    };
+    let mut rows = CurrentRows::new(view, envelope, replay);
     while cursor.step(&mut rows).await? {}
     Ok(())
 }
@@ -289,7 +284,7 @@ async fn present(
 
 /// Groups `entries` by view index, and omits views without entries. Fails if an entry belongs to
 /// another sink or an unknown view.
-fn by_view(
+pub(super) fn by_view(
     views: &[View],
     config: &SessionConfig,
     entries: Vec<Entry>,
@@ -311,8 +306,14 @@ fn by_view(
     Ok(of.filter(|(_, entries)| !entries.is_empty()).collect())
 }
 
-trait AcceptsRows: Send {
+pub(super) trait AcceptsRows: Send {
     fn accept(&mut self, decoder: &Decoder, row: &impl Fields) -> Result<(), ReplayError>;
+}
+
+impl<R: AcceptsRows> AcceptsRows for &mut R {
+    fn accept(&mut self, decoder: &Decoder, row: &impl Fields) -> Result<(), ReplayError> {
+        R::accept(self, decoder, row)
+    }
 }
 
 impl AcceptsRows for ViewReplay {
@@ -334,18 +335,29 @@ impl AcceptsRows for CountedReplay {
 }
 
 /// Passes a snapshot, and the changes that follow, to a replay.
-struct CurrentRows<'a, R> {
-    view: &'a View,
+pub(super) struct CurrentRows<R> {
+    pub(super) view: View,
     envelope: Envelope,
     decoder: Option<Decoder>,
-    replay: &'a mut R,
+    pub(super) replay: R,
 }
 
-impl<R: AcceptsRows> Consumer for CurrentRows<'_, R> {
+impl<R> CurrentRows<R> {
+    pub(super) fn new(view: &View, envelope: Envelope, replay: R) -> Self {
+        Self {
+            view: view.clone(),
+            envelope,
+            decoder: None,
+            replay,
+        }
+    }
+}
+
+impl<R: AcceptsRows> Consumer for CurrentRows<R> {
     type Error = ReplayFailure;
 
     fn columns(&mut self, names: &[String], constant_time: Timestamp) -> Result<(), ReplayFailure> {
-        let decoder = Decoder::new(self.view, self.envelope, names).map_err(ReplayError::from)?;
+        let decoder = Decoder::new(&self.view, self.envelope, names).map_err(ReplayError::from)?;
         self.decoder
             .insert(decoder)
             .set_constant_time(constant_time);

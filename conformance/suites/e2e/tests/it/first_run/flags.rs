@@ -215,10 +215,19 @@ async fn the_same_flags_find_their_checkpoint_from_any_folder() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_with_flags_looks_its_view_up_once() {
+    assert_one_lookup("--from orders").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_with_flags_looks_its_query_up_once() {
+    assert_one_lookup("--query SELECT\tid\tFROM\torders --name ids").await;
+}
+
+async fn assert_one_lookup(source: &str) {
     let shell = Shell::new().await;
     let receiver = event_receiver::Server::start().await.unwrap();
     let run = format!(
-        "run webhook --once --from orders --key id --to {}",
+        "run webhook --once {source} --key id --to {}",
         receiver.url()
     );
     let lookups = || {

@@ -1,6 +1,10 @@
-//! Delivery waits for a repair, so a repair avoids the catalog and reads only the differing keys.
+//! Delivery waits for a repair, so a repair avoids the catalog, and reads only the differing keys
+//! before it pauses the worker.
 
 use super::*;
+
+/// Part of the subscription to the key that [`Fixture::tamper`] damages.
+const KEY_FILTER: &str = "= '1'";
 
 /// The number of statements so far that contain `part`.
 fn sent(world: &World, part: &str) -> usize {
@@ -32,15 +36,7 @@ async fn a_repair_reads_only_its_keys_and_nobody_looks_the_view_up_again() {
             "{}",
             host.output()
         );
-        let statements = world.control().unwrap().statements();
-        let selects_key = |sql: &String| sql.contains("SUBSCRIBE") && sql.contains("= '1'");
-        let filtered = statements.iter().find(|sql| selects_key(sql)).unwrap();
-        // A fallback would read the whole view at the same times.
-        let times = &filtered[filtered.find("AS OF").unwrap()..];
-        assert!(
-            times.contains("UP TO") && sent(world, times) == 1,
-            "{filtered}"
-        );
+        assert_eq!(sent(world, KEY_FILTER), 1);
     }
 }
 
@@ -56,4 +52,37 @@ async fn known_objects_are_not_read_in_another_environment() {
         .set_environment_id("another");
     logged(&mut host, "the target could not be verified").await;
     assert!(host.output().contains("environment"), "{}", host.output());
+}
+
+/// Runs `change` while a repair is reading, and waits until the target has `delivered`. Returns how
+/// often the repair has read its key, and the values in the target after the repair.
+async fn repair_during(change: &str, delivered: &str) -> (usize, Vec<String>) {
+    let fixture = Fixture::with_history().await;
+    let (world, control) = (&fixture.world, fixture.world.control().unwrap());
+    let mut host = start(world, &format!("run {REPAIRS}"));
+    logged(&mut host, MATCHES).await;
+    control.hold_statements(Some(KEY_FILTER));
+    fixture.tamper().await;
+    until(&mut host, async |_| sent(world, KEY_FILTER) > 0).await;
+
+    world.sql(&[change]).await.unwrap();
+    let is_delivered = async |_: &Host| fixture.values().await.contains(&delivered.into());
+    until(&mut host, is_delivered).await;
+    control.hold_statements(None);
+    logged(&mut host, "verification: repaired").await;
+    (sent(world, KEY_FILTER), fixture.values().await)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delivery_continues_while_a_repair_reads() {
+    let (reads, values) = repair_during("INSERT INTO t VALUES (4, 'four')", "four").await;
+    assert_eq!(values, ["one", "two", "three", "four"]);
+    assert_eq!(reads, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_does_not_undo_a_change_that_is_delivered_while_it_reads() {
+    let (reads, values) = repair_during("UPDATE t SET v = 'newer' WHERE k = 1", "newer").await;
+    assert_eq!(values, ["newer", "two", "three"]);
+    assert_eq!(reads, 2);
 }
