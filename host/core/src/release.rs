@@ -52,8 +52,7 @@ pub struct Held {
     segments: VecDeque<Segment>,
     next_id: SegmentId,
     start: Start,
-    /// A A frontier at which a batch must be able to end. See [`Self::set_boundary`]. must be
-    /// possible, see [`Self::set_boundary`].
+    /// A frontier at which a batch must be able to end. See [`Self::set_boundary`].
     boundary: Option<Frontier>,
     /// The exclusive end of the stream. See [`Self::set_end`].
     end: Frontier,
@@ -80,9 +79,9 @@ pub struct Held {
 /// The result of accepting a row.
 #[derive(Clone, Debug)]
 pub enum Accepted {
-    /// A The row was a change, and is buffered..
+    /// The row was a change, and is buffered.
     Held,
-    /// A The row was a progress row that did not advance the frontier. nothing new.
+    /// The row was a progress row that did not advance the frontier.
     Nothing,
     /// The row was a progress row that closed every timestamp below this frontier.
     Advanced(Frontier),
@@ -389,8 +388,8 @@ impl Held {
         let mut last = None;
         for segment in &self.segments {
             if segment.max >= below {
-                // A A segment that spans the frontier must wait until all of its timestamps are
-                // closed. waits until all of it is closed.
+                // A segment that spans the frontier must wait until all of its timestamps are
+                // closed.
                 return below.min(segment.min);
             }
             if last.is_some_and(|last| segment.min > last) && bytes + segment.bytes > max_bytes {

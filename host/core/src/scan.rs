@@ -81,7 +81,7 @@ impl Fields for ProgressRow {
 }
 
 impl Scan {
-    /// A Creates a subscription from `start` up to the exclusive `end`. up to `end`, exclusive.
+    /// Creates a subscription from `start` up to the exclusive `end`.
     pub fn new(relation: Relation, start: Start, end: Option<Frontier>) -> Self {
         Self {
             relation,

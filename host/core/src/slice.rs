@@ -18,8 +18,8 @@ use crate::text::parse_unsigned;
 use crate::types::{Envelope, Frontier, Guarantee, View};
 use ranges::{RangeColumn, Ranges};
 
-/// A The maximum number of hash slices. A slice that is still too large at this limit is assumed to
-/// consist of a single row or key. that is still too large consists of one row or key.
+/// The maximum number of hash slices. A slice that is still too large at this limit is assumed to
+/// consist of a single row or key.
 pub(crate) const MAX_SLICES: u32 = 1 << 20;
 
 /// A subset of a relation: the rows whose hash is `index` modulo `modulus`, which is a power of
@@ -56,7 +56,7 @@ pub struct Relation {
     hashed: Vec<String>,
     /// Whether sliced rows carry their hash bucket, from which an event sink's ordinals derive.
     has_buckets: bool,
-    /// A An SQL predicate that applies to every slice. slices have.
+    /// An SQL predicate that applies to every slice.
     pub(crate) filter: Option<String>,
     /// The column by which the object can be divided into ranges, if it has a suitable column.
     range_column: Option<RangeColumn>,

@@ -120,8 +120,7 @@ impl Spelling {
         old.or_else(|| differs(Self::Old).then_some(Self::New))
     }
 
-    /// A Converts a value to this spelling. Returns `None` if the text would not change.; `None` if
-    /// it has that already.
+    /// Converts a value to this spelling. Returns `None` if the text would not change.
     pub(crate) fn apply(self, ty: &ColumnType, text: &[u8]) -> Option<String> {
         if !has_spellings(ty) {
             return None;
@@ -168,7 +167,7 @@ impl Spelling {
         Some(out)
     }
 
-    /// A Converts a key of `view` to this spelling. in this spelling.
+    /// Converts a key of `view` to this spelling.
     pub(crate) fn of_key(self, view: &View, mut key: Key) -> Key {
         for (at, value) in view.key.iter().zip(&mut key) {
             let ty = &view.columns[*at].ty;

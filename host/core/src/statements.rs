@@ -98,8 +98,7 @@ pub const SIZE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// present.
 pub fn size(relation: &str, as_of: Option<Timestamp>) -> String {
     let as_of = as_of_clause(as_of);
-    // A The alias has an unusual name, because a column with the same name would shadow it. would
-    // hide it.
+    // The alias has an unusual name, because a column with the same name would shadow it.
     format!(
         "SELECT count(*), sum(mz_row_size(mz_wasm_sink_row.*)) FROM {relation} mz_wasm_sink_row{as_of}"
     )
@@ -238,9 +237,8 @@ pub fn by_id(id: &str, full_name: &[String; 3]) -> String {
     format!("[{id} AS {name}]")
 }
 
-/// A Returns `query` as a SUBSCRIBE target. A newline precedes the closing parenthesis, so that a
-/// trailing `--` comment cannot hide the rest of the statement. takes it. A comment at its end must
-/// not hide what follows.
+/// Returns `query` as a SUBSCRIBE target. A newline precedes the closing parenthesis, so that a
+/// trailing `--` comment cannot hide the rest of the statement.
 pub fn by_query(query: &str) -> String {
     format!("({}\n)", query.trim().trim_end_matches(';'))
 }

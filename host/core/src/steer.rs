@@ -43,7 +43,7 @@ pub enum SteerError {
         /// The frontier that is committed in the target.
         committed: String,
     },
-    /// A A checkpoint is invalid, or belongs to a different sink..
+    /// A checkpoint is invalid, or belongs to a different sink.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The change cannot be accepted without a snapshot.
@@ -259,8 +259,8 @@ pub fn import_into(
     }
     let repeats = committed != Some(given.frontier);
     let found = stored.and_then(|text| Checkpoint::parse(text, sink_id).ok());
-    // A A damaged checkpoint still shows that the sink has written to this target, so only a
-    // missing checkpoint implies missing rows. shows that the sink has written here.
+    // A damaged checkpoint still shows that the sink has written to this target, so only a missing
+    // checkpoint implies missing rows.
     let lacks_rows = |name: &str| match &found {
         Some(found) => {
             let mut complete = found.views.iter().filter(|view| !view.needs_snapshot);
@@ -318,8 +318,8 @@ pub fn reset(
     for view in &mut views {
         view.needs_snapshot = frontier.is_some();
     }
-    // A Keep the record of whether the target is shared, so that a reset does not let the sink
-    // delete other writers' rows. a shared target the sink's own.
+    // Keep the record of whether the target is shared, so that a reset does not let the sink delete
+    // other writers' rows.
     let mut annotations = Annotations::default();
     let earlier = stored.map(Checkpoint::annotations_in).unwrap_or_default();
     (annotations.target, annotations.endpoints) = (earlier.target, earlier.endpoints);

@@ -88,8 +88,7 @@ pub struct View {
 }
 
 impl View {
-    /// A Creates a view with the named key columns. Returns `None` if one is not in `columns`. key
-    /// columns; `None` if one of them is not among `columns`.
+    /// Creates a view with the named key columns. Returns `None` if one is not in `columns`.
     pub fn with_key(name: &str, columns: Vec<Column>, key: &[String]) -> Option<Self> {
         let position = |name: &String| columns.iter().position(|column| column.name == *name);
         Some(Self {

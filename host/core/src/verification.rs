@@ -195,8 +195,8 @@ impl Verification {
             // Jitter of up to 10%, so that sinks that start together drift apart.
             (_, Some(interval)) => interval - interval / 10_000 * (self.time % 1000) as u32,
         };
-        // A Use the absolute difference, so that setting the clock back cannot postpone the
-        // comparison indefinitely. must not postpone it.
+        // Use the absolute difference, so that setting the clock back cannot postpone the
+        // comparison indefinitely.
         Duration::from_millis(now.abs_diff(self.time)) >= wait
     }
 
@@ -318,8 +318,7 @@ impl RepairPlan {
         use Unrepaired::*;
         let recurs = !self.keys.is_disjoint(&last.repaired_keys);
         let was_ineffective = last.unrepaired == Some(Ineffective);
-        // A A key that the target never lists must not permanently block the repair of other rows.
-        // lists must not block the repair of other rows for good.
+        // A key that the target never lists must not permanently block the repair of other rows.
         let was_unlisted = last.unrepaired == Some(NotListed);
         let has_new_keys = self.keys.len() as u64 > last.missing.saturating_add(self.deletes);
         // The usual remedy for these three cases is a command that would delete the extra rows, so

@@ -1,14 +1,10 @@
 //! Compares the rows of a target with its view, while a worker may still be writing.
 //!
-//! A A *pass* reads all rows of the target, and the exact time at which it reads each row is
-//! unknown. The view is therefore read as a snapshot from before the pass, followed by every change
-//! until the pass ends. A target row is correct if the view had exactly this row at some time
-//! during the pass. A key may be absent if the view had no row for it at some time during the pass.
-//! For a key that did not change during the pass, the comparison is exact. of the pass, which is
-//! not known. So the view is read as it was before the pass, with every change until its end. A row
-//! is right if the view had exactly this row at some time in between, and a key may be missing if
-//! the view had no row for it at some time in between. If a key did not change meanwhile, this is
-//! an exact comparison.
+//! A *pass* reads all rows of the target, and the exact time at which it reads each row is unknown.
+//! The view is therefore read as a snapshot from before the pass, followed by every change until
+//! the pass ends. A target row is correct if the view had exactly this row at some time during the
+//! pass. A key may be absent if the view had no row for it at some time during the pass. For a key
+//! that did not change during the pass, the comparison is exact.
 //!
 //! ```text
 //!   view before the pass, and its changes ──> Form ──> Comparison ──> differences
@@ -131,7 +127,7 @@ pub enum Fault {
     Different,
 }
 
-/// A A key for which the target differs from the view..
+/// A key for which the target differs from the view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The key's values, encoded as in [`Row::key`].
@@ -211,8 +207,7 @@ impl Comparison {
             if state.max_count == 0 && rejections.explain(key, state) {
                 continue;
             }
-            // A A target that assigns its own ids can hold another writer's row with the same key.
-            // can have another writer's row with the same key.
+            // A target that assigns its own ids can hold another writer's row with the same key.
             let own = state.matching.max(state.min_count).min(state.found);
             if own == state.matching {
                 state.wrong = None;
@@ -261,8 +256,8 @@ impl Comparison {
             let missing = least.saturating_sub(state.found);
             let extra = state.found.saturating_sub(state.max_count);
             let is_different = state.wrong.is_some() && extra == 0;
-            // A A key that is duplicated in the snapshot has no row on either side, but must still
-            // count as rejected. has no row on either side.
+            // A key that is duplicated in the snapshot has no row on either side, but must still
+            // count as rejected.
             let is_omitted = state.has_key_violation && state.max_count == 0;
             if missing + extra == 0 && !is_different && !is_omitted {
                 counts.equal += state.found;

@@ -33,8 +33,8 @@ pub struct ViewIdentity {
 /// swap cannot change what it reads.
 const VIEW: &str = "view:";
 
-/// A The prefix of the pseudo-shard of a query, which is followed by a digest of the query's text
-/// and of each input's name and history. of its text and of the name and history of each input.
+/// The prefix of the pseudo-shard of a query, which is followed by a digest of the query's text and
+/// of each input's name and history.
 const QUERY: &str = "query:";
 
 /// Returns whether `shard` is the pseudo-shard of a non-materialized view or a query.

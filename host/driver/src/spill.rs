@@ -99,7 +99,7 @@ impl SpillFiles {
     }
 }
 
-/// A poisoned lock can still be used: no change under the locks of this module is left half done.
+/// Locks a mutex and ignores poisoning, because no critical section here can leave partial changes.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

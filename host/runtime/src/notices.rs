@@ -161,7 +161,7 @@ pub fn logger(
             } else {
                 "closed a gap with a snapshot"
             },
-            // Nothing can be undone within one timestamp.
+            // A gap of a single timestamp cannot contain both a change and its reversal.
             if gap.upper > gap.lower.saturating_add(1) {
                 "; changes that were made and undone during the gap were not sent"
             } else {

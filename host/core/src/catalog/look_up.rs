@@ -34,8 +34,9 @@ pub struct BatchLookUp {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Describes the configured query at this position. `Query` and `Names` run both first and
-    /// last, to detect a name that moved to a different object between the other steps.
+    /// Describes the configured query at this position. The `Query` and `Names` steps run at both
+    /// the start and the end of a lookup, to detect a name that moved to a different object in
+    /// between.
     Query(usize, Box<QueryLookUp>),
     Names,
     SearchPath,

@@ -10,7 +10,7 @@ pub enum StreamError {
     /// A row cannot be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// A A change arrived for a timestamp that was already closed. been closed.
+    /// A change arrived for a timestamp that was already closed.
     #[error("a change at {time} arrived after the frontier had reached {frontier}")]
     BelowFrontier {
         /// The timestamp of the change.
@@ -18,7 +18,7 @@ pub enum StreamError {
         /// The frontier that the server had already announced.
         frontier: Frontier,
     },
-    /// A A progress row had a lower timestamp than an earlier progress row. an earlier one.
+    /// A progress row had a lower timestamp than an earlier progress row.
     #[error("the frontier regressed from {from} to {to}")]
     FrontierWentBack {
         /// The earlier frontier.
@@ -42,13 +42,13 @@ pub enum StreamError {
         /// The timestamp of the first progress row.
         found: Timestamp,
     },
-    /// A A change arrived before the first progress row. progress row.
+    /// A change arrived before the first progress row.
     #[error("a change arrived before the first progress row")]
     NoStart,
     /// The stream ended before any timestamp was closed.
     #[error("the stream ended before any timestamp was complete")]
     EndedBeforeStart,
-    /// A A row cannot be decoded, but its timestamp is known. that cannot be decoded.
+    /// A row cannot be decoded, but its timestamp is known.
     #[error("at timestamp {time}, {error}")]
     Undecodable {
         /// The timestamp of the row.
@@ -56,8 +56,8 @@ pub enum StreamError {
         /// Why the row cannot be decoded.
         error: DecodeError,
     },
-    /// A The view changed between the time at which its snapshot was read and the later time that
-    /// the snapshot represents. at which a snapshot was read and the time that it stands for.
+    /// The view changed between the time at which its snapshot was read and the later time that the
+    /// snapshot represents.
     #[error("the view was refreshed while its snapshot started")]
     Refreshed,
     /// The slices of a snapshot do not add up to the server's own count.

@@ -6,7 +6,7 @@ use super::SegmentId;
 use crate::chunk::Chunk;
 use crate::types::Timestamp;
 
-/// A An immutable sequence of rows of one view, in timestamp order. of rows.
+/// An immutable sequence of rows of one view, in timestamp order.
 #[derive(Clone, Debug)]
 pub struct Segment {
     /// Identifies the segment in the spill store.

@@ -17,7 +17,7 @@ enum Step {
     Changes(usize, usize),
     /// Sends a progress row that closes the current timestamp and this many later ones.
     Progress(u64),
-    /// A Takes a batch with this size limit in bytes..
+    /// Takes a batch with this size limit in bytes.
     Take(usize),
     /// Spills segments until at most this many bytes remain in memory.
     Spill(usize),
@@ -173,8 +173,7 @@ fn a_chunk_sealed_across_the_frontier_loses_nothing() {
     assert_eq!(taken.segments.iter().map(|s| s.rows).sum::<usize>(), 1);
 }
 
-/// A The protocol allows a server to send changes far ahead of its latest progress row. ahead of
-/// their progress row breaks no rule.
+/// The protocol allows a server to send changes far ahead of its latest progress row.
 #[test]
 fn changes_ahead_of_the_frontier_wait_in_one_piece() {
     let decoder = decoder();

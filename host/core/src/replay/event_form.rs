@@ -13,10 +13,9 @@ use crate::types::View;
 pub enum EventKind {
     /// The event was an ordinary change.
     Change,
-    /// A The event was a row of a snapshot.
+    /// The event was a row of a snapshot.
     Snapshot,
-    /// A The event was part of a resync, which sends the difference between the view and the
-    /// ledger.
+    /// The event was part of a resync, which sends the difference between the view and the ledger.
     Resync,
 }
 

@@ -112,7 +112,7 @@ pub(super) fn push(
         Some(state_or_diff.into()),
     ];
     for (column, index) in view.columns.iter().zip(0..) {
-        // A An upsert delete has values only for the key columns..
+        // An upsert delete has values only for the key columns.
         let has_value = state_or_diff != "delete" || view.key.contains(&index);
         let value = match has_value {
             true => text.get(&column.name).ok_or(Stays::OtherColumns)?.clone(),

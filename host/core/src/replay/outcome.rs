@@ -32,7 +32,7 @@ pub struct Replayed {
     refused: usize,
 }
 
-/// A A replayed row that the sink rejected again. again.
+/// A replayed row that the sink rejected again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub(super) view: u32,

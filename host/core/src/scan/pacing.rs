@@ -19,13 +19,11 @@ const FIRST_WIDTH: u64 = 30_000;
 /// narrower window would not contain fewer timestamps.
 const MIN_WIDTH: u64 = 1000;
 
-/// A The longest backlog, in milliseconds, that needs no memory reservation. Two ticks of the
-/// server's clock are no more than a running subscription receives at once. ticks is no larger than
-/// what a running subscription gets.
+/// The longest backlog, in milliseconds, that needs no memory reservation. Two ticks of the
+/// server's clock are no more than a running subscription receives at once.
 const NO_BACKLOG: u64 = 2000;
 
-/// A The maximum factor by which a window can be wider than the previous window. this many times as
-/// wide as the one before.
+/// The maximum factor by which a window can be wider than the previous window.
 const GROWTH: u64 = 8;
 
 /// The factor by which the rate of changes can rise before a window exceeds its size estimate.

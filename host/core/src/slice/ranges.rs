@@ -38,8 +38,7 @@ const MAX_SAMPLES: u64 = 1 << 18;
 /// The maximum number of ranges that are probed with EXPLAIN to estimate the cost of all ranges.
 const PROBES: usize = 8;
 
-/// A The longest value that can be a range bound, because the server limits the size of a
-/// statement. limit.
+/// The longest value that can be a range bound, because the server limits the size of a statement.
 const MAX_BOUND_BYTES: usize = 4096;
 
 #[derive(Clone, Debug)]
@@ -122,9 +121,8 @@ impl Ranges {
         scale(unfiltered, self.selected, self.stored)
     }
 
-    /// A Returns the number of hash slices for the range at index `at`. A range needs several if it
-    /// is oversized because many keys have the same value in the column. if many keys have one
-    /// value, and is then split by hash.
+    /// Returns the number of hash slices for the range at index `at`. A range needs several if it
+    /// is oversized because many keys have the same value in the column.
     fn parts(&self, at: usize) -> u32 {
         let parts = self.spans[at].bytes.div_ceil(self.slice_bytes);
         parts.min(MAX_SLICES.into()).next_power_of_two() as u32

@@ -14,8 +14,7 @@ use crate::verify::Form;
 
 const TIMESTAMPTZ: &str = "timestamp with time zone";
 
-/// A Returns a view with the key column `k` and the column `v`, both of the type `sql`. `k` and the
-/// column `v`, both of this type.
+/// Returns a view with the key column `k` and the column `v`, both of the type `sql`.
 fn view(sql: &str) -> View {
     let column = |name: &str| Column {
         name: name.into(),
@@ -106,9 +105,8 @@ fn verify_accepts_each_spelling_of_a_value_and_no_other_value() {
             let (found, expected) = (form.of_page(&page).unwrap(), form.of_chunk(&rows, 0));
             assert_eq!(found[0].key, expected.key, "{sql} {key}");
             assert_eq!(found[0].rest == expected.rest, is_equal, "{sql} {json}");
-            // A A repair needs the exact key for a delete. Skip the cases with array bounds or JSON
-            // nulls, which the typed form cannot express. key, but the typed form lacks bounds and
-            // JSON nulls.
+            // A repair needs the exact key for a delete. Skip the cases with array bounds or JSON
+            // nulls, which the typed form cannot express.
             if !text.contains("]=") && !text.contains("null") {
                 assert_eq!(form.key(&found[0].key), [("k", Some(text))]);
             }

@@ -125,8 +125,7 @@ impl Form {
             (values.is_typed() && !is_text).then(|| column.ty.value_type())
         });
         let types = types.collect();
-        // A Key columns are never normalized, because a repair looks rows up by their exact keys.
-        // by their keys, so these stay exact.
+        // Key columns are never normalized, because a repair looks rows up by their exact keys.
         for index in key {
             normalizations.remove(&view.columns[*index].name);
         }
@@ -185,7 +184,7 @@ impl Form {
         self.has_key
     }
 
-    /// A Encodes the view's row at index `row` of `chunk`.
+    /// Encodes the view's row at index `row` of `chunk`.
     pub fn of_chunk(&self, chunk: &Chunk, row: usize) -> Row {
         let mut out = Row::default();
         self.write_chunk_row(chunk, row, &mut out);

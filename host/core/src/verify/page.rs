@@ -86,9 +86,8 @@ pub(super) fn for_each_row<'a>(
 #[inline]
 pub(super) fn first_special(bytes: &[u8]) -> Option<usize> {
     let each = |byte: u8| u64::from_le_bytes([byte; 8]);
-    // A Sets the high bit of each byte that is less than `limit`. The subtraction's borrow can also
-    // mark later bytes, but the first marked byte is always a true match. later bytes, but never an
-    // earlier one.
+    // Sets the high bit of each byte that is less than `limit`. The subtraction's borrow can also
+    // mark later bytes, but the first marked byte is always a true match.
     let below = |word: u64, limit| word.wrapping_sub(each(limit)) & !word & each(0x80);
     let (words, rest) = bytes.as_chunks();
     for (index, word) in words.iter().enumerate() {

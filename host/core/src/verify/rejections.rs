@@ -1,8 +1,7 @@
 //! Decides which differences the dead letters of a view explain.
 //!
-//! A A dead letter remains stored after its key has been written again, so a matching key alone
-//! does not explain a difference. its key has been written again, so its key alone explains
-//! nothing.
+//! A dead letter remains stored after its key has been written again, so a matching key alone does
+//! not explain a difference.
 //!
 //! | dead letter | explains |
 //! | --- | --- |

@@ -22,7 +22,7 @@ fn view(columns: &[(&str, ColumnType)]) -> View {
     }
 }
 
-/// A Decodes `values` as one upsert row of a SUBSCRIBE. from Materialize.
+/// Decodes `values` as one upsert row of a SUBSCRIBE.
 fn streamed(view: &View, values: &[Option<&str>]) -> Chunk {
     let own = ["mz_timestamp", "mz_progressed", "mz_state"];
     let names = own
@@ -221,9 +221,8 @@ fn row(key: u8, value: u8) -> Row {
 
 const KEYS: u8 = 4;
 
-/// A A test case: the view's rows before the pass, its changes during the pass, and for each key
-/// the number of changes that the target had applied when that key was read., its changes, and for
-/// each key how many of them the target had when it was read.
+/// A test case: the view's rows before the pass, its changes during the pass, and for each key the
+/// number of changes that the target had applied when that key was read.
 type Pass = (
     BTreeMap<u8, u8>,
     Vec<(u8, Option<u8>)>,

@@ -37,8 +37,7 @@ fn scalar_text(ty: &Type, json: &str) -> String {
         }
         Type::Boolean => text.parse().ok().map(Value::Boolean),
         Type::Date => {
-            // A A target without a date type returns a date as a timestamp at midnight. returns
-            // their midnight.
+            // A target without a date type returns a date as a timestamp at midnight.
             let (date, time) = text.split_once('T').unwrap_or((&text, ""));
             let is_midnight = time.chars().all(|c| "0:.+Z".contains(c));
             parse_iso_date(date.as_bytes())
@@ -94,9 +93,8 @@ pub(super) fn normalize(ty: &Type, text: &str, declared: &[Normalization]) -> Op
     Some(map_elements(ty, &text, element).unwrap_or(text))
 }
 
-/// A Returns the key in the normal form in which typed values are compared. Returns `None` if no
-/// key column is a container or `jsonb`, because the typed form then loses no information. with
-/// typed values. `None` if the view's keys lose nothing in that form.
+/// Returns the key in the normal form in which typed values are compared. Returns `None` if no key
+/// column is a container or `jsonb`, because the typed form then loses no information.
 pub(crate) fn normal_key(view: &View, key: Vec<Option<String>>) -> Option<Vec<Option<String>>> {
     let (mut key, mut is_lossy) = (Spelling::New.of_key(view, key), false);
     for (column, value) in view.key.iter().zip(&mut key) {

@@ -1,12 +1,13 @@
 //! Keeps a ledger table accurate when columns are added to the view of a running event sink.
 //!
-//! The table remembers its [earlier layouts](Table::earlier). Each step here replaces it in the
-//! update that records a batch, and describes the same receiver whether or not that batch commits.
+//! The table remembers its [earlier layouts](Table::earlier). Each step here replaces the table in
+//! the same update that records a batch. The new table is accurate whether or not that batch
+//! commits.
 //!
-//! | entries | the rows that were delivered without the new columns |
+//! | entries | handling of rows that were delivered without the new columns |
 //! | --- | --- |
-//! | digests | are compared in their own layout |
-//! | whole rows | have NULL in them, and a retraction that matches no row is one of theirs |
+//! | digests | They are compared in the layout in which they were delivered. |
+//! | whole rows | They get NULL in the new columns, and unmatched retractions apply to them. |
 //!
 //! In both cases, the next resync resends the rows that have a value in a new column, and drops the
 //! earlier layouts.

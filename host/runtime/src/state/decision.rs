@@ -4,7 +4,7 @@
 //! The sink's identity depends on what its checkpoint says:
 //!
 //! - If the checkpoint names an owner, the sink is that owner. A worker copies the owner's state if
-//!   it runs in another environment, or at another address than that state.
+//!   the state belongs to a different environment or checkpoint address.
 //! - If the checkpoint names no owner, because an older release wrote it, the sink is the one whose
 //!   ledger lists the checkpoint's tag, or else the one recorded at this address.
 //! - If the checkpoint is missing, the sink is the one with the same target or checkpoint store,

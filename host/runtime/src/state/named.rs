@@ -1,7 +1,7 @@
 //! Partitions a ledger or dead-letter store that a configuration names explicitly. Copies of that
 //! configuration name the same store, so each copy needs its own partition.
 //!
-//! | | the first sink | each other one |
+//! | store | partition of the first sink | partition of any other sink |
 //! | --- | --- | --- |
 //! | a file | `PATH` | `PATH.ADDRESS` |
 //! | the column `sink_id` of a table | `ID` | `ID@ADDRESS` |
