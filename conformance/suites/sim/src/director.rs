@@ -194,7 +194,8 @@ impl Director {
                 () = tokio::time::sleep(Duration::from_millis(50)) => {}
             }
         };
-        // The model has no name watch, so a worker that reads in slices can miss an added column.
+        // The model's name watch reports no columns, so a worker that reads in slices can miss an
+        // added one.
         if self.sim.state().profile.adds_columns
             && matches!(&verified, Ok(Err(error)) if proof::awaits_schema_change(error))
         {

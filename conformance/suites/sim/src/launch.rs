@@ -12,13 +12,14 @@ use mz_sink_core::session::{Notice, OnKeyViolation, Outcome, ReadPlan, SessionCo
 use mz_sink_core::steer::{Operator, SteerError, ask_for_snapshot};
 use mz_sink_driver::budget::BudgetPools;
 use mz_sink_driver::{
-    Checkpointed, DeadLetters, HistoryHolds, Keeper, Services, SharedCatalog, SpillStore, replay,
-    run_spec, steer,
+    Checkpointed, DeadLetters, HistoryHolds, Keeper, NameWatch, Services, SharedCatalog,
+    SpillStore, replay, run_spec, steer,
 };
 use tokio::sync::watch;
 
 use crate::dice::Dice;
 use crate::ids::{TargetId, WorkerId};
+use crate::names::NameSource;
 use crate::profile::Kind;
 use crate::sink::{ModelSink, ModelStore, decoded};
 use crate::sink_state::ModelState;
@@ -101,6 +102,10 @@ impl Starting {
                 None,
                 self.dice.next(),
             ));
+        }
+        if sim.state().profile.watches_names {
+            let source = NameSource::new(sim.clone(), self.dice.clone().fork());
+            options.names = Some(NameWatch::spawn(source));
         }
         let (sim, id, mut dice) = (sim.clone(), self.id, self.dice.fork());
         let new_source = move || ModelSource::new(sim.clone(), id, dice.fork());

@@ -22,6 +22,7 @@ mod ending;
 mod ids;
 mod launch;
 mod ledger;
+mod names;
 mod options;
 mod point;
 mod profile;

@@ -85,6 +85,8 @@ pub(crate) struct Profile {
     pub(crate) on_failure: OnFailure,
     pub(crate) settings: Settings,
     pub(crate) shares_catalog: bool,
+    /// Whether workers have a name watch, with which they resume after a command without a lookup.
+    pub(crate) watches_names: bool,
     pub(crate) pairs_rows: bool,
     /// Whether no fault can cost the first worker its holds, so that it must always resume.
     pub(crate) keeps_holds: bool,
@@ -130,6 +132,8 @@ impl Profile {
         }
         profile.draw_duplicates(&mut dice);
         profile.draw_added_columns(&mut dice);
+        // With a name watch, a worker whose views have ended would wait for a replacement.
+        profile.watches_names = profile.constant == 0 && dice.chance(400);
         profile
     }
 
@@ -231,6 +235,7 @@ impl Profile {
             stored: kind == Kind::AtLeastOnce && dice.chance(600),
             settings: Settings::default(),
             shares_catalog: false,
+            watches_names: false,
             pairs_rows: false,
             keeps_holds: false,
             reloads: false,

@@ -169,6 +169,9 @@ impl ModelSource {
                 },
             );
         }
+        if sql == mz_sink_core::statements::ENVIRONMENT {
+            self.sim.state().count("a check of the environment");
+        }
         if sql.starts_with("SELECT * ") && !table.rows.is_empty() {
             self.sim.state().count(if sql.contains("get_bit") {
                 "rows restored by bucket"
@@ -386,7 +389,7 @@ fn gist(sql: &str) -> &str {
 #[derive(Default)]
 pub(crate) struct ModelBlock {
     names: Arc<Vec<String>>,
-    rows: Vec<TextRow>,
+    pub(crate) rows: Vec<TextRow>,
 }
 
 impl ModelBlock {

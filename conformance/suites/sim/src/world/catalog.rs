@@ -15,6 +15,9 @@ use super::statement::{Subscribe, literal_ids, number_after, object_ids, read_ob
 /// The cluster of every session.
 const CLUSTER: &str = "quickstart";
 
+/// The id of the only environment.
+const ENVIRONMENT: &str = "model";
+
 /// The size of every row.
 const ROW_BYTES: u64 = 50;
 
@@ -81,6 +84,8 @@ impl World {
             vec![row(["v", "8", selected, "8", selected].map(String::from))]
         } else if sql.contains("mz_row_size") {
             vec![self.size(sql)?]
+        } else if sql == mz_sink_core::statements::ENVIRONMENT {
+            vec![row([ENVIRONMENT.into()])]
         } else if sql == "SHOW cluster" {
             vec![row([CLUSTER.into()])]
         } else if sql.contains("mz_catalog.") || sql.contains("mz_internal.") {
@@ -234,10 +239,16 @@ impl World {
                     format!("{}_idx", object.name),
                     CLUSTER.into(),
                     format!("u{}", object.id),
+                    ENVIRONMENT.into(),
                 ]));
             }
             if rows.is_empty() {
-                rows.push(vec![None, Some(CLUSTER.into()), None]);
+                rows.push(vec![
+                    None,
+                    Some(CLUSTER.into()),
+                    None,
+                    Some(ENVIRONMENT.into()),
+                ]);
             }
         } else if !sql.contains("mz_sources") && !sql.contains("refresh_strategies") {
             return Err(server_error(
