@@ -83,7 +83,7 @@ enum Command {
     Scale(postgres::scale::Arguments),
     /// Measure a reload that duplicates every key, into PostgreSQL.
     Reload(postgres::reload::Arguments),
-    /// Measure how long a repair pauses delivery into PostgreSQL while the catalog is slow.
+    /// Measure how long a repair pauses delivery into PostgreSQL or Redis while the catalog is slow.
     Repair(postgres::repair::Arguments),
     /// Measure the sink for OpenSearch beside the bulk helper of the official client.
     Opensearch(opensearch::Arguments),

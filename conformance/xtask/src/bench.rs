@@ -108,7 +108,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
             command.env("PATH", packages::compilers()?);
             command
         }
-        Some((first, _)) if first == DISTANCE || first == QUOTAS => {
+        Some((first, _)) if [DISTANCE, QUOTAS, REPAIR].contains(&first.as_str()) => {
             let folder = build()?;
             let mut command = Command::new(folder.join("bench"));
             command.args(arguments).arg("--binaries").arg(folder);
@@ -117,7 +117,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         Some((first, others)) if first == QUEUES || first == SUBSCRIBE => {
             with_python(first, others)?
         }
-        Some((first, others)) if [SCALE, RELOAD, REPAIR].contains(&first.as_str()) => {
+        Some((first, others)) if first == SCALE || first == RELOAD => {
             alone(first, POSTGRES, others)?
         }
         Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,

@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use materialize_sim::{BenchOptions, Options, Server};
 
 use super::probe::{PAUSE, Probe};
+use super::probe_target::ProbeTarget;
 use crate::mib;
 use crate::program::Program;
 
@@ -28,7 +29,8 @@ pub async fn measure(program: &Program, rows: u64) -> Result<()> {
         ..BenchOptions::default()
     };
     control.create_bench("bench", table)?;
-    let mut probe = Probe::load(&materialize, program).await?;
+    let target = ProbeTarget::start("postgres").await?;
+    let mut probe = Probe::load(&materialize, target, program).await?;
 
     let mut worker = probe.start(program, "").await?;
     let mut quiet = Vec::new();

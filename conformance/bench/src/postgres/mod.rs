@@ -15,6 +15,7 @@ mod changes;
 pub mod comparison;
 mod latency;
 mod probe;
+mod probe_target;
 pub mod reload;
 pub mod repair;
 pub mod scale;

@@ -7,11 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use materialize_sim::{Column, Control, Server};
-use postgres_server::{Cluster, Options};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio_postgres::Client;
 
+use super::probe_target::ProbeTarget;
 use crate::process::Process;
 use crate::program::Program;
 
@@ -21,39 +20,39 @@ pub const PAUSE: Duration = Duration::from_millis(10);
 /// How often the target is read. This is the error of a measurement.
 const POLL: Duration = Duration::from_millis(1);
 
-/// A PostgreSQL server and the configuration of a sink for the views `bench` and `probe`.
+/// A target server and the configuration of a sink for the views `bench` and `probe`.
 pub struct Probe {
-    /// A connection to the sink's database.
-    pub client: Client,
+    /// The server that the sink writes to.
+    pub target: ProbeTarget,
     control: Control,
     config: String,
     next: i64,
     folder: TempDir,
-    _cluster: Cluster,
 }
 
 impl Probe {
     /// Adds the view `probe` to a server that has the view `bench`, and lets `program` load both.
-    pub async fn load(materialize: &Server, program: &Program) -> Result<Self> {
+    pub async fn load(
+        materialize: &Server,
+        target: ProbeTarget,
+        program: &Program,
+    ) -> Result<Self> {
         let control = materialize.control();
         control.create_table("probe", vec![Column::new("id", "bigint")?], Some(3_600_000))?;
         control.set_proved_key("probe", &[0])?;
         control.set_proved_key("bench", &[0])?;
-        let cluster = Cluster::start(Options::default()).await?;
-        let database = cluster.database().await?;
         let config = format!(
-            "version = 2\nsink_id = 'bench'\nmaterialize.url = {}\npostgres.main.url = {}\n\
+            "version = 2\nsink_id = 'bench'\nmaterialize.url = {}\n{}\n\
              source.views = [{{ object = 'bench', key = ['id'] }}, {{ object = 'probe', key = ['id'] }}]",
             json!(materialize.url()),
-            json!(database.url()),
+            target.setting(),
         );
         let mut probe = Self {
-            client: database.connect().await?,
+            target,
             control,
             config,
             next: 0,
             folder: tempfile::tempdir()?,
-            _cluster: cluster,
         };
         probe.start(program, "").await?.stop().await?;
         Ok(probe)
@@ -72,12 +71,10 @@ impl Probe {
     pub async fn commit(&mut self, worker: &mut Process) -> Result<f64> {
         tokio::time::sleep(PAUSE).await;
         self.next += 1;
-        let select = format!("SELECT FROM probe WHERE id = {}", self.next);
         let started = Instant::now();
         let row = vec![Some(self.next.to_string())];
         self.control.apply("probe", vec![(row, 1)])?;
-        // The table does not exist before the first commit.
-        while !matches!(self.client.query_typed(&select, &[]).await, Ok(rows) if !rows.is_empty()) {
+        while !self.target.has_probe(self.next).await? {
             worker.check_running()?;
             tokio::time::sleep(POLL).await;
         }

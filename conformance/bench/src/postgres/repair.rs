@@ -1,15 +1,17 @@
 //! Measures how long delivery pauses while a worker repairs a few rows of a large table, and every
 //! catalog query is slow.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use materialize_sim::{Options, Server};
 
 use super::probe::{PAUSE, Probe};
+use super::probe_target::ProbeTarget;
 use super::source::create_table;
+use crate::median_of;
 use crate::program::{Lineup, Program};
-use crate::{Built, median_of};
 
 const DAMAGED_ROWS: u64 = 10;
 
@@ -27,8 +29,12 @@ pub struct Arguments {
     catalog_delay: u64,
     #[command(flatten)]
     lineup: Lineup,
-    #[command(flatten)]
-    built: Built,
+    /// The built-in sink.
+    #[arg(long, default_value = "postgres", value_parser = ["postgres", "redis"])]
+    sink: String,
+    /// Folder with the release binaries.
+    #[arg(long, hide = true)]
+    binaries: PathBuf,
 }
 
 struct Repair {
@@ -39,7 +45,8 @@ struct Repair {
 
 /// Measures and prints.
 pub async fn measure(arguments: &Arguments) -> Result<()> {
-    let programs = arguments.built.programs(&arguments.lineup);
+    let own = Program::own(&arguments.binaries, arguments.sink.as_ref());
+    let programs = arguments.lineup.programs(own, &arguments.sink);
     let rounds = arguments
         .lineup
         .take_turns(&programs, async |program| repair(arguments, program).await);
@@ -65,12 +72,12 @@ async fn repair(arguments: &Arguments, program: &Program) -> Result<Repair> {
     let materialize = Server::start(options).await?;
     let control = materialize.control();
     create_table(&control, arguments.rows)?;
-    let mut probe = Probe::load(&materialize, program).await?;
-    let ids = (0..DAMAGED_ROWS).map(|at| (at * arguments.rows / DAMAGED_ROWS).to_string());
-    let ids = Vec::from_iter(ids).join(", ");
-    let damage = format!("UPDATE bench SET note = 'damaged' WHERE id IN ({ids})");
-    probe.client.batch_execute(&damage).await?;
-    let damaged = format!("SELECT FROM bench WHERE id IN ({ids}) AND note = 'damaged'");
+    let target = ProbeTarget::start(&arguments.sink).await?;
+    let mut probe = Probe::load(&materialize, target, program).await?;
+    let ids = Vec::from_iter((0..DAMAGED_ROWS).map(|at| at * arguments.rows / DAMAGED_ROWS));
+    for id in &ids {
+        probe.target.damage(*id).await?;
+    }
 
     let settings = "verify = { interval = '24h', repair = true }";
     let mut worker = probe.start(program, settings).await?;
@@ -82,11 +89,17 @@ async fn repair(arguments: &Arguments, program: &Program) -> Result<Repair> {
         probe.commit(&mut worker).await?;
         let gap = std::mem::replace(&mut committed_at, Instant::now()).elapsed();
         let longest = std::mem::replace(&mut previous_gap, gap).max(gap);
-        if probe.client.query_typed(&damaged, &[]).await?.is_empty() {
+        if !probe.target.is_damaged(ids[0]).await? {
             // The repair may have followed that commit.
             probe.commit(&mut worker).await?;
             let pause_ms = longest.max(committed_at.elapsed()).as_secs_f64() * 1000.0;
             let seconds = started.elapsed().as_secs_f64();
+            for id in ids {
+                ensure!(
+                    !probe.target.is_damaged(id).await?,
+                    "row {id} is still damaged"
+                );
+            }
             return Ok(Repair { pause_ms, seconds });
         }
         ensure!(
