@@ -56,6 +56,8 @@ pub use launches::Launch;
 #[doc(hidden)]
 pub use mz_sink_core::message::Form;
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
+#[doc(hidden)]
+pub use resources::component_runtime;
 pub use shard::Shard;
 pub use single::run_single;
 #[doc(hidden)]

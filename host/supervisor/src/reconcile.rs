@@ -40,7 +40,8 @@ pub struct SupervisorOptions {
     pub log: RecentLog,
     /// Receives a record for each sink. Keep a clone to observe their status.
     pub fleet: Fleet,
-    /// The runtime for guest code; by default the current one.
+    /// The runtime for guest code; by default the current one. Tenants' shares of the processor
+    /// apply only if it has more worker threads than the machine has cores.
     pub component_threads: Option<Handle>,
 }
 

@@ -9,7 +9,7 @@ use mz_sink_http::RateLimiter;
 use mz_sink_runtime::{Failure, UpstreamPool, load};
 use mz_sink_sandbox::{Compiler, Counts, Engine, EngineOptions, LoadError};
 use mz_sink_scheduler::{FairSemaphore, Quota, Share};
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::versions::Versions;
 
@@ -21,6 +21,27 @@ const LOADING: usize = 8;
 
 /// A sink has an instance, and its successor another one until the sink has ended.
 const INSTANCES: u32 = 2;
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Builds the runtime for guest code. Internal.
+///
+/// It has one thread more than there are processor permits. With only as many, a permit would be
+/// free whenever a task runs, so guests would wait in Tokio's queue instead of the fair one, and a
+/// tenant would get CPU time in proportion to its number of sinks.
+///
+/// # Errors
+/// Returns the system's error if the threads cannot be started.
+#[doc(hidden)]
+pub fn component_runtime() -> std::io::Result<Runtime> {
+    Builder::new_multi_thread()
+        .worker_threads(cores() + 1)
+        .thread_name("components")
+        .enable_all()
+        .build()
+}
 
 /// The resources that all sinks share.
 pub struct SharedResources {
@@ -89,7 +110,6 @@ impl SharedResources {
         let sinks = serve.sinks.get();
         let engine =
             engine(serve).map_err(|error| Failure::usage_with(error.code(), error.message()))?;
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self {
             versions: Versions::default(),
             serve: serve.clone(),
@@ -97,7 +117,7 @@ impl SharedResources {
             threads,
             take_over_after: serve.take_over_after,
             slots: FairSemaphore::for_long(sinks as usize),
-            processor: FairSemaphore::new(cores),
+            processor: FairSemaphore::new(cores()),
             loading: FairSemaphore::new(LOADING),
             compiling: FairSemaphore::new(serve.compiling.max(1)),
             compilers: serve.compiling,
@@ -229,6 +249,34 @@ mod tests {
     use crate::fixtures::{TENANT, one_tenant};
     use mz_sink_config::tenants;
     use std::fs;
+
+    #[test]
+    fn a_tenant_gains_no_processor_time_from_having_more_sinks() {
+        let (runtime, processor) = (component_runtime().unwrap(), FairSemaphore::new(cores()));
+        let (slices, mut granted) = tokio::sync::mpsc::unbounded_channel();
+        for (tenant, sinks) in [("large", 38 * cores()), ("small", 2 * cores())] {
+            let share = processor.share(Quota::default());
+            for _ in 0..sinks {
+                let (share, slices) = (share.clone(), slices.clone());
+                // Like a guest that loops, each task yields after every slice.
+                runtime.spawn(async move {
+                    while !slices.is_closed() {
+                        let permit = share.wait(1).await;
+                        std::thread::sleep(Duration::from_millis(1));
+                        permit.charge(1);
+                        let _ = slices.send(tenant);
+                        drop(permit);
+                        tokio::task::yield_now().await;
+                    }
+                });
+            }
+        }
+        let tenants = std::iter::from_fn(|| granted.blocking_recv());
+        let contended = tenants.skip_while(|tenant| *tenant != "small").take(1000);
+        let of_small = contended.filter(|tenant| *tenant == "small").count();
+        // A fair share is 500 slices, and one in proportion to the sinks is 50.
+        assert!(of_small > 250, "{of_small}");
+    }
 
     #[tokio::test]
     async fn counts_begin_again_only_when_the_operator_writes() {

@@ -10,7 +10,7 @@ use mz_sink_runtime::{Failure, machine};
 use mz_sink_supervisor::{
     DirectorySource, Launch, STOP_WITHIN, Shard, SupervisorOptions, supervise,
 };
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::signals;
@@ -78,11 +78,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let log = telemetry::start_with_recent(arguments.log_format);
     let failed = |error| Failure::failed("runtime", error);
     let runtime = super::runtime::new()?;
-    let components = Builder::new_multi_thread()
-        .thread_name("components")
-        .enable_all()
-        .build();
-    let components = components.map_err(failed)?;
+    let components = mz_sink_supervisor::component_runtime().map_err(failed)?;
     let outcome = runtime.block_on(serve(arguments, log, components.handle().clone()));
     super::runtime::shut_down(components);
     super::runtime::shut_down(runtime);
