@@ -16,6 +16,8 @@ use crate::limits::{Exceeded, Limit, Limits};
 
 pub(crate) use account::Account;
 pub use account::Counts;
+#[doc(hidden)]
+pub use copied_passages::quote_responses;
 use handles::Handles;
 pub(crate) use reporter::Report;
 pub use reporter::Reporter;

@@ -53,7 +53,9 @@ pub use error::LoadError;
 pub use failed_call::{CallFailure, FailureRecorder};
 pub use host::{Counts, HostState, Reporter, Weigher};
 #[doc(hidden)]
-pub use host::{Hazard, OpenRequest, RequestId, ResponseHead, Responses, TargetResponse};
+pub use host::{
+    Hazard, OpenRequest, RequestId, ResponseHead, Responses, TargetResponse, quote_responses,
+};
 pub use limits::{Exceeded, Limit, Limits, Usage};
 pub use registry::{CapabilityRegistry, Registration};
 pub use sink::{Page, PluginOptions, PluginSink};

@@ -3,8 +3,9 @@
 #![allow(clippy::disallowed_methods)]
 
 use clap::CommandFactory;
-use mz_sink_core::message::{Message, command_with, quote_responses};
+use mz_sink_core::message::{Message, command_with};
 use mz_sink_core::server_error::{ErrorKind, ServerError};
+use mz_sink_sandbox::quote_responses;
 use proptest::prelude::*;
 
 use super::*;
