@@ -235,7 +235,7 @@ fn note_for(name: &str, value: Option<&str>) -> String {
     format!("on the command line, use {flag}")
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(server_only)))]
 mod shell_tests;
 
 #[cfg(test)]
