@@ -1,4 +1,5 @@
-//! Exponential backoff within one write. For longer failures, the host's `[retry]` takes over.
+//! Exponential backoff within one write. If a failure outlasts the backoff, the write fails, and
+//! the host retries it according to its `[retry]` settings.
 
 use crate::capability::{Clock, Level, Log};
 use crate::error::Failure;

@@ -6,9 +6,9 @@ use crate::error::PullError;
 /// The size of a batch, and its position in the stream of changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Info {
-    /// The start of the batch, which has all changes in `[lower, upper)`, in milliseconds of
-    /// Materialize time. `lower` equals `upper` when there is no data and only the checkpoint
-    /// changes.
+    /// The inclusive start of the batch's time interval, in milliseconds of Materialize time. The
+    /// batch has all changes in `[lower, upper)`. `lower` equals `upper` if the batch has no data
+    /// and only changes the checkpoint.
     pub lower: u64,
     /// The committed frontier after this batch.
     pub upper: u64,
@@ -36,23 +36,24 @@ pub trait Batch {
     fn info(&self) -> Info;
 
     /// Returns an opaque identifier of the history that a view's rows come from, or `None` if it is
-    /// unknown. The identifier changes when another object takes the view's name, so include it in
-    /// new schemes for idempotency keys.
+    /// unknown. The identifier changes when another Materialize object takes over the view's name.
+    /// A new scheme for idempotency keys should therefore include it.
     fn origin(&self, view: usize) -> Option<String> {
         let _ = view;
         None
     }
 
-    /// Returns whether a view's rows are a resync: the net difference between what was delivered
-    /// and the view's current contents, after a gap in its history. Apply them as ordinary changes.
+    /// Returns whether a view's rows are a resync. A resync follows a gap in the view's history,
+    /// and is the net difference between the delivered rows and the view's current contents. Apply
+    /// its rows as ordinary changes.
     fn is_resync(&self, view: usize) -> bool {
         let _ = view;
         false
     }
 
-    /// Reports that the receiver has accepted `rows` rows from position `first_row` on. If the host
-    /// skips the batch after its retries, only the other rows become dead letters. Acknowledging a
-    /// row for the first time also restarts the host's `limits.idle_timeout`.
+    /// Reports that the receiver has accepted `rows` rows, starting at position `first_row`. If the
+    /// host runs out of retries and skips the batch, only unacknowledged rows become dead letters.
+    /// Acknowledging a row for the first time also restarts the host's `limits.idle_timeout`.
     fn acknowledge(&mut self, first_row: u64, rows: u64) {
         let _ = (first_row, rows);
     }

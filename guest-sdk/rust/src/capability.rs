@@ -20,9 +20,9 @@ pub trait Log {
     /// Writes one line. Never put row values or secrets into it.
     fn log(&self, level: Level, message: &str, fields: &[(&str, &str)]);
 
-    /// Records a rejected row for [`Host::reject`](crate::documents::Host::reject). The hook is
-    /// here because `Host` has a blanket implementation, so no type can override `reject` itself.
-    /// Returns false if this host cannot reject rows. Internal.
+    /// Records a rejected row for [`Host::reject`](crate::documents::Host::reject). Returns false
+    /// if this host cannot reject rows. This internal hook is part of `Log` because `Host` has a
+    /// blanket implementation, so no type can override `Host::reject`.
     #[doc(hidden)]
     fn record_rejection(&self, _id: &str, _category: &str, _message: &str) -> bool {
         false

@@ -137,8 +137,9 @@ pub trait ListDocuments: DocumentStore {
     fn list(&self, host: &impl Host, view: &str, after: Option<&[u8]>, max: u32) -> Result<Page>;
 }
 
-/// Settings whose schema tells the host that the sink is leased, and that it follows schema changes
-/// unless the schema of `C` sets `mz:schema-changes` to false.
+/// Wraps the settings `C`, and extends their JSON Schema to declare the *leased* guarantee to the
+/// host. The schema also declares that the sink follows schema changes, unless `C` sets
+/// `mz:schema-changes` to false.
 #[derive(Deserialize)]
 #[serde(transparent)]
 pub struct Leased<C>(pub C);

@@ -95,8 +95,8 @@ impl From<PullError> for Error {
     }
 }
 
-/// A value that cannot be read or written as JSON is a permanent error. The message says where the
-/// problem is, but quotes nothing, because the text could be a row value.
+/// Converts a JSON error into a permanent error. The message gives the position of the problem but
+/// does not quote the input, which could contain row values.
 impl From<serde_json::Error> for Error {
     fn from(error: serde_json::Error) -> Self {
         let (line, column) = (error.line(), error.column());

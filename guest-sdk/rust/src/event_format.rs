@@ -1,4 +1,5 @@
-//! The values of `event_format`, which the built-in event sinks share. Internal; not a stable API.
+//! The values of the `event_format` setting, which the built-in event sinks share. Internal; not a
+//! stable API.
 //!
 //! A sink lists every value but `plain` under `mz:previous-rows`, and passes its views through
 //! [`EventFormat::own_views`] when it opens.
@@ -139,8 +140,8 @@ impl PairedChange<'_> {
     fn debezium(&self) -> String {
         let Transition { kind, row, .. } = self.transition;
         let (op, before) = match (kind, self.op) {
-            // Consumers take the key from `before`, so a delete always puts its row there, even if
-            // the previous row is unknown.
+            // For a delete, put the change's own row into `before`, even if the previous row is
+            // unknown. Debezium consumers read the deleted key from `before`.
             (_, Op::Delete) => ("d", row.as_str()),
             (Kind::Insert, _) => ("c", "null"),
             (Kind::Update, _) => ("u", self.before()),

@@ -1,5 +1,5 @@
-//! Tracks the HTTP requests that a `DocumentStore` or `EventTarget` makes during one call, so that
-//! a failure which the sink ignores cannot lose rows.
+//! Tracks the HTTP requests that a `DocumentStore` or `EventTarget` makes during one call. If the
+//! sink ignores a failed request, the call still fails, so that no rows are lost.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -159,8 +159,9 @@ impl<H: Log> Log for Guard<'_, H> {
     }
 
     fn record_rejection(&self, id: &str, category: &str, message: &str) -> bool {
-        // A row can cause a server error, which the sink handles by rejecting the row. So a
-        // rejection resolves the most recent unresolved request, unless it is still in flight.
+        // Treat the most recent unresolved request as handled, unless it is still in flight. The
+        // rejected row may have caused that request's server error, and rejecting the row is how a
+        // sink handles such an error.
         let mut unresolved = self.unresolved.0.borrow_mut();
         unresolved.pop_if(|(_, error)| error.is_some());
         self.rejections.borrow_mut().push(Rejection {

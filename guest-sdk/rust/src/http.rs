@@ -5,10 +5,10 @@ use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Failure};
 
-/// An outgoing HTTP request. In the header `authorization: Bearer {{secret:NAME}}`, or in the
-/// header that the operator has configured for that secret, the host substitutes the secret's value
-/// when it sends the request. It replaces `{{sign:NAME}}` by a signature, according to the
-/// operator's signing rule of that name.
+/// An outgoing HTTP request. When sending it, the host replaces two kinds of placeholder.
+/// `{{secret:NAME}}` becomes the secret's value, but only in the header `authorization: Bearer
+/// {{secret:NAME}}` or in the header that the operator configured for that secret. `{{sign:NAME}}`
+/// becomes a signature, computed by the operator's signing rule `NAME`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Request {
     /// The HTTP method, such as `GET` or `POST`.

@@ -5,7 +5,8 @@ use crate::{HttpError, Request, Response};
 impl<B: Into<Vec<u8>>> TryFrom<http::Request<B>> for Request {
     type Error = HttpError;
 
-    /// Drops the headers that describe the transport, because the host sets its own.
+    /// Converts an `http` crate request. Drops transport-level headers, because the host sets its
+    /// own.
     fn try_from(request: http::Request<B>) -> Result<Self, HttpError> {
         let (head, body) = request.into_parts();
         let mut converted = Self::new(head.method.as_str(), head.uri.to_string());

@@ -4,9 +4,9 @@ use crate::chunk::ValueRef;
 use crate::text;
 use crate::view::ColumnType;
 
-/// The text form of a column type whose values do not arrive as strings. The text never needs
-/// escaping in JSON. It is Materialize's own text form, except that booleans are `true` and `false`
-/// and bytes are base64.
+/// How to format a column's values as text, for column types that the host does not pass as
+/// strings. The format is Materialize's own text form, except that booleans are `true` and `false`
+/// and bytes are base64. The text never needs escaping in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlainText {
     /// `true` or `false`.
@@ -85,9 +85,9 @@ impl PlainText {
     }
 }
 
-/// Appends the text of a value, without quotes. `plain` is [`PlainText::of`] the column's type.
-/// Returns false and appends nothing if the value is null or has another type. `-0.0` is written
-/// like `0.0`.
+/// Appends the text of a value, without quotes. `plain` is the result of [`PlainText::of`] for the
+/// column's type. Returns false and appends nothing if the value is null or does not have that
+/// type. `-0.0` is written like `0.0`.
 pub fn push_plain(
     value: Option<ValueRef<'_>>,
     plain: Option<PlainText>,

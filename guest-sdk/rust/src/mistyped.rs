@@ -1,5 +1,6 @@
-//! Finds stored values that have the wrong JSON type. `verify` compares values as the type of their
-//! column, so it would accept `"1"` for the integer 1, although the target's readers would not.
+//! Finds stored values that have the wrong JSON type. The `verify` command converts each value to
+//! its column's type before comparing. Without this check it would accept `"1"` for the integer 1,
+//! although the target's readers would not.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +11,12 @@ use crate::text::Type;
 /// The largest integer that typed JSON encodes as a number. Larger integers are strings.
 const MAX_EXACT_INTEGER: u64 = 1 << 53;
 
-/// The recursion limit, which is deeper than the arrays, lists, maps and records of a view are
-/// nested.
+/// The maximum nesting depth to check. The arrays, lists, maps and records of a view are not nested
+/// this deeply.
 const MAX_DEPTH: usize = 16;
 
-/// Returns whether `json` has a string where the typed JSON of `ty` has a number or boolean, or the
-/// reverse.
+/// Returns whether `json` has the wrong JSON type for a value of `ty`: a string where a number or
+/// boolean is expected, or the reverse.
 #[must_use]
 pub fn is_mistyped(ty: &Type, json: &str) -> bool {
     check(ty, json, MAX_DEPTH)

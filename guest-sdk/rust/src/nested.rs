@@ -141,8 +141,8 @@ fn list(text: &str, shape: Shape) -> Parsed<'_> {
     Some((Node::List(nodes), rest))
 }
 
-/// Parses a map. Fails if an entry lacks quotes that Materialize would have written in a map,
-/// because the entry must then be a string in a list.
+/// Parses a map. Returns `None` if an entry is unquoted where Materialize would have quoted it in a
+/// map, because the input must then be a list of strings.
 fn map(text: &str) -> Parsed<'_> {
     let is_bare = |text: &str| !text.is_empty() && !text.contains(['=', '>', '{', '}', '"']);
     let mut entries = Vec::new();

@@ -17,8 +17,8 @@ pub fn log_panics() {
     }));
 }
 
-/// Like [`log_panics`], but logs only the location. The panic message may quote a row, so it is
-/// marked `mz:traceback`, which keeps it out of the host's log.
+/// Installs a panic hook like [`log_panics`], but only the panic's location reaches the host's log.
+/// The panic message may quote a row, so it is marked `mz:traceback`, which the host does not log.
 pub(crate) fn report_panics() {
     #[cfg(target_arch = "wasm32")]
     std::panic::set_hook(Box::new(|panic| {

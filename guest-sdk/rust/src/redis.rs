@@ -1,4 +1,4 @@
-//! Redis and Valkey, over connections that the operator has named.
+//! Access to Redis and Valkey through the named connections that the operator has configured.
 //!
 //! ```
 //! use mz_sink_guest::redis::{Command, Redis};
@@ -24,7 +24,8 @@ pub trait Redis {
 
     /// Runs the commands like [`Self::pipeline`], but between MULTI and EXEC. If the server refuses
     /// to queue a command, no command runs and every reply is an error; [`Reply::all_checked`]
-    /// finds the cause. Nothing is rolled back.
+    /// returns the error of the refused command. A command that fails while running does not roll
+    /// back the others.
     fn transaction(
         &self,
         connection: &str,
@@ -35,8 +36,8 @@ pub trait Redis {
     /// must be in one slot.
     fn is_cluster(&self, connection: &str) -> Result<bool, RedisError>;
 
-    /// Declares the ACL rules that the sink needs, such as `~user:*` and `+set`, for `check` to
-    /// print.
+    /// Declares the ACL rules that the sink needs, such as `~user:*` and `+set`. The `mz-wasm-sink
+    /// check` command prints them.
     fn declare_acl(&self, connection: &str, rules: &[String]);
 
     /// Starts a [`Self::pipeline`] without waiting for its replies. Any other call on this
@@ -162,7 +163,8 @@ impl Reply {
         let Self::Error(text) = self else {
             return Ok(self);
         };
-        // Before Redis 7, a script wraps the code: `ERR Error running script ...: -OOM ...`.
+        // Before Redis 7, an error inside a script has its code in the middle of the message: `ERR
+        // Error running script ...: -OOM ...`.
         let is = |code: &str| {
             text.split(' ').next() == Some(code) || text.contains(&format!(" -{code} "))
         };

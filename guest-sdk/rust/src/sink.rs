@@ -34,7 +34,7 @@ pub enum Envelope {
 pub struct Description {
     /// A short name in lower case.
     pub name: String,
-    /// Usually `env!("CARGO_PKG_VERSION")`.
+    /// The version of the sink, usually `env!("CARGO_PKG_VERSION")`.
     pub version: String,
     /// The delivery guarantee that the sink provides.
     pub guarantee: Guarantee,
@@ -111,9 +111,10 @@ pub trait Sink: Sized {
 
 /// Maintenance between batches, for sinks that need it: `export!(MySink<Imports>, Maintain)`.
 pub trait Maintain: Sink {
-    /// Called from time to time after a commit; `committed` is the committed frontier. Writes wait
-    /// during this call, so do a limited amount of work and continue at the next call. A failure is
-    /// only logged, so readers must not depend on this work. It must not harm a newer worker.
+    /// Performs periodic maintenance after a commit; `committed` is the committed frontier. Writes
+    /// wait during this call, so do a limited amount of work and continue at the next call. A
+    /// failure is only logged, so readers of the target must not depend on this work. The work must
+    /// be safe even if a newer worker has taken over the sink.
     fn maintain(&mut self, committed: u64) -> Result<(), Error>;
 }
 
@@ -132,9 +133,9 @@ pub trait Retire: Sink {
     /// as `table orders`. The checkpoint is not listed.
     fn belongings(&mut self) -> Result<Vec<String>, Error>;
 
-    /// Removes the objects that [`Self::belongings`] lists, unless `keep_data` is true, and finally
-    /// the checkpoint `expected`. No worker writes meanwhile. After a failure, this is called
-    /// again.
+    /// Removes the objects that [`Self::belongings`] lists, unless `keep_data` is true. Then
+    /// removes the checkpoint `expected`. No worker writes during this call. If the call fails, it
+    /// is repeated.
     fn retire(&mut self, expected: &str, keep_data: bool) -> Result<(), Error>;
 }
 

@@ -23,10 +23,11 @@ pub struct StoredView {
     /// Whether a pending snapshot will replace the view's stored rows.
     #[serde(default)]
     pub needs_snapshot: bool,
-    /// A digest for each path in `mz:stored-settings` that had a value in the last worker's
-    /// settings. The digest is the first 16 hex digits of the SHA-256 of the settings as canonical
-    /// JSON, reduced to that path. `None` if the checkpoint has no digests. If `needs_snapshot` is
-    /// set, the stored rows may have been written with other settings.
+    /// Digests of the settings that the last worker used, keyed by path in `mz:stored-settings`.
+    /// Paths without a value are omitted. To compute a digest, the host removes everything outside
+    /// the path from the settings, encodes the rest as canonical JSON, and takes the first 16 hex
+    /// digits of its SHA-256. `None` if the checkpoint has no digests. If `needs_snapshot` is set,
+    /// the stored rows may have been written with other settings.
     #[serde(skip)]
     pub setting_digests: Option<BTreeMap<String, String>>,
 }
@@ -69,8 +70,8 @@ impl StoredView {
             .find(|view| view.name == name)
     }
 
-    /// Returns the views that a write removes from the sink: those in the checkpoint `expected` but
-    /// not in `next`.
+    /// Returns the views that are in the checkpoint `expected` but not in the checkpoint `next`. A
+    /// write with these two checkpoints removes those views from the sink.
     #[must_use]
     pub fn removed(expected: Option<&str>, next: &str) -> Vec<Self> {
         let (mut views, kept) = (Self::all(expected), Self::all(Some(next)));
@@ -78,8 +79,8 @@ impl StoredView {
         views
     }
 
-    /// Returns whether a path in `mz:stored-settings` had a value when the view's rows were
-    /// written, or `None` if that is unknown.
+    /// Returns whether the setting at `path`, an entry of `mz:stored-settings`, had a value when
+    /// the view's rows were written. Returns `None` if this is unknown.
     #[must_use]
     pub fn had_setting(&self, path: &str) -> Option<bool> {
         let digests = self.setting_digests.as_ref()?;

@@ -27,8 +27,9 @@ use crate::error::PullError;
 use crate::http::{Exchange, Http, HttpError, Request, Response};
 use crate::view::View;
 
-/// Sets the results of [`View::value_type`] on this thread, from the SQL type of each column, such
-/// as `integer list`. An empty `sql_types` turns typed values off for the view.
+/// Sets the types that [`View::value_type`] returns for `view` on this thread. `sql_types` has the
+/// SQL type of each column, such as `integer list`. An empty `sql_types` turns typed values off for
+/// the view.
 pub fn set_value_types(view: &View, sql_types: &[&str]) {
     view.set_value_types(sql_types.iter().copied());
 }

@@ -18,7 +18,7 @@ const LOG_INTERVAL_MS: u64 = 60_000;
 
 const ESTABLISHED_SUCCESSES: usize = 32;
 
-/// Identifies the requests that started between two pauses.
+/// Identifies the period between two backoff pauses in which a request started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Round(u64);
 
@@ -42,8 +42,8 @@ struct State {
     all_successes: usize,
     pacer: Pacer,
     round: Round,
-    /// The current backoff and the time at which it started. Set from a failure until the next
-    /// success.
+    /// The backoff of the current outage, and the time at which the outage began. Set by a failure,
+    /// and cleared by a success or when the throttle gives up.
     outage: Option<(Backoff, u64)>,
     paused_at_ms: u64,
     resume_at_ms: u64,
@@ -70,8 +70,9 @@ impl Throttle {
         }
     }
 
-    /// Creates a throttle that gives up after a few retries. It waits longer if the failures are
-    /// rate limits from a service that has already accepted requests.
+    /// Creates a throttle for a write that the host can retry cheaply. The throttle gives up after
+    /// a few retries, but keeps retrying for longer after rate-limit errors from a service that has
+    /// already accepted requests.
     pub(crate) fn resumable(max_in_flight: usize) -> Self {
         Self {
             is_resumable: true,
@@ -79,8 +80,8 @@ impl Throttle {
         }
     }
 
-    /// Forgets earlier failures. Call this when the host retries a write, because the host has
-    /// already paused.
+    /// Resets the throttle to its initial state. Call this when the host retries a write, because
+    /// the host has already waited out its own backoff.
     pub fn reset(&self) {
         self.state.swap(&Self::new(self.max_in_flight).state);
     }
@@ -101,14 +102,15 @@ impl Throttle {
         self.state.borrow().all_successes >= ESTABLISHED_SUCCESSES
     }
 
-    /// Returns whether `round` began with the latest pause, and no request has succeeded since.
+    /// Returns whether `round` is the current round and no request has succeeded since the last
+    /// failure.
     pub fn is_still_failing(&self, round: Round) -> bool {
         let state = self.state.borrow();
         state.round == round && state.outage.is_some()
     }
 
-    /// Returns the monotonic time, which is never before the end of the last sleep, even if the
-    /// host's clock is coarse.
+    /// Returns the monotonic time in milliseconds. The result is never earlier than the end of the
+    /// last sleep, even if the host's clock is coarse.
     pub(crate) fn now_ms(&self, clock: &impl Clock) -> u64 {
         (clock.monotonic_ns() / 1_000_000).max(self.state.borrow().slept_until_ms)
     }
@@ -119,7 +121,8 @@ impl Throttle {
         resume_at_ms.saturating_sub(self.now_ms(clock))
     }
 
-    /// Sleeps for the rest of the pause, and returns the round of a request that starts now.
+    /// Sleeps until the current backoff pause, if any, has ended. Returns the current round, to be
+    /// passed to [`Self::failed`] if the request fails.
     pub fn admit(&self, clock: &impl Clock) -> Round {
         let mut state = self.state.borrow_mut();
         if state.resume_at_ms > state.slept_until_ms {
@@ -158,8 +161,8 @@ impl Throttle {
         (state.limit, state.successes) = ((state.limit * 2 / 3).max(1), 0);
     }
 
-    /// Records a temporary failure, and schedules the pause. Returns false if the caller should
-    /// return the failure to the host instead of retrying.
+    /// Records a temporary failure, and schedules a pause before the next request. Returns false if
+    /// the caller should return the failure to the host instead of retrying.
     pub fn failed(&self, host: &(impl Clock + Log), round: Round, failure: &Failure) -> bool {
         let (now_ms, is_throttled) = (self.now_ms(host), is_throttling(failure));
         let mut state = self.state.borrow_mut();
@@ -173,9 +176,9 @@ impl Throttle {
             return false;
         }
         if round != state.round {
-            // This request predates the latest pause, so only its `Retry-After` can extend the
-            // pause. If the sink has already slept, assume that the response arrived when the pause
-            // began.
+            // This request started before the latest pause, so its failure starts no new pause. Its
+            // `Retry-After` can still extend the latest pause. If the sink has slept since that
+            // pause began, count `Retry-After` from the start of the pause.
             let has_slept = state.slept_until_ms > state.paused_at_ms;
             let received_ms = if has_slept {
                 state.paused_at_ms
@@ -203,8 +206,9 @@ impl Throttle {
                 .paused(now_ms, failure.retry_after_ms, successes);
         }
         drop(state);
-        // A resumable write lowers its concurrency only when an established service rate-limits it.
-        // The delivery engine handles other failures according to its `RetryMode`.
+        // If the host can retry the write cheaply, lower the concurrency only for a rate limit from
+        // a service that has accepted many requests. The delivery engine handles other failures
+        // according to its `RetryMode`.
         if !self.is_resumable || (is_throttled && self.is_established()) {
             self.shrink();
         }

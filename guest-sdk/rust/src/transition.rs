@@ -22,7 +22,8 @@ pub enum Kind {
     Delete,
     /// The row is part of a snapshot, so its previous value is unknown.
     Snapshot,
-    /// The row is a dead letter that was recorded before the sink asked for previous rows.
+    /// The kind is unknown, because the row is a dead letter from before the sink declared
+    /// `mz:previous-rows`.
     #[serde(other)]
     Unknown,
 }
@@ -105,8 +106,8 @@ impl Transition {
     }
 }
 
-/// Returns the JSON in an appended column, which is nested directly with typed values, and
-/// wrapped in a string in the text form.
+/// Returns the JSON text of a column that the host has appended. With typed values, the column
+/// holds the JSON directly. Otherwise it holds a JSON string, which is unquoted here.
 fn unquoted(json: &RawValue) -> serde_json::Result<String> {
     if json.get().starts_with('"') {
         serde_json::from_str(json.get())

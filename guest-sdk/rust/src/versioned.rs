@@ -12,7 +12,8 @@ use crate::http::{Http, Request};
 pub struct Version {
     /// The `ETag` of the last response; `None` when the resource does not exist.
     tag: Option<String>,
-    /// The request that read the resource. Its headers are copied into every PATCH request.
+    /// The request with which the resource was read. Its headers are copied into every PATCH
+    /// request.
     read: Request,
 }
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use crate::text::Type;
 
 thread_local! {
-    /// The full type of each column, by view name and column name. The types are kept here because
-    /// sinks construct [`View`] and [`Column`], so a new field in either would be a breaking
-    /// change.
+    /// The full type of each column, by view name and column name. This is a thread-local because
+    /// sinks construct [`View`] and [`Column`] themselves, so adding a field to either would be a
+    /// breaking change.
     static VALUE_TYPES: RefCell<BTreeMap<String, BTreeMap<String, Type>>> = RefCell::default();
 }
 
@@ -94,7 +94,8 @@ pub enum ColumnType {
     Float32,
     /// `double precision`, as floats.
     Float64,
-    /// `numeric`, as text: exact, 39 digits, `NaN` possible. Contains the scale if it is fixed.
+    /// `numeric`, as exact text with up to 39 digits, or `NaN`. The variant carries the scale if
+    /// the column has a fixed scale.
     Numeric(Option<u8>),
     /// `text` and similar types, as text.
     Text,

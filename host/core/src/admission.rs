@@ -20,7 +20,7 @@ use crate::steer::{Operator, SteerError};
 use crate::typed::{ValueForm, add_element_types};
 use crate::types::{Guarantee, View};
 
-/// The results of a writer's catalog lookup in Materialize.
+/// The result of looking up a sink's configured views in Materialize's catalog.
 #[derive(Clone, Debug)]
 pub struct Lookup<'a> {
     /// The id of the Materialize environment, if known.
@@ -29,7 +29,8 @@ pub struct Lookup<'a> {
     pub views: Vec<(&'a Object, View)>,
 }
 
-/// Proof that a writer may continue from the stored checkpoint. Only [`admit`] creates this type.
+/// Proof that a worker or operator command may continue writing from the stored checkpoint. Only
+/// [`admit`] creates this type.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Admission {
@@ -39,8 +40,8 @@ pub struct Admission {
     pub removed: Vec<ViewIdentity>,
 }
 
-/// Checks that a writer may continue from `stored`. The writer must apply the view changes that the
-/// result lists.
+/// Checks that a worker or operator command may continue writing from the checkpoint `stored`. The
+/// caller must apply the view changes listed in the result.
 ///
 /// # Errors
 /// Returns the first difference from the checkpoint that `policy` does not allow.
@@ -66,8 +67,9 @@ pub fn admit(
     })
 }
 
-/// Collects the per-view results, or returns the first error. If that error reports changed
-/// settings, it is extended to all views with changed settings, so that one `resnapshot` suffices.
+/// Collects the per-view results, or returns the first error. An error about changed settings is
+/// extended to name every view with changed settings, so that the operator needs to run
+/// `resnapshot` only once.
 fn collect_views<T>(results: Vec<Result<T, CatalogError>>) -> Result<Vec<T>, CatalogError> {
     let (mut views, mut names) = (Vec::new(), BTreeSet::new());
     for error in results.iter().filter_map(|result| result.as_ref().err()) {
@@ -88,8 +90,8 @@ fn collect_views<T>(results: Vec<Result<T, CatalogError>>) -> Result<Vec<T>, Cat
     })
 }
 
-/// Checks that an operator command may write to the target. A command takes no snapshots, so schema
-/// changes are refused, even those that an operator has accepted.
+/// Checks that an operator's CLI command may write to the target. Such a command takes no
+/// snapshots, so every schema change is refused, even if the operator has accepted it.
 ///
 /// # Errors
 /// Returns the same errors as [`admit`].
@@ -110,8 +112,8 @@ pub fn admit_command(
         other_rows: policy.other_rows,
         ..SchemaPolicy::default()
     };
-    // A caller that does not describe its component, such as the test kit, uses the value form
-    // (text or typed) that the checkpoint records.
+    // Some callers, such as the test kit, put no component in `policy`. For them, take the value
+    // form (text or typed) from the checkpoint.
     if policy.settings.component.is_none() {
         unchanged.set_value_form(ValueForm::of(stored));
         for (_, view) in &mut lookup.views {
@@ -134,15 +136,15 @@ pub fn admit_command(
     })
 }
 
-/// Checks that rows may be deleted from the target. Refuses if they were written by a different
-/// component or with different settings, which may point to another target.
+/// Checks that rows may be deleted from the target. Fails if the rows were written by a different
+/// component or with different settings, because the current configuration may then point to
+/// another target.
 ///
 /// # Errors
 /// Returns the same errors as [`admit`].
 pub fn admit_removal(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), CatalogError> {
     let mut policy = policy.clone();
-    // A caller that does not describe its component uses the value form (text or typed) that the
-    // checkpoint records.
+    // If `policy` names no component, take the value form (text or typed) from the checkpoint.
     if policy.settings.component.is_none() {
         policy.set_value_form(ValueForm::of(stored));
     }
@@ -155,8 +157,8 @@ pub fn admit_removal(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), C
     collect_views(checked.collect()).map(drop)
 }
 
-/// Refuses a snapshot request that omits some views although the component has changed, because
-/// those views would keep the rows of the old component.
+/// Checks that a snapshot request covers all views if the sink's component has changed. An omitted
+/// view would keep the rows that the old component wrote.
 ///
 /// # Errors
 /// Returns [`SteerError::NeedsAllViews`] if the check fails.
@@ -168,14 +170,14 @@ pub fn admit_snapshots(requested: &Checkpoint, policy: &SchemaPolicy) -> Result<
     checked.map_err(SteerError::NeedsAllViews)
 }
 
-/// Adds the component's name and guarantee to `policy`. Checkpoints record them, so that a
-/// different component cannot continue from those checkpoints.
+/// Adds the component's name and guarantee to `policy`. Both are then recorded in each checkpoint,
+/// so that a different component cannot resume from it.
 pub fn bind_component(policy: &mut SchemaPolicy, name: &str, guarantee: Guarantee, leased: bool) {
     policy.settings.component = Some(Component::new(name, guarantee, leased));
 }
 
-/// Returns a checkpoint that lets the component of `policy` continue under its new name. The old
-/// component can still run until the renamed component takes over.
+/// Returns a checkpoint that accepts a rename of the sink's component to the name in `policy`. The
+/// old component can still run until the renamed component takes over.
 ///
 /// # Errors
 /// Returns an error if the components differ in more than their name.
@@ -210,15 +212,15 @@ pub fn accept_endpoints(
     reclaim(stored, operator)
 }
 
-/// Advances the checkpoint to the next epoch and marks it as released, so that a running worker
-/// continues from it.
+/// Advances the checkpoint to the next epoch and marks it as released by an operator command. A
+/// running worker continues from a released checkpoint.
 pub fn reclaim(mut stored: Checkpoint, operator: Operator) -> Checkpoint {
     stored.epoch += 1;
     operator.sign(stored)
 }
 
-/// Advances the checkpoint to the next epoch and marks it as held by a command, so that a running
-/// worker waits.
+/// Advances the checkpoint to the next epoch and marks it as held by an operator command. A running
+/// worker waits until the command releases the checkpoint.
 pub fn hold(stored: Checkpoint, command: u64, attempt: u32) -> Checkpoint {
     let nonce = Checkpoint::nonce_of_command(true, command, attempt);
     Checkpoint {

@@ -1,4 +1,5 @@
-//! The input of a sink's write: a batch of changes at closed timestamps, pulled in chunks.
+//! The input of a sink's write: a batch of changes, pulled in chunks. Every timestamp in a batch is
+//! closed, meaning that no more changes can arrive for it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -78,22 +79,22 @@ pub trait BatchRows: Send {
     /// Returns the metadata of the batch.
     fn info(&self) -> &BatchInfo;
 
-    /// Returns the views that are being resynced. Their rows are the net difference over a gap in
-    /// the history, not individual changes.
+    /// Returns the indexes of the views that are being resynced after a gap in their history. The
+    /// rows of such a view are the net difference across the gap, not individual changes.
     fn resync_of(&self) -> &[u32] {
         &[]
     }
 
-    /// Returns the checkpoint from which to read the origin (storage shard) of a view's rows, or
-    /// `None` to use the checkpoint that this batch commits. Internal to the host.
+    /// Returns the encoded checkpoint that records the origin (storage shard) of the rows of
+    /// `view`. `None` means the checkpoint that this batch commits. Internal to the host.
     #[doc(hidden)]
     fn origin_checkpoint(&self, view: u32) -> Option<&str> {
         let _ = view;
         None
     }
 
-    /// Returns `Ready` once the call described by `access` can run without blocking its thread to
-    /// wait for the source, as can happen in a streamed snapshot.
+    /// Returns `Ready` once the call described by `access` can run without blocking the thread. A
+    /// call can block in a streamed snapshot, where rows may still be arriving from the source.
     fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
         let _ = (context, access);
         Poll::Ready(())

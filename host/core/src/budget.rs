@@ -17,7 +17,8 @@ use crate::types::Guarantee;
 /// for a result of 684 MiB.
 const AMPLIFICATION: u64 = 2;
 
-/// Bytes of the server's memory that the reads of one process may occupy at a time.
+/// The maximum memory, in bytes, that one host process's reads may occupy on the Materialize server
+/// at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryBudget(u64);
@@ -54,8 +55,9 @@ impl MemoryBudget {
         (self.pools()[1] / AMPLIFICATION).max(1)
     }
 
-    /// Returns the size to assume for a backlog until part of it has been read. The size does not
-    /// grow beyond the default budget, so that a larger budget lets more sinks catch up at once.
+    /// Returns the minimum size, in bytes, to assume when reserving memory to read a backlog of
+    /// changes. A budget above the default does not raise this size, and so lets more sinks catch
+    /// up at once.
     pub(crate) fn min_backlog(self) -> u64 {
         self.0.min(Self::default().0) / 64 / AMPLIFICATION
     }
@@ -107,9 +109,9 @@ impl SnapshotPlan {
         let parts = size.slices(result_limit.min(config.spill_bytes.div_ceil(2) / 2));
         let parts = parts.max(budget.map_or(0, |budget| budget.slices(size)));
         let slices = if config.guarantee == Guarantee::AtLeastOnce {
-            // The idempotency keys of events depend on whether their timestamp is sliced, so that
-            // decision uses the default budget, not the configured size. The keys do not depend on
-            // the number of slices.
+            // Slicing a snapshot changes the idempotency keys of its events. So decide whether to
+            // slice from the default budget, which keeps the keys independent of the configured
+            // budget size. The number of slices does not affect the keys.
             let is_sliced = budget.is_some() && MemoryBudget::default().slices(size) > 1;
             if is_sliced {
                 parts.clamp(2, BUCKETS.into())

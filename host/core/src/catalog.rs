@@ -1,5 +1,5 @@
-//! Looks objects up in Materialize's catalog, and compares them with those that the checkpoint
-//! records.
+//! Looks objects up in Materialize's catalog, and compares them with the objects recorded in the
+//! checkpoint.
 
 mod details;
 mod element_types;
@@ -46,12 +46,12 @@ impl Table {
 /// The catalog's description of a table, source, view or query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Catalog id, such as `u7`. A query has its definition in parentheses instead.
+    /// The catalog id, such as `u7`. For a query, this is its SQL definition in parentheses.
     pub id: String,
     /// Database, schema and name.
     pub full_name: [String; 3],
-    /// Identifies the object's history: its storage shard, or for a plain view or a query, a
-    /// pseudo-shard that identifies the definition.
+    /// The id of the object's storage shard, which identifies its history. A plain view or a query
+    /// has no storage, and gets a pseudo-shard id that identifies its definition.
     pub shard: Option<String>,
     /// How much history the object retains, which limits how far back a sink can resume.
     pub retention: Duration,
@@ -66,7 +66,8 @@ pub struct Object {
     pub columns: Vec<(Column, String)>,
 }
 
-/// The read and write frontiers of an object as the catalog reports them, which lags slightly.
+/// The read and write frontiers of an object, as reported by the catalog. They lag slightly behind
+/// the actual frontiers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frontiers {
     /// The earliest timestamp that is valid in `AS OF`.
@@ -123,7 +124,8 @@ impl Object {
                     })
             })
             .collect::<Result<_, _>>()?;
-        // `id` and `ID` may name the same column.
+        // Remove duplicate key columns, since configured names such as `id` and `ID` can resolve to
+        // the same column.
         let mut seen = std::collections::BTreeSet::new();
         key.retain(|column| seen.insert(*column));
         Ok(View {
@@ -155,8 +157,8 @@ impl Object {
         }
     }
 
-    /// Returns the SQL type in which the sink receives `column`. A sink's column declaration can
-    /// make this wider than the type in the object.
+    /// Returns the SQL type in which the sink receives `column`. If the sink declares its columns,
+    /// this can be wider than the column's type in Materialize.
     fn delivered_type<'a>(&'a self, column: &'a Column) -> &'a str {
         let mut columns = self.columns.iter();
         let own = columns.find(|(own, _)| own.name == column.name && own.ty == column.ty);
@@ -182,7 +184,7 @@ pub(crate) fn column_position<'a>(
 }
 
 /// Parses the response to [`crate::statements::frontiers`] into frontiers by catalog id. If an
-/// object has several global ids, the newest wins.
+/// object has several global ids, the frontiers of the newest id are used.
 ///
 /// # Errors
 /// Returns [`CatalogError::Shape`] if the response is malformed.

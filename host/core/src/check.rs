@@ -26,7 +26,7 @@ pub use history::RetentionSupport;
 pub enum Level {
     /// The check passed.
     Ok,
-    /// The check did not run, because of another finding or on request.
+    /// The check did not run, because another finding prevented it or the user asked to skip it.
     Skipped,
     /// The sink can start, but the operator should know about the finding.
     Warning,
@@ -154,8 +154,8 @@ pub fn view(
 }
 
 impl SinkSpec {
-    /// Reports how the uniqueness of `key` is ensured: proved by Materialize, watched at run time,
-    /// or trusted. Warns if none of these applies.
+    /// Reports whether `key` is proved unique by Materialize, checked for duplicates at run time,
+    /// or trusted to be unique. Returns a warning if none of these applies.
     pub fn check_key(&self, found: &ResolvedObject, key: &[String]) -> Finding {
         let (name, columns) = (found.object.name(), key.join(", "));
         let ok = |how| Finding::ok("key-proof", &name, format!("({columns}) is {how}"));
@@ -170,8 +170,8 @@ impl SinkSpec {
     }
 }
 
-/// Returns a message that explains the cost of watching a key for duplicates, and how to opt out.
-/// Internal to the host.
+/// Returns a message that explains the cost of checking `key` for duplicates at run time, and how
+/// to turn that check off. Internal to the host.
 #[doc(hidden)]
 pub fn watched_key(key: &[String]) -> String {
     format!(
@@ -182,7 +182,8 @@ pub fn watched_key(key: &[String]) -> String {
     )
 }
 
-/// Returns the warning for a key that is neither proved unique nor watched for duplicates.
+/// Returns the warning for a key that is neither proved unique nor checked for duplicates at run
+/// time.
 pub fn unproved_key(key: &[String]) -> String {
     format!(
         "the key ({}) is not proved unique, and a temporary duplicate would silently delete its row \

@@ -32,8 +32,8 @@ use crate::types::Frontier;
 /// added [`ViewIdentity::needs_snapshot`].
 pub const FORMAT: u32 = 2;
 
-/// The nonce of a checkpoint that a command wrote starts with `HELD` or `RELEASED`. A worker's
-/// nonce starts with hexadecimal digits.
+/// `HELD` and `RELEASED` are the nonce prefixes of checkpoints written by an operator command. A
+/// worker's nonce starts with hexadecimal digits instead.
 const HELD: &str = "held-";
 const RELEASED: &str = "released-";
 
@@ -44,7 +44,7 @@ const COUNTER_END: u64 = 1 << 53;
 /// much.
 pub const MAX_BYTES: usize = 64 * 1024;
 
-/// The maximum number of characters of a foreign sink id that an error message quotes.
+/// The maximum number of characters that an error message quotes from another sink's id.
 const MAX_QUOTED_CHARS: usize = 64;
 
 /// A sink's committed frontier, and the objects that it was reading.
@@ -57,9 +57,9 @@ pub struct Checkpoint {
     pub sink_id: String,
     /// The epoch of the worker that wrote the checkpoint.
     pub epoch: u64,
-    /// Makes each encoded checkpoint unique, so that a delayed write can be recognised. JSON
-    /// annotations, such as digests of settings and of accepted schema changes, may follow after a
-    /// space.
+    /// A string that makes each encoded checkpoint unique, so that a delayed write can be
+    /// recognised. It may end with a space and JSON annotations, such as digests of settings and of
+    /// accepted schema changes.
     pub nonce: String,
     /// The snapshot generation, incremented before the first row of each snapshot is written.
     /// Before the first commit, a worker increments it when it claims its epoch.
@@ -74,8 +74,9 @@ pub struct Checkpoint {
     pub views: Vec<ViewIdentity>,
 }
 
-/// Serializes with sorted keys, which makes these types RFC 8785 JSON. A general canonicalizer
-/// would allocate and sort every object in each commit.
+/// A wrapper that serializes a checkpoint or its parts with sorted keys, which yields canonical
+/// JSON (RFC 8785). A general-purpose canonicalizer would allocate and sort every object on each
+/// commit.
 struct Canonical<'a, T>(&'a T);
 
 impl Serialize for Canonical<'_, Checkpoint> {
@@ -170,8 +171,8 @@ impl CheckpointError {
     }
 }
 
-/// Fails if the view identities alone would exceed the checkpoint size limit. This detects the
-/// problem early, since an added view enters the checkpoint only after its snapshot has been read.
+/// Fails if the view identities alone would exceed the checkpoint size limit. Without this check,
+/// an added view would exceed the limit only after its whole snapshot had been read.
 pub(crate) fn check_size(views: &[ViewIdentity]) -> Result<(), CheckpointError> {
     to_text(&Vec::from_iter(views.iter().map(Canonical))).map(drop)
 }
@@ -195,27 +196,28 @@ impl Checkpoint {
         to_text(&Canonical(self))
     }
 
-    /// Returns the nonce for a command, such as `verify --repair`, that takes over from a running
-    /// worker. The worker waits while the stored nonce was made with `holds`. `command` must be
-    /// unique to the command, and `attempt` to each of its writes.
+    /// Returns the nonce for an operator command, such as `verify --repair`, that takes over from a
+    /// running worker. If `holds` is true, the worker waits for as long as this nonce is stored.
+    /// `command` must be unique to the command, and `attempt` to each of its writes.
     pub fn nonce_of_command(holds: bool, command: u64, attempt: u32) -> String {
         let prefix = if holds { HELD } else { RELEASED };
         format!("{prefix}{command:016x}-{attempt}")
     }
 
-    /// Returns whether a command has taken over the sink and has yet to release it.
+    /// Returns whether an operator command has taken over the sink and has not released it yet.
     pub fn is_held(&self) -> bool {
         self.nonce.starts_with(HELD)
     }
 
-    /// Returns whether this is the final checkpoint of a command, from which any worker may
-    /// continue.
+    /// Returns whether an operator command wrote this checkpoint when it finished. Any worker may
+    /// continue from such a checkpoint.
     pub fn is_released(&self) -> bool {
         self.nonce.starts_with(RELEASED)
     }
 
-    /// Returns the id of a view's history in the encoded checkpoint `text`: its storage shard,
-    /// which survives a replacement, or else its catalog id.
+    /// Returns the id that identifies the history of `view` in the encoded checkpoint `text`. This
+    /// is the view's storage shard, which stays the same when its definition is replaced, or its
+    /// catalog id if no shard is recorded.
     pub fn origin(text: &str, view: &str) -> Option<String> {
         let checkpoint: Self = serde_json::from_str(text).ok()?;
         let view = checkpoint
@@ -334,8 +336,8 @@ impl Checkpoint {
 
 #[doc(hidden)]
 impl Owner {
-    /// Returns the owner that a stored checkpoint records. Older releases drop the owner when they
-    /// rewrite a checkpoint.
+    /// Returns the owner recorded in an encoded checkpoint, or `None` if it has none. Older
+    /// releases drop the owner when they rewrite a checkpoint.
     pub fn of(checkpoint: &str) -> Option<Self> {
         Checkpoint::annotations_in(checkpoint).owner
     }
@@ -445,8 +447,8 @@ mod tests {
             prop_assert_eq!(written.encode().unwrap(), canonical);
         }
 
-        /// Replaces or removes one character. The edited string must be refused, parse to a
-        /// different checkpoint, or not be the canonical encoding.
+        /// Replaces or removes one character of an encoded checkpoint. The result must not be a
+        /// second canonical encoding of the same checkpoint.
         #[test]
         fn an_edit_is_noticed(written in any_checkpoint(), at in any::<prop::sample::Index>(), to in prop::option::of(any::<char>())) {
             let text = written.encode().unwrap();

@@ -450,7 +450,8 @@ impl Chunk {
         }
     }
 
-    /// Appends some rows of `other`, a chunk of the same view. This is faster than row by row.
+    /// Appends a range of rows from `other`, a chunk of the same view. This is faster than
+    /// appending them one at a time.
     ///
     /// # Panics
     /// Panics if `rows` is out of range for `other`.

@@ -50,7 +50,8 @@ pub enum ErrorClass {
     Fatal,
 }
 
-/// SQLSTATEs, or their classes, that only a change of the configuration or the catalog resolves.
+/// The SQLSTATE codes and two-character classes of permanent errors. Only a change to the
+/// configuration or the catalog resolves such an error.
 const PERMANENT_CODES: [&str; 9] = [
     "08P01", "0A", "22001", "22023", "23", "3D", "3F", "42", "P0",
 ];
@@ -86,8 +87,8 @@ pub fn is_indeterminate(error: &ServerError) -> bool {
         || error.message.contains("outcome is indeterminate")
 }
 
-/// Returns whether `UP TO` was refused because a plain view of constants is read at the maximum
-/// timestamp.
+/// Returns whether the server refused `UP TO` because the result is constant. The server reads a
+/// plain view of constants at the maximum timestamp, which is beyond the `UP TO` bound.
 pub(crate) fn is_bound_on_constant(error: &ServerError) -> bool {
     error.message.starts_with("subscription lower bound")
         && error.message.contains(&format!(": {CLOSED} > "))

@@ -1,12 +1,14 @@
-//! Released items that have moved to other crates, or that the host no longer uses.
+//! Public items that are kept for compatibility with earlier releases. They have moved to other
+//! crates, or the host no longer uses them.
 
 use std::time::Duration;
 
 use crate::catalog::{Frontiers, Object, ObjectRef};
 use crate::types::Frontier;
 
-/// Conversions for the released structs, which hold an object as one string and a query as
-/// `query SQL`. This is unambiguous, because an object name has no space outside quotes.
+/// Conversions to and from the single string that structs from earlier releases use: an object's
+/// name, or `query SQL` for a query. The two forms cannot be confused, because an object name has
+/// no space outside quotes.
 impl ObjectRef {
     /// Parses an object name, or a query in the form `query SQL`.
     pub fn from_released(object: &str) -> Self {
@@ -24,8 +26,8 @@ impl ObjectRef {
 }
 
 impl Object {
-    /// Returns whether a sink that stops for `needed` may be unable to resume from `committed`,
-    /// given the object's current frontiers.
+    /// Returns whether the object retains too little history for a sink to resume from `committed`
+    /// after a downtime of `needed`. `found` holds the object's current frontiers.
     pub fn is_margin_low(&self, found: Frontiers, committed: Frontier, needed: Duration) -> bool {
         let as_of = i128::from(committed) - 1;
         let (read, write) = (i128::from(found.read), i128::from(found.write));

@@ -41,9 +41,10 @@ pub fn has_closed_rows(views: &[Held]) -> bool {
     closed(views).is_some_and(|closed| views.iter().any(|held| held.has_rows_below(closed)))
 }
 
-/// Removes the changes before the joint frontier from the buffers: at most about `max_bytes` per
-/// view, but always whole timestamps. `lower` is the frontier of the previous cut. Returns `None`
-/// if nothing is closed beyond `lower`, or if rows that straddle the joint frontier have to wait.
+/// Removes the changes that are complete in all views from the views' buffers, and returns them.
+/// Takes at most about `max_bytes` per view, but always whole timestamps. `lower` is the frontier
+/// of the previous cut. Returns `None` if no timestamp has closed since `lower`, or if the closed
+/// rows must wait because their segment also has rows at open timestamps.
 ///
 /// Segments are never split, so a `max_bytes` below [`CHUNK_BYTES`](crate::release::CHUNK_BYTES)
 /// has the same effect as `CHUNK_BYTES`.
@@ -57,8 +58,8 @@ pub fn take(views: &mut [Held], lower: Option<Frontier>, max_bytes: usize) -> Op
         Some(_) => return None,
         None => {
             let split = common_cut(views, closed, max_bytes);
-            // The size limit of one view can fall inside a segment of another view, so that the cut
-            // makes no progress. Ignore the limit in that case.
+            // The cut cannot advance if one view reaches `max_bytes` in the middle of another
+            // view's segment. Ignore `max_bytes` in that case.
             if lower.is_some_and(|lower| split <= lower) {
                 common_cut(views, closed, usize::MAX)
             } else {
@@ -66,8 +67,8 @@ pub fn take(views: &mut [Held], lower: Option<Frontier>, max_bytes: usize) -> Op
             }
         }
     };
-    // A snapshot just below the last cut does not move the frontier, but it still replaces the
-    // rows.
+    // Skip a cut that does not advance the frontier. The exception is a snapshot at `lower - 1`: it
+    // leaves the frontier unchanged, but still replaces the view's rows.
     if lower.is_some_and(|lower| upper < lower || (upper == lower && snapshot_at.is_none())) {
         return None;
     }

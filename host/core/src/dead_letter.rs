@@ -130,7 +130,8 @@ pub struct Entry {
     pub line: String,
 }
 
-/// The optional fields of a dead letter's JSON line that describe the columns and key of its view.
+/// The optional fields of a dead letter's JSON line. They describe the columns and the key of the
+/// row's view.
 #[derive(Default, Deserialize)]
 pub(crate) struct Shape {
     pub(crate) columns: Option<Vec<Column>>,

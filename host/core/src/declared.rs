@@ -52,7 +52,8 @@ impl DeclaredColumn {
     pub fn accepts(&self, actual: &str) -> bool {
         let ty = Type::parse(&self.sql_type);
         let is_same_scalar = ty != Type::Other && !ty.is_container() && ty == Type::parse(actual);
-        // Values are converted by parsing their text, and the text of a date is not a timestamp.
+        // Do not accept a `date` column that is declared as a timestamp. Values are converted by
+        // parsing their text, and a date's text does not parse as a timestamp.
         let is_date_as_time = actual.starts_with("date") && !self.sql_type.starts_with("date");
         is_same_scalar || (widens(actual, &self.sql_type) && !is_date_as_time)
     }
@@ -90,8 +91,9 @@ impl DeclaredView {
 }
 
 impl Declaration {
-    /// Returns the declaration for the view called `name`. Also matches `<run>_<name>`, because the
-    /// `test` and `dev` commands prefix view names with their run's name in a real target.
+    /// Returns the declared columns for the view called `name`. A name of the form `<run>_<view>`
+    /// also matches the entry for `<view>`, because the `test` and `dev` commands add such a prefix
+    /// when they write to a real target.
     pub fn view(&self, name: &str) -> Option<&DeclaredView> {
         let find = |name: &str| {
             let mut views = self.views.iter();
@@ -120,7 +122,8 @@ impl Declaration {
         format!("the sink declares columns for the views {known}, but not for {name}")
     }
 
-    /// Projects `view`, which has all columns of `object`, to the declared columns and the key.
+    /// Returns a copy of `view` with only the declared columns and the key columns. `view` must
+    /// have all columns of `object`.
     pub(crate) fn project(&self, object: &Object, view: &View) -> Result<View, CatalogError> {
         let mismatch = |difference| CatalogError::DeclaredColumns {
             object: object.name(),

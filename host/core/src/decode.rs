@@ -95,7 +95,8 @@ pub struct Decoder {
     /// The position of the `mz_state` or `mz_diff` column.
     change: usize,
     data: Vec<DataColumn>,
-    /// The position of the bucket column, which only the sliced reads of an event sink have.
+    /// The position of the column that holds each row's hash bucket. The column is present only
+    /// when an event sink reads a timestamp in slices.
     bucket: Option<usize>,
     /// See [`SourcePolicy::marks_violations`](crate::session::SourcePolicy::marks_violations).
     pub(crate) marks_violations: bool,
@@ -180,8 +181,9 @@ impl Decoder {
         parse_unsigned(row.get(self.timestamp)?)
     }
 
-    /// Returns the ordinal of a decoded change. This is `position`, its place within its timestamp,
-    /// unless the result has a bucket column.
+    /// Returns the ordinal of a decoded change. Normally this is `position`, the index of the
+    /// change within its timestamp. If the result has a bucket column, the ordinal comes from
+    /// [`BucketOrdinals`] instead.
     pub(crate) fn ordinal(
         &self,
         row: &(impl Fields + ?Sized),

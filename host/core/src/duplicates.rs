@@ -1,5 +1,6 @@
-//! The types with which the key watch, a second subscription that detects duplicated keys, reports
-//! to the ledger and the dead-letter store. Internal to the host; not a stable API.
+//! Types for reporting duplicated keys to the ledger and the dead-letter store. The reports come
+//! from the key watch, a second subscription that detects such keys. Internal to the host; not a
+//! stable API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,8 +39,9 @@ pub(crate) fn may_be_rounded(ty: &ColumnType) -> bool {
     }
 }
 
-/// Converts a key from the server's text to the text that the host prints after decoding, which
-/// ledgers and dead letters store. The two differ for floats and leap seconds.
+/// Converts `key` from the server's text form to the host's, by decoding and printing each value.
+/// Ledgers and dead letters store the host's form, which differs from the server's for floats and
+/// leap seconds.
 pub(crate) fn decoded(view: &View, mut key: Key) -> Key {
     for (at, value) in view.key.iter().zip(&mut key) {
         let ty = &view.columns[*at].ty;
@@ -64,7 +66,7 @@ impl std::fmt::Debug for DuplicateKeys {
     }
 }
 
-/// A filter for the key-violation dead letters of one view that are resolved and can be removed.
+/// Selects the resolved key violations among a view's dead letters, so that they can be removed.
 #[derive(Debug)]
 pub struct ResolvedViolations {
     sink_id: String,
@@ -86,8 +88,8 @@ impl ResolvedViolations {
         }
     }
 
-    /// Selects the violations of `keys` that precede the time at which each key became unique
-    /// again.
+    /// Selects the past violations of `keys`, which maps each key to the time at which it became
+    /// unique again.
     pub(crate) fn of_keys(sink_id: &str, view: &View, keys: BTreeMap<Key, Timestamp>) -> Self {
         let hashed = |(key, time): (Key, _)| (keys::correlation_key_of(sink_id, view, &key), time);
         Self {

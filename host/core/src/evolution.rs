@@ -82,8 +82,8 @@ impl SchemaPolicy {
             templates: Templates::of(settings),
             value_form: ValueForm::Text,
             native_types: Vec::deserialize(&schema["mz:native-types"]).unwrap_or_default(),
-            // Ignoring an invalid declaration is safe here, because loading the component refuses
-            // it.
+            // An invalid `mz:columns` declaration can be ignored here, because a component with
+            // such a declaration fails to load.
             columns: Declaration::parse(config_schema)
                 .unwrap_or_default()
                 .map(Arc::new),
@@ -135,7 +135,8 @@ impl SchemaPolicy {
         })
     }
 
-    /// Returns whether the target has rows of other writers, which must stay. Internal to the host.
+    /// Returns whether the target is shared with other writers, whose rows must not be deleted.
+    /// Internal to the host.
     #[doc(hidden)]
     pub fn shares_target(&self) -> bool {
         self.other_rows == Some(OtherRows::Keep)
@@ -164,8 +165,8 @@ impl SchemaPolicy {
             .iter()
             .partition(|view| names.contains(&view.name.as_str()));
         let is_same = removed.is_empty() && kept.len() == names.len();
-        // Require a view in common. Otherwise the checkpoint more likely belongs to another
-        // deployment with the same sink id.
+        // Allow a changed set of views only if at least one view remains. Otherwise the checkpoint
+        // probably belongs to another deployment with the same sink id.
         if is_same || (self.sink_follows && !kept.is_empty()) {
             return Ok(removed);
         }
@@ -182,7 +183,8 @@ impl SchemaPolicy {
         })
     }
 
-    /// Compares one view with `stored`, after [`Self::removed`] has allowed the set of views.
+    /// Compares one view with its record in the checkpoint `stored`. Call this only after
+    /// [`Self::removed`] has accepted the configured set of views.
     pub(crate) fn reconcile(
         &self,
         stored: &Checkpoint,
@@ -211,8 +213,9 @@ impl SchemaPolicy {
                         changes.push(Change::SnapshotAsked);
                     }
                     if !(then.needs_snapshot && annotations.accepts(&now)) {
-                        // A setting that requests previous rows also changes the envelope, so
-                        // report that setting as the cause.
+                        // The envelope may have changed because a setting that requests previous
+                        // rows was toggled. Check the settings first, so that the error names that
+                        // setting.
                         if then.envelope != now.envelope {
                             annotations.check_settings(&self.settings, then)?;
                         }
@@ -245,14 +248,14 @@ impl SchemaPolicy {
         Ok(reconciled)
     }
 
-    /// Returns whether checkpoints record the routing templates, which requires a known component
-    /// that is not an event sink.
+    /// Returns whether checkpoints record the sink's routing templates. They do if the component is
+    /// known and is not an event sink.
     pub(crate) fn binds_templates(&self, config: &SessionConfig) -> bool {
         self.settings.component.is_some() && config.guarantee != Guarantee::AtLeastOnce
     }
 
-    /// Returns a description of the change behind `error` if the policy follows that change, and an
-    /// error otherwise.
+    /// Decides whether the sink may follow the schema change that `error` reports. Returns a
+    /// description of the change if so, and an error otherwise.
     fn follow(
         &self,
         error: CatalogError,

@@ -17,8 +17,8 @@ use crate::types::{Frontier, Timestamp};
 #[cfg(test)]
 mod tests;
 
-/// The maximum number of holds, each with its own connection, that all sinks share. One sink needs
-/// two holds.
+/// The maximum number of open holds across all sinks. Each hold uses its own connection, and a
+/// single sink needs two holds.
 pub const MAX_HOLDS: usize = 4;
 
 /// How many times a hold is renewed during one [`Demand::limit`].
@@ -68,16 +68,17 @@ pub struct Demand<'a> {
 /// The holds that a [`Demand`] needs, as indexes into the list of open holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
-    /// The newest hold that protects the committed frontier.
+    /// The newest hold that keeps enough history to resume from the committed frontier.
     pub floor: Option<usize>,
-    /// The oldest hold that the committed frontier has yet to pass.
+    /// The oldest hold that is still too recent to resume from the committed frontier. It can
+    /// become the `floor` once that frontier has advanced.
     pub next: Option<usize>,
     /// Whether a new hold should be opened.
     pub wants_new: bool,
 }
 
 /// Returns whether a hold at `time` keeps enough history to continue from `committed`. A resume
-/// reads at `committed - 1`, and a replay one millisecond earlier.
+/// reads at `committed - 1`, and a replay reads at `committed - 2`.
 pub fn protects(time: Timestamp, committed: Frontier) -> bool {
     time.saturating_add(2) <= committed
 }

@@ -39,11 +39,11 @@ pub struct RowWriter {
     is_typed: bool,
     /// The encoded `"name":` prefix of each column.
     names: Vec<Vec<u8>>,
-    /// For each column, its type if values must be converted to the typed form, and otherwise
-    /// `None`.
+    /// For each column, the type to use when converting its text to a typed JSON value. `None` if
+    /// the column needs no conversion.
     converted: Vec<Option<Type>>,
-    /// The position of the `mz_before` column, if the previous row that it holds has values to
-    /// convert.
+    /// The position of the `mz_before` column, which holds the previous version of a row. `None` if
+    /// there is no such column, or if its values need no conversion to typed JSON.
     before: Option<usize>,
 }
 
@@ -67,7 +67,8 @@ impl RowWriter {
         }
     }
 
-    /// Like [`Self::new`], for `view` [extended] with the columns that describe the previous row.
+    /// Like [`Self::new`], but for a sink that also receives the previous version of each row.
+    /// `view` is [extended] with the columns that describe that version.
     pub fn paired(view: &View, is_typed: bool) -> Self {
         let mut writer = Self::new(&extended(view), is_typed);
         let own = &writer.converted[..view.columns.len()];
@@ -102,8 +103,8 @@ impl RowWriter {
         for (n, row) in range.enumerate() {
             if n > 0 {
                 out.push(b',');
-                // Typed rows are separated by a newline, because SDKs split rows without parsing
-                // them and nested JSON can contain any other separator.
+                // Add a newline between typed rows. SDKs split the array into rows without parsing
+                // it, and a newline is the only separator that cannot occur in nested JSON values.
                 out.extend(self.is_typed.then_some(b'\n'));
             }
             out.extend_from_slice(b"{\"i\":");
@@ -143,7 +144,7 @@ impl RowWriter {
         out.push(b'}');
     }
 
-    /// Appends one value of the column at this position.
+    /// Appends `value`, which belongs to the column at index `column`, as JSON.
     pub fn write_value(&self, column: usize, value: Value<'_>, out: &mut Vec<u8>) {
         match (&self.converted[column], value) {
             (Some(ty), Value::Text(text)) => {

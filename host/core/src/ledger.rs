@@ -58,15 +58,16 @@ pub struct Plan {
     pub tag: String,
     /// Whether the write appends to the ledger or replaces its contents.
     pub mode: Mode,
-    /// The views in the batch's `snapshot_of` for which the sink receives only the rows that differ
-    /// from the ledger.
+    /// The indexes of the views to resync, a subset of the batch's `snapshot_of`. For these views,
+    /// the sink receives only the rows that differ from the ledger.
     pub resync_of: Vec<u32>,
-    /// The resynced views that were read only in part, each with the hash buckets that were read.
+    /// The hash buckets that were read, by view index. Only resynced views that were read in part
+    /// have an entry.
     pub selections: BTreeMap<u32, Selection>,
     /// Whether a row is sent again if its only change is that the view has gained columns.
     pub sends_added_columns: bool,
-    /// For each view in the batch's `snapshot_of` whose key is watched, the duplicated keys, which
-    /// must not be deleted from the target.
+    /// The duplicated keys by view index, which must not be deleted from the target. A view has an
+    /// entry if it is in the batch's `snapshot_of` and is watched for duplicated keys.
     pub duplicates: BTreeMap<u32, DuplicateKeys>,
 }
 
@@ -107,7 +108,8 @@ pub enum Report {
     /// The ledger's status, sent before a successful
     /// [`Event::SinkOpened`](crate::session::Event::SinkOpened).
     Opened(Status),
-    /// The views with rows that were delivered before a column was added. Sent after `Opened`.
+    /// The indexes of the views that gained a column after some of their rows were delivered. Sent
+    /// after `Opened`.
     AddedColumns(BTreeSet<u32>),
     /// The size of the batch that the sink actually receives after its rows were compared with the
     /// ledger. Sent before the result of the write.
@@ -123,7 +125,8 @@ pub enum Report {
     Restart(String),
     /// The write was not attempted, for the given reason, and the session must end.
     Failed(String),
-    /// Like `Failed`, because the difference could not be spilled to disk.
+    /// Like `Failed`, where the cause is that the rows that differ from the ledger could not be
+    /// spilled to disk.
     SpillFailed(String),
 }
 
@@ -139,7 +142,7 @@ pub enum GapCause {
     ViewError,
     /// An earlier worker began a resync and did not commit it.
     Interrupted,
-    /// The view had more duplicated keys than the key watch can track.
+    /// The view had too many duplicated keys to track.
     DuplicateKeys,
     /// The view has gained columns, whose initial values the earlier subscription did not deliver.
     AddedColumns,

@@ -111,8 +111,8 @@ pub struct LiveBatch {
     pub is_snapshot: bool,
     /// The changes, in time order.
     pub segments: Vec<Segment>,
-    /// The keys that several rows had at the same timestamp, each as a row with only its key
-    /// columns.
+    /// The key violations: keys that several rows shared at one timestamp. Each is stored as a row
+    /// with values only in its key columns.
     pub key_violations: Vec<Arc<Chunk>>,
 }
 
@@ -292,8 +292,8 @@ impl Live {
         )?;
         let mut is_snapshot = taken.snapshot_at.is_some();
         if is_snapshot && !self.config.with_snapshot {
-            // No snapshot was requested, so this cut is empty and only marks the start time. Take
-            // the changes after it instead.
+            // No snapshot was requested, so the batch just taken is empty and only marks the start
+            // time. Take the changes after that time instead.
             is_snapshot = false;
             let lower = self.lower.or(Some(taken.upper));
             let more = cut::take(std::slice::from_mut(&mut stream.held), lower, usize::MAX);
@@ -316,8 +316,8 @@ impl Live {
         })
     }
 
-    /// Returns when to call [`Self::take`] to report an advanced frontier, unless a row arrives
-    /// earlier.
+    /// Returns the time at which to call [`Self::take`] if no row arrives earlier, so that the new
+    /// frontier is printed. Returns `None` if the frontier has not advanced.
     pub fn idle_until(&self) -> Option<Duration> {
         let closed = self.stream.as_ref()?.held.closed()?;
         let has_moved = self.lower.is_none_or(|lower| closed > lower);

@@ -36,7 +36,7 @@ pub use render::{Audience, Form, Layout};
 
 use crate::excerpt::excerpt;
 
-/// The fewest bytes to which [`Message::bounded`] shortens a single text part.
+/// The minimum length, in bytes, to which [`Message::bounded`] may shorten a single text part.
 const MIN_EXCERPT: usize = 100;
 
 /// A piece of a [`Message`].
@@ -52,23 +52,24 @@ pub enum Part {
         name: String,
         /// The advised value, in TOML.
         value: Option<String>,
-        /// The rendering for a reader who has a configuration file.
+        /// The text to show if the user configures the sink with a file.
         text: String,
     },
-    /// A command of this program that acts on the sink.
+    /// An `mz-wasm-sink` command that acts on the sink.
     Command {
         /// The subcommand, such as `checkpoint reset`.
         name: &'static str,
         /// The arguments, each quoted for a shell and preceded by a space.
         arguments: String,
-        /// Whether to omit the program's name if no arguments are needed to select the sink.
+        /// Whether to print the command without the leading `mz-wasm-sink`. This applies only if
+        /// the command needs no arguments to select the sink.
         is_short: bool,
     },
-    /// Advice to restart, which is wrong for a sink that restarts by itself.
+    /// Advice to restart the sink. It is omitted for a sink that restarts by itself.
     Restart(String),
 }
 
-/// Returns plain text as a part, to fill a template.
+/// Returns a [`Part::Text`], for use as an argument of a message template.
 pub fn text(text: impl ToString) -> Part {
     Part::Text(text.to_string())
 }
@@ -105,8 +106,8 @@ pub fn command(name: &'static str) -> Part {
     command_with(name, [])
 }
 
-/// Returns a part for a command that is rendered without the program's name, unless the reader
-/// needs arguments to select the sink.
+/// Like [`command`], but the part is rendered without the leading `mz-wasm-sink`, unless the
+/// command needs arguments to select the sink.
 pub fn short_command(name: &'static str) -> Part {
     Part::Command {
         name,
@@ -139,10 +140,11 @@ pub fn shell_word(word: &str) -> String {
 /// An error or a warning: the problem and, if one is known, the remedy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
-    /// Describes the call into the sink that failed. A [`Layout`] shows this as a detail, because
-    /// the sink's own words make the better summary.
+    /// Describes the failed call into the sink, if the message comes from one. A [`Layout`] shows
+    /// this as a detail, because the sink's own error text makes a better summary.
     call: Option<String>,
-    /// If there is a remedy, the problem ends with the separator between the two.
+    /// The description of the problem. If there is a remedy, this ends with the separator that
+    /// precedes the remedy, such as `; `.
     problem: Vec<Part>,
     remedy: Vec<Part>,
 }
@@ -188,8 +190,8 @@ impl Message {
         self
     }
 
-    /// Puts `prefix` at the start of the text: before the failed call if there is one, and
-    /// otherwise before the problem.
+    /// Prepends `prefix` to the message: to the description of the failed sink call if there is
+    /// one, and otherwise to the problem.
     #[must_use]
     pub fn after(mut self, prefix: impl ToString) -> Self {
         match &mut self.call {
@@ -212,8 +214,8 @@ impl Message {
         self.advise_with("{}", [text(remedy)])
     }
 
-    /// Adds a remedy in which each `{}` stands for one of `parts`. A remedy that begins with a
-    /// capital becomes a sentence of its own, and any other follows a semicolon.
+    /// Adds a remedy from a template in which each `{}` stands for one of `parts`. If the remedy
+    /// begins with a capital letter, it becomes a new sentence. Otherwise it follows a semicolon.
     #[must_use]
     pub fn advise_with(self, remedy: &'static str, parts: impl IntoIterator<Item = Part>) -> Self {
         let remedy = fill(remedy, parts);
@@ -234,8 +236,8 @@ impl Message {
         message
     }
 
-    /// Adds advice to restart after `separator`. Rendering omits the advice if the sink restarts by
-    /// itself.
+    /// Appends `separator`, followed by `advice` to restart the sink. Rendering omits the advice if
+    /// the sink restarts by itself.
     #[must_use]
     pub fn advise_restart(self, separator: &str, advice: impl ToString) -> Self {
         let mut message = self.append(separator);
@@ -265,7 +267,8 @@ impl Message {
     }
 
     /// Returns the message as a `tracing` value, as in `warn!(message = message.logged())`. A
-    /// subscriber that knows its reader can downcast the value. Other subscribers use `Display`.
+    /// subscriber can downcast the value to render it for a specific [`Audience`]. Other
+    /// subscribers use `Display`.
     pub fn logged(&self) -> &(dyn std::error::Error + 'static) {
         self
     }
@@ -281,8 +284,9 @@ impl Message {
         self
     }
 
-    /// Replaces the backticks in text parts that mention this program. An untrusted name, such as a
-    /// column's, can then neither look like an advised command nor be parsed as one.
+    /// Replaces backticks with single quotes in every text part that mentions `mz-wasm-sink`. This
+    /// keeps an untrusted name, such as a column name, from looking like a suggested command or
+    /// being parsed as one.
     pub(crate) fn without_commands_in_text(mut self) -> Self {
         for part in self.problem.iter_mut().chain(&mut self.remedy) {
             if let Part::Text(text) = part
@@ -306,17 +310,18 @@ impl Message {
         }
     }
 
-    /// Puts `summary` at the start of the problem, so that a [`Layout`] begins with it. In
-    /// contrast, [`Self::after`] adds its prefix to the failed call, which a layout shows as a
-    /// detail.
+    /// Prepends `summary` to the message, so that a [`Layout`] begins with it. Any description of a
+    /// failed sink call moves into the problem, after `summary`. In contrast, [`Self::after`] adds
+    /// its prefix to that description, which a layout shows only as a detail.
     #[must_use]
     pub fn below(mut self, summary: impl ToString) -> Self {
         let call = self.call.take().map(|call| call + ": ");
         self.after(call.unwrap_or_default()).after(summary)
     }
 
-    /// Limits the `Display` text to `max` bytes. Only the longest text part is shortened if that is
-    /// enough, so that commands stay whole. Otherwise the result is plain text.
+    /// Limits the `Display` text to `max` bytes. If possible, only the longest text part is
+    /// shortened, so that commands stay intact. Otherwise the whole message is converted to plain
+    /// text and shortened.
     #[must_use]
     pub fn bounded(mut self, max: usize) -> Self {
         let whole = self.to_string();
@@ -334,8 +339,8 @@ impl Message {
                 *longest = excerpt(longest, longest.len() - excess).into_owned();
                 self
             }
-            // The cut may truncate a command, so remove the backticks that would make it look
-            // runnable.
+            // Shortening the whole message may truncate a command, so replace the backticks that
+            // would make it look runnable.
             _ => Self::new(excerpt(&whole, max).replace('`', "'")),
         }
     }

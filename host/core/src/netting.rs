@@ -67,8 +67,9 @@ pub fn net(chunks: &[Arc<Chunk>], key: &[usize]) -> Vec<Chunk> {
 /// key.
 const ENTRY_BYTES: usize = 96;
 
-/// Nets segments of one view that do not fit into memory, and keeps their order. Returns for each
-/// segment which of its rows are the last change of their key. Internal to the host.
+/// Finds the last change of each key in `segments`, which belong to one view and need not fit into
+/// memory. Rows are not reordered. The result says for each segment which of its rows are such a
+/// last change. Internal to the host.
 ///
 /// The function indexes about `memory` bytes of keys per pass, and loads every segment once per
 /// pass.
@@ -88,8 +89,8 @@ pub fn last_changes<E>(
             write_ordered(chunk.columns[*column].get(row), out);
         }
     };
-    // The timestamp with the most rows need not be indexed. A key occurs at most once per
-    // timestamp, so any repeated key also occurs at another timestamp.
+    // Leave the timestamp with the most rows out of the key index. This is safe because a key
+    // occurs at most once per timestamp, so a repeated key is also indexed at another timestamp.
     let mut sizes = BTreeMap::new();
     for segment in segments.iter().filter(|segment| segment.min == segment.max) {
         *sizes.entry(segment.min).or_insert(0) += segment.rows;

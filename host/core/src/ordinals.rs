@@ -16,8 +16,8 @@ pub(crate) const BUCKET_COLUMN: &str = "mz_wasm_sink_bucket";
 pub(crate) struct BucketOrdinals(Vec<u32>);
 
 impl BucketOrdinals {
-    /// The first bucket ordinal. It is above the ordinals of any unsliced timestamp, so that two
-    /// different changes never share an idempotency key.
+    /// The lowest ordinal that this type assigns. It is above every ordinal of a timestamp that is
+    /// read without slicing, so that two different changes never share an idempotency key.
     pub(crate) const FIRST: u32 = 1 << 30;
 
     /// Returns the next ordinal in `bucket`, or `None` if the bucket is out of range or its

@@ -25,7 +25,8 @@ pub enum Occupancy {
     },
 }
 
-/// A warning or refusal because a first snapshot may delete the rows of other writers.
+/// A warning or refusal that is raised because a first snapshot may delete rows that other writers
+/// put in the target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Objection {
     Warning(Message),
@@ -60,8 +61,8 @@ pub fn objection(policy: &SchemaPolicy, view: &str, found: Occupancy) -> Option<
     })
 }
 
-/// Adds the remedy to `message`: the two values of [`SETTING`] that accept a target with existing
-/// rows.
+/// Adds a remedy to `message` that suggests setting [`SETTING`] to `"keep"` or `"replace"`. Both
+/// values accept a target with existing rows.
 pub fn advise(message: Message) -> Message {
     message.advise_with(
         "set {} if the target is shared, or {} to let the sink delete all other rows",
@@ -69,9 +70,9 @@ pub fn advise(message: Message) -> Message {
     )
 }
 
-/// Returns the indexes of the views that are about to get their first snapshot in this target, and
-/// so must be checked for existing rows. Returns none if the operator has accepted other rows.
-/// `claim` is the encoded checkpoint that says which snapshots are pending.
+/// Returns the indexes of the views that must be checked for existing rows, because their first
+/// snapshot into this target is about to start. The list is empty if `target.other_rows` is `keep`
+/// or `replace`. `claim` is the encoded checkpoint that says which snapshots are pending.
 pub fn views_to_check(
     policy: &SchemaPolicy,
     views: &[View],
@@ -91,8 +92,9 @@ pub fn views_to_check(
         views.any(|view| view.name == name && !view.needs_snapshot)
     };
     let claimed = stored.and_then(|text| Checkpoint::annotations_in(text).target);
-    // Ignore an earlier claim that never committed and had a different `other_rows` setting. That
-    // start may only have been warned about existing rows, so it does not own them.
+    // Ignore the earlier claim if nothing was committed and its `other_rows` setting was different.
+    // The worker that made the claim may have found existing rows and only warned about them, so
+    // the claim does not prove that the rows belong to this sink.
     let claimed = claimed.filter(|claimed| {
         claimed.settings == target
             && (committed.is_some() || claimed.other_rows == policy.other_rows)
@@ -103,9 +105,10 @@ pub fn views_to_check(
     views.map(|(_, index)| index).collect()
 }
 
-/// Returns the target record for a worker's claim. With `continued`, the earlier settings digest is
-/// kept: changed settings may point to another target, which is checked only at a snapshot of all
-/// views.
+/// Returns the record of the target that a worker stores when it claims the checkpoint, or `None`
+/// if the sink is not leased. `continued` is the previous record, if at least one view resumes
+/// without a snapshot. Its settings digest is then kept: changed settings may point to a different
+/// target, and a new target is checked for existing rows only when all views take a snapshot.
 pub(crate) fn claim(
     policy: &SchemaPolicy,
     views: &[ViewIdentity],
@@ -125,7 +128,8 @@ pub fn is_shared(checkpoint: &Checkpoint) -> bool {
     target.is_some_and(|target| target.other_rows == Some(OtherRows::Keep))
 }
 
-/// Refuses a writer that would treat a shared target as its own.
+/// Checks that a leased sink does not treat a shared target as its own. If `stored` records the
+/// target as shared, `policy` must do so too.
 ///
 /// # Errors
 /// Returns [`CatalogError::SharedTarget`].

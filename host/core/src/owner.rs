@@ -1,5 +1,5 @@
-//! Identifies the sink that owns a checkpoint and its associated state, such as the ledger and dead
-//! letters. Internal to the host; not a stable API.
+//! Identifies the sink that owns a checkpoint and the state stored with it, such as the ledger and
+//! dead letters. Internal to the host; not a stable API.
 
 use std::fmt;
 
@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::checkpoint::binding::{Binding, Claim, Claimed, Origin, QueryNames, Receiver};
 
-/// `N` bytes, serialized as hexadecimal digits. This makes a value safe to use in a file path even
-/// though it comes from a checkpoint, which an untrusted component controls. `KIND` is only a
-/// marker that gives each kind of digest its own type.
+/// `N` bytes, serialized as hexadecimal digits. Values are read from checkpoints, which an
+/// untrusted component controls, and allowing only hex digits makes them safe to use in file paths.
+/// `KIND` is only a marker that gives each kind of digest its own type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Hex<const N: usize, const KIND: char = '_'>(pub [u8; N]);
@@ -51,7 +51,8 @@ impl<const N: usize, const KIND: char> fmt::Display for Hex<N, KIND> {
     }
 }
 
-/// Identifies the state that belongs to one checkpoint, among sinks with the same tenant and id.
+/// The owner of a sink's stored state, such as its ledger and dead letters. It distinguishes sinks
+/// that have the same tenant and id but different checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     /// A random id, generated when the sink first claims its checkpoint.

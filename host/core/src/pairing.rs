@@ -45,8 +45,8 @@ pub fn of_snapshot(chunk: &Chunk) -> Chunk {
     without_before(chunk, "snapshot")
 }
 
-/// Adds the pairing columns to changes that can no longer be paired, with `mz_kind` set to
-/// `unknown` and no previous row.
+/// Adds the pairing columns to changes that were recorded without pairing, such as older dead
+/// letters. Sets `mz_kind` to `unknown`, and includes no previous row.
 pub fn of_unknown_kind(chunk: &Chunk) -> Chunk {
     without_before(chunk, "unknown")
 }
@@ -97,7 +97,7 @@ enum KeyChanges {
         before: usize,
         after: usize,
     },
-    /// The key is not unique, so which row replaces which would be a guess.
+    /// The key is not unique, so it is impossible to tell which addition replaces which retraction.
     Ambiguous,
 }
 
@@ -134,8 +134,9 @@ pub struct Pairs {
 }
 
 impl Pairs {
-    /// Finds the pairs in `segments`, which must contain whole timestamps. Indexes about `memory`
-    /// bytes of keys per pass, and loads every segment once per pass.
+    /// Finds the pairs in `segments`, which must contain whole timestamps. The keys are indexed in
+    /// one or more passes, each limited to about `memory` bytes. Every pass loads each segment
+    /// once.
     ///
     /// # Errors
     /// Returns any error from `load`.

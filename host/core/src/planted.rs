@@ -23,7 +23,7 @@ pub enum Planted {
     NettingKeepsFirst,
     /// Omits the nonce, so that the checkpoints of different write attempts are identical.
     NoNonce,
-    /// Mistakes another worker's checkpoint for its own if the epochs are equal.
+    /// Makes a worker mistake another worker's checkpoint for its own if their epochs are equal.
     EpochOfAnother,
     /// Retries a write with an unknown outcome without first reading the checkpoint back.
     NoReadBack,
@@ -65,12 +65,12 @@ pub enum Planted {
 pub enum LedgerBug {
     /// The keys of an uncommitted batch are not marked as in doubt.
     NoMark,
-    /// A commit overrides the in-doubt marks of changes beyond its frontier.
+    /// A commit clears the in-doubt marks of changes that lie beyond the committed frontier.
     MarkClearedEarly,
     /// A replaced worker can still add to the ledger and send its batch.
     NoFence,
-    /// The ledger is rebuilt before the committed frontier has passed the changes that a previous
-    /// worker may have sent.
+    /// The ledger is rebuilt too early: a previous worker may have sent changes that lie beyond the
+    /// committed frontier.
     RebuiltTooEarly,
     /// The checkpoint is not read again between recording a batch in the ledger and writing it to
     /// the target.

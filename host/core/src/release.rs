@@ -35,11 +35,12 @@ pub const CHUNK_BYTES: usize = 1 << 20;
 /// Identifies a segment within this process.
 pub type SegmentId = u64;
 
-/// The id of a segment that stands for a view's whole snapshot, whose rows are read on demand with
-/// [`Event::RowsWanted`](crate::session::Event::RowsWanted).
+/// The id of a placeholder segment that represents a view's whole snapshot. Its rows are read on
+/// demand with [`Event::RowsWanted`](crate::session::Event::RowsWanted).
 pub const STREAMED: SegmentId = SegmentId::MAX - 1;
 
-/// A segment id has a counter in this many low bits, and the index of the view in the bits above.
+/// The number of low bits of a segment id that hold a counter. The higher bits hold the index of
+/// the view.
 const VIEW_BITS: u32 = 48;
 
 /// Buffers the changes of one view that are not yet in a batch.
@@ -85,20 +86,20 @@ pub enum Accepted {
     Nothing,
     /// The row was a progress row that closed every timestamp below this frontier.
     Advanced(Frontier),
-    /// Several rows have the same key, which the caller must report. In a snapshot the key is
-    /// omitted, and after the snapshot it is deleted. The chunk has one row with only the key.
+    /// Several rows have the same key, and the caller must report this violation. During a snapshot
+    /// the key is omitted, and after the snapshot it is deleted. The chunk contains a single row in
+    /// which only the key columns are set.
     KeyViolation(Arc<Chunk>),
 }
 
-/// How a row is treated by the key watch, which corrects a stream for duplicated keys. Withholding
-/// or substituting a row does not change the ordinals of other rows, so their idempotency keys stay
-/// stable.
+/// How a row is treated when a stream is corrected for duplicated keys. Withholding or substituting
+/// a row does not change the ordinals of other rows, so their idempotency keys stay stable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Change,
     /// The row consumes an ordinal, but is not sent to the sink.
     Withheld,
-    /// The row was looked up to replace withheld rows, and gets this ordinal.
+    /// The row was fetched by a separate query to replace withheld rows. It gets the given ordinal.
     Substitute(u32),
 }
 
@@ -158,9 +159,9 @@ impl Held {
         self.boundary = Some(frontier);
     }
 
-    /// Sets the exclusive end of the stream, which caps the frontier. Recordings show that the
-    /// server omits later changes but still sends progress rows beyond the end, which would close
-    /// timestamps whose changes were never sent. Call this before the first row.
+    /// Sets the exclusive end of the stream, which caps the frontier. The cap is needed because
+    /// Materialize omits changes beyond the end, but still sends progress rows beyond it. Those
+    /// rows would close timestamps whose changes were never sent. Call this before the first row.
     pub fn set_end(&mut self, end: Frontier) {
         self.end = end;
     }
@@ -217,7 +218,8 @@ impl Held {
             true => Accepted::KeyViolation(Arc::new(self.open.slice(at..at + 1))),
             false => Accepted::Held,
         };
-        // During a snapshot there is no earlier row to delete.
+        // Drop a key violation in a snapshot instead of buffering it as a delete, because there is
+        // no earlier row to delete.
         let ignored = planted::is(Planted::KeyViolationIgnored);
         if is_violation && !decoder.marks_violations && (self.in_snapshot(time) || ignored) {
             self.open.pop();
@@ -266,8 +268,8 @@ impl Held {
         Ok(accepted)
     }
 
-    /// Returns the timestamp to use in place of the maximum timestamp, which no frontier could
-    /// close.
+    /// Returns the timestamp to assign to a row that arrives with the maximum timestamp. A
+    /// substitute is needed because no frontier can close the maximum timestamp.
     fn instead_of_maximum(&self) -> Timestamp {
         match self.start {
             Start::SnapshotAt(as_of) if self.is_constant => as_of,
@@ -281,9 +283,9 @@ impl Held {
         self.start.is_snapshot() && self.as_of == Some(time)
     }
 
-    /// Returns whether the open chunk must be sealed before row `at`, which starts the timestamp
-    /// `time`. A commit never ends inside a timestamp, so a timestamp that spans several segments
-    /// does not share its last segment with later timestamps.
+    /// Returns whether the open chunk must be sealed before row `at`, the first row with the
+    /// timestamp `time`. For example, a timestamp that spans several segments must not share its
+    /// last segment with later timestamps, because a commit never ends inside a timestamp.
     fn must_seal_between(&self, at: usize, time: Timestamp) -> bool {
         self.open_is_continuation
             || self.in_snapshot(self.last)
@@ -353,8 +355,8 @@ impl Held {
     /// Returns [`StreamError::EndedBeforeStart`] if no timestamp was closed.
     pub fn finish(&mut self) -> Result<(), StreamError> {
         self.frontier = self.frontier.max(self.end);
-        // A snapshot stream whose end is not after AS OF fails here too, because the server then
-        // omits the snapshot.
+        // This also fails if a snapshot was requested with an end at or before its AS OF, because
+        // the server then omits the snapshot.
         self.closed()
             .map_or(Err(StreamError::EndedBeforeStart), |_| Ok(()))
     }
@@ -366,7 +368,8 @@ impl Held {
         (!self.start.is_snapshot() || self.frontier > as_of).then_some(self.frontier)
     }
 
-    /// Returns the snapshot's timestamp, from the first progress row until the snapshot is taken.
+    /// Returns the snapshot's timestamp. Returns `None` if the stream has no snapshot, before the
+    /// first progress row, and after [`Self::take_below`] has removed the snapshot.
     pub fn snapshot_at(&self) -> Option<Timestamp> {
         self.start.is_snapshot().then_some(self.as_of)?
     }
@@ -430,8 +433,8 @@ impl Held {
         segments
     }
 
-    /// Seals the open chunk. If only a part of it is closed, it becomes two segments, so that the
-    /// closed part can be taken.
+    /// Turns the open chunk into a segment. If only some of its timestamps are closed, splits it
+    /// into two segments, so that the closed rows can go into a batch.
     fn seal(&mut self) {
         let empty = self.open.empty_like();
         let chunk = std::mem::replace(&mut self.open, empty);
@@ -464,7 +467,8 @@ impl Held {
     pub fn memory_bytes(&self) -> usize {
         let in_memory = self.segments.iter().filter(|s| s.chunk.is_some());
         let sealed: usize = in_memory.map(|s| s.bytes).sum();
-        // An empty chunk has a few bytes of offsets, which would look like unwritten changes.
+        // Do not count an empty open chunk. Its offsets occupy a few bytes, which callers would
+        // mistake for unwritten changes.
         if self.open.rows() == 0 {
             return sealed;
         }

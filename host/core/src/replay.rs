@@ -203,15 +203,16 @@ pub struct ViewReplay {
     entries: Vec<Entry>,
     /// The correlation keys for which no row of the view has been read yet.
     missing: BTreeSet<String>,
-    /// The correlation keys to replay, each with whether it has a dead letter at the last committed
-    /// timestamp.
+    /// The correlation keys to replay. The value is true if the key has a dead letter at the last
+    /// committed timestamp.
     selected: BTreeMap<String, bool>,
-    /// Indexes into `entries` by normalized key. Only for repairs of typed values, whose keys may
-    /// have lost array bounds or a JSON null.
+    /// Maps normalized keys to indexes into `entries`. Used only when repairing a target with typed
+    /// values, because a key read back from such a target may have lost array bounds or a JSON
+    /// null.
     inexact: BTreeMap<Vec<Option<String>>, usize>,
     aliases: Aliases,
-    /// The keys that the key watch found duplicated at the last committed timestamp. The upsert
-    /// stream shows such a duplicate as an ordinary update.
+    /// The keys that have a key-violation dead letter at the last committed timestamp. They are
+    /// tracked here because the upsert stream shows such a duplicate as an ordinary update.
     just_duplicated: BTreeSet<String>,
     rows: Chunk,
     stays: BTreeMap<String, Stays>,
@@ -264,9 +265,9 @@ impl ViewReplay {
         })
     }
 
-    /// Returns the AS OF at which to read the view, followed by its changes up to the committed
-    /// frontier. Returns `None` under the diff envelope, where the stored changes are written as
-    /// they are.
+    /// Returns the AS OF of the snapshot that the caller must read. The caller must also read the
+    /// changes from there up to the committed frontier. Returns `None` under the diff envelope,
+    /// where the stored changes are written unmodified.
     ///
     /// The AS OF is one millisecond before the last committed timestamp. A convergent target may
     /// hold a row with the last committed timestamp, and would not replace it with a row that has
@@ -323,9 +324,9 @@ impl ViewReplay {
         let was_violation = self.stays.contains_key(&key);
         let stays = match time < self.last {
             true => None,
-            // The key has to wait in two cases. The target may already hold a row with the last
-            // committed timestamp. Or one of several rows with the key was deleted, and the stream
-            // does not show the row that remains.
+            // The key cannot be replayed yet in two cases. First, the target may already hold a row
+            // for it with the last committed timestamp. Second, one of several rows with this key
+            // was deleted, and the stream does not show the remaining row.
             false if !refused_last || was_violation => Some(Stays::JustChanged),
             false => None,
         };
@@ -339,7 +340,8 @@ impl ViewReplay {
         Ok(())
     }
 
-    /// Adds the view's row to the replay if a repair identifies it only by its normalized key.
+    /// Adds the view's row at index `row` to the replay if its key matches an entry only after
+    /// normalization. This applies to the entries that a repair creates.
     fn resolve_inexact(&mut self, key: &str, row: usize) {
         if !self.inexact.is_empty()
             && !self.selected.contains_key(key)
@@ -379,7 +381,8 @@ impl ViewReplay {
         Ok(replayed)
     }
 
-    /// Returns the latest row of each key that can be replayed, with the last committed timestamp.
+    /// Returns the latest row of each replayable key. Sets the timestamp of every row to the last
+    /// committed timestamp.
     fn one_row_per_key(&mut self) -> Vec<Chunk> {
         let mut rows = self.rows.empty_like();
         for row in 0..self.rows.rows() {
@@ -407,8 +410,9 @@ impl ViewReplay {
             if let Err(stays) = self.push(entry, self.last, "delete") {
                 self.stays.insert(key, stays);
             } else if keys::correlation_key(&self.sink_id, &self.view, &self.rows, at) != key {
-                // The view's key columns have changed, so the replay never searched for the row
-                // that this delete would remove.
+                // The view's key columns have changed since the dead letter was stored. Drop the
+                // delete, because the replay has not checked whether the view has a row with this
+                // key.
                 self.rows.pop();
                 self.stays.insert(key, Stays::OtherColumns);
             } else {

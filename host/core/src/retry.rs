@@ -12,8 +12,8 @@ pub struct RetryPolicy {
     pub min_backoff: Duration,
     /// The upper bound of the wait before any retry, unless the server requests a longer delay.
     pub max_backoff: Duration,
-    /// The time since the last failure after which a success without progress resets the failure
-    /// count.
+    /// How long after the last failure a success resets the failure count even if it made no
+    /// progress.
     pub reset_after: Duration,
 }
 
@@ -71,8 +71,8 @@ impl Retries {
     }
 
     /// Resets the failure count if the last failure was at least `reset_after` before `now`. Call
-    /// this after a success without progress, which can also occur between the failures of a
-    /// persistent fault.
+    /// this after a success that made no progress. Such a success does not prove recovery, because
+    /// it can occur between the failures of a persistent fault.
     pub fn reset_if_old(&mut self, policy: &RetryPolicy, now: Duration) {
         if now.saturating_sub(self.last) >= policy.reset_after {
             self.reset();
@@ -84,8 +84,8 @@ impl Retries {
         self.failures + self.throttled
     }
 
-    /// Counts an immediate retry that is not caused by a failure. Returns false once the limit is
-    /// exceeded, which is shared with retries after a server-requested delay.
+    /// Counts an immediate retry that is not caused by a failure. Returns false if too many such
+    /// retries have occurred. They share one limit with the retries after a server-requested delay.
     pub fn again(&mut self, policy: &RetryPolicy, now: Duration) -> bool {
         self.last = now;
         self.throttled += 1;

@@ -1,4 +1,5 @@
-//! Continues a subscription in pieces when the server refuses a result as too large.
+//! Splits a subscription into several smaller SUBSCRIBE statements when the server refuses a result
+//! as too large.
 //!
 //! ```text
 //!   unbounded ──refused──> window of time ──refused at width 1──> slices of one timestamp
@@ -21,30 +22,34 @@ use crate::text::parse_unsigned;
 use crate::types::{CLOSED, Frontier, Timestamp};
 use pacing::Pacing;
 
-/// The width of the first window after a refusal, in milliseconds. This is about one tick of the
-/// server's clock.
+/// The width in milliseconds of the first time window that is read after the server refuses a
+/// result as too large. This is about one tick of the server's clock.
 const FIRST_WIDTH: u64 = 1024;
 
-/// The unbounded subscription is tried again after the window has doubled this often.
+/// The number of times that the time window is doubled before an unbounded SUBSCRIBE is tried
+/// again.
 const DOUBLINGS: u32 = 4;
 
-/// One logical subscription, which may be read in several pieces.
+/// One logical subscription, which may be read in several pieces. Each piece is a separate
+/// SUBSCRIBE.
 ///
 /// Run [`Self::statements`] and filter the rows with [`Self::accepts`]. Then call [`Self::advance`]
 /// at the end of the cursor, or [`Self::narrow`] if the server refuses the result, and repeat.
 #[derive(Debug)]
 pub struct Scan {
     relation: Relation,
-    /// Where the next piece starts. Everything before this point is closed.
+    /// Where the next SUBSCRIBE starts. All earlier timestamps are closed.
     start: Start,
     end: Option<Frontier>,
-    /// The exclusive end of the current piece, or `None` if it runs to the end of the subscription.
+    /// The exclusive end of the current SUBSCRIBE's time window, or `None` if it runs to the end of
+    /// the whole scan.
     window: Option<Frontier>,
     /// The slices of the current timestamp that remain to be read, as a stack with the current
     /// slice on top.
     slices: Vec<Slice>,
     width: u64,
-    /// The end of the last window that the server refused. Windows do not grow until they pass it.
+    /// The end of the last time window that the server refused as too large. Windows do not grow
+    /// again until the scan reaches this frontier.
     refused_below: Frontier,
     doublings: u32,
     has_started: bool,
@@ -53,17 +58,18 @@ pub struct Scan {
     pacing: Option<Pacing>,
 }
 
-/// Why a refused piece cannot be narrowed.
+/// Why a SUBSCRIBE whose result was too large cannot be replaced with a smaller SUBSCRIBE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NarrowError {
     /// A single row, or the rows of a single key, exceed the server's result size limit.
     Indivisible,
-    /// The piece has delivered rows whose timestamp is not closed, or its start is unknown. The
-    /// consumer must discard its unclosed rows and restart the subscription.
+    /// The refused SUBSCRIBE has already delivered rows whose timestamp is not closed, or its start
+    /// is unknown. The consumer must discard its unclosed rows and restart the subscription.
     Interrupted,
 }
 
-/// A synthetic progress row that closes a piece, because the server sends none at the piece's end.
+/// A synthetic progress row for the end of a time window. The server sends no progress row at the
+/// end of a bounded SUBSCRIBE.
 #[derive(Debug)]
 pub struct ProgressRow {
     time: String,
@@ -122,14 +128,14 @@ impl Scan {
         }
     }
 
-    /// Returns whether the current piece has yet to deliver its part of the snapshot. Internal.
+    /// Returns whether the current SUBSCRIBE has yet to deliver its part of the snapshot. Internal.
     #[doc(hidden)]
     pub fn is_at_snapshot(&self) -> bool {
         self.start.is_snapshot()
     }
 
-    /// Removes the text of a fatal error if the current piece has range bounds, because the text
-    /// may quote these row values. Internal.
+    /// Removes the text of a fatal error if the current SUBSCRIBE is limited to a key range. The
+    /// range's bounds are row values, and the error text may quote them. Internal.
     #[doc(hidden)]
     pub fn redact(&self, error: &mut ServerError) {
         let has_bounds = self
@@ -141,7 +147,7 @@ impl Scan {
         }
     }
 
-    /// Returns the statements that open the cursor of the current piece.
+    /// Returns the statements that open a cursor for the current piece of the scan.
     pub fn statements(&mut self) -> [String; 2] {
         self.has_piece_started = false;
         self.has_unclosed_rows = false;
@@ -175,23 +181,23 @@ impl Scan {
             }
             return !std::mem::replace(&mut self.has_started, true);
         }
-        // Drop progress at or beyond the window's end, because it would close timestamps whose rows
-        // this piece does not include.
+        // Drop progress at or beyond the end of the time window. It would close timestamps whose
+        // rows the current SUBSCRIBE does not deliver.
         if self.window.is_some_and(|window| time >= window) {
             return false;
         }
         if self.lower().is_some_and(|lower| time > lower) {
             self.start = Start::Resume(time);
             self.has_unclosed_rows = false;
-            // Progress inside a window shows that the stream has caught up, so the next piece can
-            // be unbounded.
+            // Progress inside a time window shows that the stream has caught up, so the next
+            // SUBSCRIBE can be unbounded.
             self.doublings = DOUBLINGS;
         }
         true
     }
 
-    /// Stops using `UP TO` if `error` shows that the server refuses it for a view of constants.
-    /// Returns whether the piece should be retried. Internal.
+    /// Stops using `UP TO` if `error` shows that the server refuses that clause for a view of
+    /// constants. Returns whether the SUBSCRIBE should be retried. Internal.
     #[doc(hidden)]
     pub fn drop_refused_bound(&mut self, error: &ServerError) -> bool {
         self.relation.drop_refused_bound(error)
@@ -221,8 +227,9 @@ impl Scan {
         self.window = Some(lower.saturating_add(width).min(self.end.unwrap_or(CLOSED)));
     }
 
-    /// Moves to the next piece. If the finished piece completes its window, returns a progress row
-    /// with `columns` columns, which the caller passes to the consumer.
+    /// Moves to the next piece of the scan after a SUBSCRIBE has ended. If that completes a time
+    /// window, returns a progress row with `columns` columns, which the caller must pass to the
+    /// consumer.
     pub fn advance(&mut self, columns: usize) -> Option<ProgressRow> {
         self.slices.pop();
         let upper = self.window.take_if(|_| self.slices.is_empty())?;
@@ -272,7 +279,8 @@ impl Scan {
                         .split(slice, 2)
                         .ok_or(NarrowError::Indivisible)?,
                 );
-                // One large timestamp does not imply a backlog, so try an unbounded piece after it.
+                // One large timestamp does not imply a backlog, so try an unbounded SUBSCRIBE after
+                // this timestamp.
                 (self.refused_below, self.doublings) = (0, DOUBLINGS);
             }
         }

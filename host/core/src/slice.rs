@@ -54,7 +54,8 @@ pub struct Relation {
     /// The columns whose hash assigns a row to a slice. The upsert envelope hashes only the key,
     /// because it must see all rows of a key together. The diff envelope hashes all columns.
     hashed: Vec<String>,
-    /// Whether sliced rows carry their hash bucket, from which an event sink's ordinals derive.
+    /// Whether each row of a slice includes its hash bucket. An event sink's ordinals are derived
+    /// from the bucket.
     has_buckets: bool,
     /// An SQL predicate that applies to every slice.
     pub(crate) filter: Option<String>,

@@ -18,7 +18,8 @@ use crate::duplicates::Key;
 use crate::typed::Type;
 use crate::types::{ColumnType, Envelope, View};
 
-/// The way in which Materialize prints intervals, and elements that spell the word "null".
+/// How a Materialize release prints intervals, and collection elements whose text is the word
+/// "null".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spelling {
     /// The spelling before v26.36.
@@ -41,14 +42,14 @@ const DATE_TYPES: [&str; 7] = [
     "tstzrange",
 ];
 
-/// The [`release`] that changed intervals and elements that spell null.
+/// The [`release`] that changed how intervals and elements with the text "null" are printed.
 const MONS_RELEASE: u32 = 26_036;
 
-/// The [`release`] that changed BC dates and fractions of seconds.
+/// The [`release`] that changed how BC dates and fractions of seconds are printed.
 const DATES_RELEASE: u32 = 26_038;
 
-/// The highest [`release`] number that is reported. Older versions of the host take a new snapshot
-/// if a checkpoint records any other number, so later releases are capped to this value.
+/// The highest number that [`release`] returns; later releases are capped to it. The cap exists
+/// because older versions of the host take a new snapshot if a checkpoint records any other number.
 const MAX_RELEASE: u32 = 26_040;
 
 /// Converts a Materialize version such as `v26.23.1 (abc)` to a comparable number such as 26023.
@@ -58,9 +59,9 @@ pub fn release(version: &str) -> Option<u32> {
     Some((u32::from(major) * 1000 + u32::from(minor)).min(MAX_RELEASE))
 }
 
-/// Returns whether keys that were delivered under the `recorded` release may be spelled differently
-/// by the release `now`. Older versions of the host record no release, so their rows are assumed to
-/// predate v26.36.
+/// Returns whether Materialize release `now` may print the view's keys differently from release
+/// `recorded`, under which they were delivered. Older versions of the host record no release, so
+/// their rows are assumed to predate v26.36.
 pub(crate) fn respells(view: &View, envelope: Envelope, recorded: Option<u32>, now: u32) -> bool {
     let crosses = |change: u32, then: u32| (then >= change) != (now >= change);
     identity_types(view, envelope).any(|ty| {
@@ -150,8 +151,8 @@ impl Spelling {
                     Some(())
                 })?;
         }
-        // Give up if an occurrence was not classified, as in a map key or an element of unknown
-        // type.
+        // Give up if some occurrence of `MON` could not be classified, for example in a map key or
+        // in an element of unknown type.
         if is_interval.len() != text.matches(MON).count() {
             return None;
         }

@@ -44,11 +44,10 @@ fn identifiers(names: &[String], separator: &str) -> String {
     quoted.join(separator)
 }
 
-/// Returns the `SET` statements that every session runs first. They select the text format that the
-/// decoder expects, an up-to-date catalog, and no limit on how long a cursor stays open, whatever
-/// the defaults of the role, the server or the URL. `DateStyle`, `IntervalStyle`, `client_encoding`
-/// and `standard_conforming_strings` are not set, because Materialize supports only one value for
-/// each.
+/// Returns the `SET` statements that every session runs first. They override any defaults of the
+/// role, the server or the URL, and select the decoder's text format, an up-to-date catalog, and no
+/// time limit for open cursors. `DateStyle`, `IntervalStyle`, `client_encoding` and
+/// `standard_conforming_strings` are not set, because Materialize supports only one value for each.
 pub fn session_settings(cluster: Option<&str>) -> Vec<String> {
     let mut statements = vec![
         "SET timezone = 'UTC'".to_string(),
@@ -94,8 +93,8 @@ pub const RESULT_LIMIT: &str = "SHOW max_result_size";
 /// The timeout for the [`size`] query, which scans the whole object.
 pub const SIZE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Returns a query for the row count and total bytes of `relation`, at `as_of` or else at the
-/// present.
+/// Returns a query for the row count and total bytes of `relation`. It reads at the timestamp
+/// `as_of`, or at the current time if that is `None`.
 pub fn size(relation: &str, as_of: Option<Timestamp>) -> String {
     let as_of = as_of_clause(as_of);
     // The alias has an unusual name, because a column with the same name would shadow it.
@@ -114,8 +113,8 @@ fn record(columns: &[String]) -> String {
     format!("ROW({})::text", identifiers(columns, ", "))
 }
 
-/// Returns the SUBSCRIBE target for one hash slice of the rows of `relation` that satisfy
-/// `predicates`.
+/// Returns a SUBSCRIBE target that selects one slice of `relation`, partitioned by hash. Only rows
+/// that satisfy `predicates` are included.
 pub(crate) fn slice(
     relation: &str,
     hashed: &[String],
@@ -221,7 +220,7 @@ pub struct LiveSubscribe<'a> {
     pub key: &'a [String],
     /// Whether the subscription begins with a snapshot of the existing rows.
     pub with_snapshot: bool,
-    /// The AS OF timestamp. With `None`, the subscription begins at the present.
+    /// The AS OF timestamp. With `None`, the subscription begins at the current time.
     pub as_of: Option<Timestamp>,
     /// The exclusive end of the subscription (`UP TO`), if any.
     pub up_to: Option<Frontier>,
@@ -289,16 +288,19 @@ pub fn fetch_or_end() -> String {
 /// The isolation level of a hold, which is an open read transaction that keeps history readable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// Holds the current time, and waits until the objects have reached it.
+    /// Holds history from the current time on. Opening the hold waits until every held object has
+    /// caught up to that time.
     #[default]
     StrictSerializable,
-    /// Holds the time of the most lagging object in the schemas that are read, without waiting.
+    /// Holds history from the timestamp of the most lagging object in the queried schemas. Opening
+    /// the hold does not wait.
     Serializable,
 }
 
 impl Isolation {
-    /// Returns the isolation level for a retry after `error`. A strict hold times out if an object
-    /// lags far behind the present, so an error without an SQLSTATE falls back to `Serializable`.
+    /// Returns the isolation level for retrying a hold after `error`. A strict hold falls back to
+    /// `Serializable` if the error has no SQLSTATE, as with a timeout. Such a timeout occurs when
+    /// an object lags far behind the current time.
     #[must_use]
     pub fn after(self, error: &ServerError) -> Self {
         if self == Self::StrictSerializable && error.code.is_none() {
@@ -309,10 +311,10 @@ impl Isolation {
     }
 }
 
-/// Returns the statements that open a transaction which keeps the objects readable from its
-/// timestamp on, whatever their retention. [`held_timestamp`] then queries that timestamp. A single
-/// SELECT names all objects, because a transaction's first query fixes the schemas that it may read
-/// (see the recording `timedomain`).
+/// Returns the statements that open a hold: a read transaction that keeps the named objects
+/// readable from its timestamp on, whatever their retention. Use [`held_timestamp`] to query that
+/// timestamp. One SELECT names all objects, because a transaction can only read the schemas of its
+/// first query (see the recording `timedomain`).
 pub fn hold<'a>(
     names: impl IntoIterator<Item = &'a [String; 3]>,
     isolation: Isolation,
@@ -356,8 +358,9 @@ pub fn cheap_hold(targets: &[&HoldTarget], isolation: Isolation) -> [String; 2] 
     [begin, sql + " LIMIT 1"]
 }
 
-/// Returns the hold for a snapshot. This is [`hold`], which waits for every object, unless that
-/// would compute a non-materialized view or a query; then it is [`cheap_hold`]. Internal.
+/// Returns the statements that keep `targets` readable for a snapshot. Normally uses [`hold`],
+/// which waits for every object. Uses [`cheap_hold`] if a target is a non-materialized view or a
+/// query, to avoid computing it. Internal.
 #[doc(hidden)]
 pub fn snapshot_hold(targets: &[HoldTarget], isolation: Isolation) -> [String; 2] {
     if targets.iter().any(|target| is_computed(&target.shard)) {
@@ -409,9 +412,9 @@ pub fn names<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
     )
 }
 
-/// Returns the statements that subscribe to the catalog ids of the objects with these names (see
-/// the recording `watch_names`). `tables` are catalog ids. Each of their columns adds a row with an
-/// empty database and schema.
+/// Returns the statements that subscribe to the catalog ids of the objects in `names` (see the
+/// recording `watch_names`). The subscription also lists the columns of `tables`, which are given
+/// by catalog id. Each column is one row, with an empty database and schema name.
 #[doc(hidden)]
 pub fn subscribe_names<'a>(
     names: impl IntoIterator<Item = &'a [String; 3]>,
@@ -446,7 +449,8 @@ pub fn own_timeline(id: &str) -> String {
     own_timelines([id])
 }
 
-/// Like [`own_timeline`], for several objects. The id of each such object appears in some row.
+/// Like [`own_timeline`], for several objects. The result contains the id of every object that gets
+/// its timestamps from a source with `ENVELOPE MATERIALIZE`.
 pub fn own_timelines<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
     let ids = literals(ids);
     format!(

@@ -46,14 +46,15 @@ pub enum SteerError {
     /// A checkpoint is invalid, or belongs to a different sink.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    /// The change cannot be accepted without a snapshot.
+    /// A difference from the stored checkpoint cannot be accepted without a new snapshot.
     #[error(transparent)]
     Refused(#[from] CatalogError),
     /// The input of an import is not a checkpoint.
     #[doc(hidden)]
     #[error("{}", self.message())]
     NotExported,
-    /// The sink would still refuse the views that were not selected.
+    /// A snapshot was requested for only some views, but all views need one because the sink's
+    /// component has changed.
     #[doc(hidden)]
     #[error("{}", self.message())]
     NeedsAllViews(CatalogError),
@@ -130,8 +131,8 @@ pub fn ask_for_snapshot(
 }
 
 /// Like [`ask_for_snapshot`], but also accepts the differences between the `configured` views and
-/// the checkpoint. The acceptance covers only these objects, not an object that is swapped in
-/// later.
+/// the checkpoint. Only the Materialize objects in `configured` are accepted, not an object that
+/// replaces one of them later.
 ///
 /// # Errors
 /// Returns [`SteerError::NothingCommitted`] if nothing is committed and nothing differs, and
@@ -276,14 +277,15 @@ pub fn import_into(
             TargetContents::CopiedRows => counts_twice,
         };
     }
-    // The ledger matches the target's stored checkpoint, so drop the imported checkpoint's ledger
-    // annotation. A resync that has begun in the target must still be completed.
+    // Drop the imported checkpoint's ledger annotation, because the ledger matches the target's
+    // stored checkpoint instead. The stored checkpoint's resync annotations are kept below, because
+    // a resync that has begun must be completed.
     let mut annotations = given.annotations();
     annotations.ledger = None;
     let of_target = stored.map(Checkpoint::annotations_in).unwrap_or_default();
-    // The existing rows were written with the component and settings that the stored checkpoint
-    // records, so keep that record. With a snapshot pending, the record does not describe the rows
-    // yet.
+    // The stored checkpoint records which component and settings wrote the target's rows, so copy
+    // that information. Skip this while a snapshot is pending, because the information does not
+    // describe the rows yet.
     if found.is_some_and(|found| found.views.iter().all(|view| !view.needs_snapshot)) {
         annotations.inherit_writer(&of_target);
         annotations.templates = of_target.templates;

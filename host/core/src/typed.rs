@@ -31,10 +31,10 @@ pub enum ValueForm {
     /// Materialize's text form.
     #[default]
     Text,
-    /// Text form, because the setting is omitted, although the component supports typed values.
+    /// Text form, because [`SETTING`] is omitted, although the component supports typed values.
     TextByDefault,
-    /// Text form, because the component does not support the typed values that the setting
-    /// requests.
+    /// Text form, because the component does not support typed values, although [`SETTING`]
+    /// requests them.
     Unsupported,
     /// Typed values: containers as nested JSON, timestamps in RFC 3339, and bytes in base64.
     Typed,

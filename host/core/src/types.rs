@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 /// Materialize logical time: milliseconds since the Unix epoch.
 pub type Timestamp = u64;
 
-/// An exclusive upper bound on timestamps: it covers every change below it, and none at or above
-/// it.
+/// An exclusive upper bound on timestamps. A frontier covers exactly the changes with a smaller
+/// timestamp.
 pub type Frontier = Timestamp;
 
 /// The frontier of a collection that can never change again.
@@ -106,9 +106,9 @@ impl View {
             .collect()
     }
 
-    /// Returns the columns sorted by name, which is the order in which the ledger hashes them. Each
-    /// is paired with whether it determines a row's bucket: key columns do, or all columns without
-    /// a key.
+    /// Returns the columns sorted by name, which is the order in which the ledger hashes them. The
+    /// flag is true for the columns that determine a row's bucket: the key columns, or all columns
+    /// if the view has no key.
     pub(crate) fn hashed_columns(&self) -> Vec<(&Column, bool)> {
         let is_key = |at| self.key.is_empty() || self.key.contains(&at);
         let mut columns: Vec<_> = self.columns.iter().zip((0..).map(is_key)).collect();

@@ -21,12 +21,12 @@ pub const MAX_REPAIRS: usize = 100_000;
 /// The check at startup is skipped if the views' total size exceeds this many bytes.
 pub const MAX_STARTUP_BYTES: u64 = 32 << 20;
 
-/// The maximum number of repaired keys that are stored to detect recurring differences. If a key
-/// beyond this limit differs again, the next repair stores it.
+/// The maximum number of repaired keys that are remembered to detect recurring differences. A key
+/// that did not fit is remembered by the next repair, if it differs again.
 const REMEMBERED_KEYS: usize = 1000;
 
-/// The initial backoff after a failed comparison. It is also the delay before differences are
-/// checked again after an operator's command that may have fixed them.
+/// The initial backoff after a failed comparison. Also the delay before a worker compares again
+/// after an operator's command, which may have fixed the differences.
 const RETRY: Duration = Duration::from_secs(60);
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -76,13 +76,13 @@ pub enum Unrepaired {
     OtherView,
     /// A shared target lists rows of the view more than once.
     Duplicates,
-    /// Missing rows were written, and are still missing.
+    /// A repair wrote the missing rows, but the target still does not list them.
     NotListed,
-    /// The repaired rows are correct, but others differ since the repair.
+    /// The repaired rows are now correct, but other rows have started to differ since the repair.
     NewDifferences,
     AwaitsRefresh,
-    /// The keys changed at the last committed timestamp, and a repair cannot overwrite rows with
-    /// that timestamp.
+    /// The repair must wait for the sink's next commit. The differing keys changed at the last
+    /// committed timestamp, and a repair cannot overwrite rows with that timestamp.
     AwaitsCommit,
 }
 
@@ -172,7 +172,7 @@ pub struct Verification {
     pub epoch: u64,
     /// When the views were last found too large for the check at startup.
     pub large_at: Option<u64>,
-    /// Digests of the keys that were repaired since a comparison last found nothing.
+    /// Digests of the keys that were repaired since the last comparison without differences.
     pub repaired_keys: BTreeSet<u64>,
 }
 
@@ -299,7 +299,7 @@ pub struct RepairPlan {
     pub is_truncated: bool,
     pub deletes: u64,
     pub max_deletes: u64,
-    /// Whether the sink says that other data depends on a table with rows to delete.
+    /// Whether the repair would delete rows that other data may depend on, according to the sink.
     pub deletes_referenced: bool,
     pub has_other_sink: bool,
     /// The reason why extra rows must not be deleted, if any. Such rows are excluded from `deletes`
@@ -321,8 +321,8 @@ impl RepairPlan {
         // A key that the target never lists must not permanently block the repair of other rows.
         let was_unlisted = last.unrepaired == Some(NotListed);
         let has_new_keys = self.keys.len() as u64 > last.missing.saturating_add(self.deletes);
-        // The usual remedy for these three cases is a command that would delete the extra rows, so
-        // `withheld_deletes` takes precedence over them.
+        // In each of these three cases, report `withheld_deletes` as the reason if it is set. The
+        // usual reason would advise a command that deletes the extra rows.
         let writes_nothing = self.is_truncated || !self.is_enabled || self.keys.is_empty();
         let reasons = [
             (self.lacks_key, NoKey),

@@ -36,7 +36,8 @@ pub use rejections::Rejections;
 /// The effect of a row in the view's stream on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The snapshot from before the pass has this many copies of the row.
+    /// The view's initial snapshot, taken before the target is read, has this many copies of the
+    /// row.
     Before(u64),
     /// This many copies of the row were inserted (diff envelope).
     Put(u64),
@@ -48,31 +49,34 @@ pub enum Change {
     Violation,
 }
 
-/// The rows that the view had for one key during the pass, and the rows found in the target.
+/// The comparison state of one key: the view's rows while the target was being read, and the rows
+/// found in the target.
 #[derive(Debug, Default)]
 struct KeyComparison {
     /// The non-key values of the view's latest row for this key.
     latest: Option<Box<[u8]>>,
     /// The non-key values of earlier rows. Empty for most keys, so it rarely allocates.
     earlier: Vec<Box<[u8]>>,
-    /// The view's current row count for this key, and its minimum and maximum during the pass.
+    /// The view's current row count for this key, and its minimum and maximum while the target was
+    /// being read.
     count: u64,
     min_count: u64,
     max_count: u64,
     /// Whether the view had several rows for this key, which the target cannot store.
     has_key_violation: bool,
-    /// Whether this key's row may have expired in the target by the end of the pass.
+    /// Whether this key's row may have expired in the target before all target rows were read.
     is_expired: bool,
     /// The number of target rows with this key.
     found: u64,
-    /// The number of target rows whose values the view had at some time during the pass.
+    /// The number of target rows that match a version of the view's row.
     matching: u64,
     /// The non-key values of a target row that matches no version of the view's row.
     wrong: Option<Box<[u8]>>,
 }
 
 impl KeyComparison {
-    /// Returns whether the view had these non-key values at some time during the pass.
+    /// Returns whether the view had the non-key values `rest` at some time while the target was
+    /// being read.
     fn had(&self, rest: &[u8]) -> bool {
         let mut versions = self.latest.iter().chain(&self.earlier);
         versions.any(|version| **version == *rest)
@@ -256,8 +260,8 @@ impl Comparison {
             let missing = least.saturating_sub(state.found);
             let extra = state.found.saturating_sub(state.max_count);
             let is_different = state.wrong.is_some() && extra == 0;
-            // A key that is duplicated in the snapshot has no row on either side, but must still
-            // count as rejected.
+            // An upsert snapshot omits a duplicated key, so neither the view's stream nor the
+            // target has a row for it. The key must still count as rejected.
             let is_omitted = state.has_key_violation && state.max_count == 0;
             if missing + extra == 0 && !is_different && !is_omitted {
                 counts.equal += state.found;

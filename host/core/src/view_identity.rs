@@ -28,13 +28,13 @@ pub struct ViewIdentity {
     pub needs_snapshot: bool,
 }
 
-/// The prefix of the pseudo-shard of a non-materialized view, which is followed by the catalog id.
-/// The id is enough, because such a view cannot be altered and refers to its inputs by id, so a
-/// swap cannot change what it reads.
+/// The prefix of a non-materialized view's pseudo-shard, `view:<catalog id>`. The id alone
+/// identifies the view's contents: such a view cannot be altered, and a swap cannot change its
+/// inputs because it refers to them by id.
 const VIEW: &str = "view:";
 
-/// The prefix of the pseudo-shard of a query, which is followed by a digest of the query's text and
-/// of each input's name and history.
+/// The prefix of a query's pseudo-shard, `query:<digest>`. The digest covers the query's text, and
+/// the name and history of each input.
 const QUERY: &str = "query:";
 
 /// Returns whether `shard` is the pseudo-shard of a non-materialized view or a query.

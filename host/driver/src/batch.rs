@@ -139,8 +139,9 @@ impl Prepare {
         Ok(netted)
     }
 
-    /// Pins the rows of `dead` that are still waiting to be spilled, because they may be discarded
-    /// before [`Self::dead_letter`] logs them. Returns the bytes of memory that `dead` then holds.
+    /// Keeps in memory the rows of `dead` that are still queued for spilling. They could otherwise
+    /// be discarded before [`Self::dead_letter`] logs them. Returns how many bytes of memory `dead`
+    /// then holds.
     pub(crate) fn hold(&self, dead: &mut DeadLetter) -> usize {
         let mut bytes = 0;
         for segment in &mut dead.segments {
@@ -220,14 +221,15 @@ struct Loaded {
 /// Gives a sink access to the rows of one write, and loads them on demand.
 pub struct BatchReader {
     info: BatchInfo,
-    /// The views of which this batch has a snapshot, even if the sink gets it as ordinary changes.
+    /// The indexes of the views that have a snapshot in this batch, even if the sink receives the
+    /// snapshot as ordinary changes.
     snapshot_of: Vec<u32>,
     parts: Vec<Placed>,
     /// The next row to pull.
     position: u64,
     resync_of: Vec<u32>,
-    /// The checkpoint that identifies the source object of the resynced views' rows. `None` means
-    /// the checkpoint that this write stores.
+    /// The checkpoint from which to read the origin (storage shard) of resynced rows. `None` means
+    /// the checkpoint that this batch commits.
     pub(crate) resync_origin: Option<String>,
     pulls: Loaded,
     rejects: Loaded,
@@ -248,8 +250,8 @@ impl BatchReader {
             .is_some_and(|(placed, ..)| placed.part.view() == view)
     }
 
-    /// Removes the streamed snapshots that the ledger has replaced with other rows, such as the
-    /// difference that a resync sends.
+    /// Removes the streamed snapshots of the views that `is_replaced` selects. The ledger supplies
+    /// other rows for those views, such as the differences that a resync found.
     pub(crate) fn replace_snapshots(
         &mut self,
         is_replaced: impl Fn(&u32) -> bool,
@@ -368,8 +370,9 @@ impl BatchRows for BatchReader {
         let (view, mut bytes) = (part.view, part.bytes_of(row..end));
         let mut pieces = vec![(part, row..end)];
         self.position += (end - row) as u64;
-        // A part has only about 1 MiB, and sinks send each chunk as one request, so join parts up
-        // to `max_bytes`. If the next part cannot be read, the next call returns the error.
+        // Join consecutive parts up to `max_bytes`, because a part has only about 1 MiB and sinks
+        // send one request per chunk. If the next part cannot be read, the next call returns the
+        // error.
         while let Ok(Some((part, row))) = self.load(access) {
             let end = part.end_within(row, max_bytes.saturating_sub(bytes));
             if part.view != view || end == row {

@@ -19,11 +19,11 @@ use tokio::time::Instant;
 
 use crate::progress::Progress;
 
-/// A wait for the budget is logged and shown as queued only after this long.
+/// How long a wait for the memory budget must last before it is logged and shown as queued.
 const NOTICEABLE: Duration = Duration::from_millis(500);
 
-/// After waiting this long, the next slice of a snapshot takes priority over all tenants, because
-/// the target may abort a write that is idle for minutes.
+/// How long the next slice of a snapshot waits before it takes priority over all tenants. The wait
+/// is limited because the target may abort a write that is idle for minutes.
 const OVERDUE: Duration = Duration::from_secs(60);
 
 /// The duration that is charged up front for each read, so that tenants take turns even before any

@@ -26,8 +26,8 @@ use crate::state::SinkState;
 pub enum Keeper<C> {
     /// The sink stores the checkpoint in its target.
     Sink,
-    /// The sink must store the checkpoint, because no store is configured. An event sink may be
-    /// unable to, which is checked after its first write.
+    /// The sink must store the checkpoint, because the host has no store configured. Not every
+    /// event sink can store one, so the host checks after the first write.
     SinkToBeSeen,
     /// The host stores the checkpoint, as the operator has configured. It is an error if the sink
     /// also stores one.
@@ -135,8 +135,8 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
                 .write(&mut self.sink, store, rows, expected.as_deref(), &next)
                 .await;
         }
-        // Check the store before sending, so that a replaced worker sends nothing, and a full disk
-        // does not cause the same events to be resent on every retry.
+        // Check the store before sending events. A worker that has been replaced then sends
+        // nothing, and a full disk does not cause the same events to be resent on every retry.
         store.prepare(expected.as_deref(), &next).await?;
         // The checkpoint is in the host's store, so the sink is told to expect none.
         match self.sink.write(rows, None, next.clone()).await {

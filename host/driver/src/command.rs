@@ -83,8 +83,9 @@ pub(crate) async fn write(
     }
 }
 
-/// Releases the sink after a failed command, if the command's checkpoint `held` is still stored.
-/// Errors are ignored, because a waiting worker resumes after a minute anyway.
+/// Lets workers resume after an operator's command has failed. Does nothing unless the command's
+/// checkpoint `held` is still stored. Errors are ignored, because a waiting worker resumes after a
+/// minute anyway.
 pub(crate) async fn release(writer: &mut Writer<'_, impl Sink>, held: &str, writes: &Writes) {
     // Reopen the sink, because its WebAssembly instance may have trapped.
     let stored = writer.reopen().await;

@@ -100,8 +100,8 @@ impl Rows {
             EventKind::Resync => self.resync_of.extend(views),
             _ => {}
         }
-        // With the diff envelope, a rejection applies to one event instead of all events of its
-        // key.
+        // Switch to the diff envelope, so that a rejection applies to a single event instead of all
+        // events with the same key.
         self.envelope = Envelope::Diff;
         self
     }
@@ -157,8 +157,8 @@ impl BatchRows for Rows {
                 let at = (row - first) as usize;
                 let view = &self.views[chunk.view as usize];
                 let refusal = Refusal::new(&self.sink_id, view, self.envelope, chunk, at);
-                // A rejected delete gets no dead letter, because verification would then accept a
-                // row that another writer has put under that key.
+                // Store dead letters only for puts. A dead letter for a delete would make
+                // verification accept a row that another writer has put under the same key.
                 let bytes = if let Some(letters) = &self.dead_letters
                     && chunk.op(at) == Op::Put
                 {

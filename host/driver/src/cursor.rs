@@ -36,7 +36,8 @@ pub(crate) trait Consumer {
     fn row(&mut self, row: &impl Fields) -> Result<(), Self::Error>;
 }
 
-/// The memory that each piece of a snapshot reserves, and the budget that it is reserved from.
+/// How much memory to reserve for each `SUBSCRIBE` that reads part of a snapshot, and from which
+/// budget.
 pub(crate) struct SnapshotCost {
     pub(crate) share: BudgetShare,
     pub(crate) environment: String,
@@ -56,7 +57,7 @@ pub(crate) struct Cursor<'a, S: Source> {
     since: Instant,
     has_rows: bool,
     proves_end: bool,
-    /// A query to run before the next piece, when the connection is not in a transaction.
+    /// A query to run before the next `SUBSCRIBE`, while the connection is not in a transaction.
     pub(crate) pending_query: Option<String>,
     /// The result of the last `pending_query` that was run.
     pub(crate) query_result: Option<Table>,
@@ -67,8 +68,8 @@ impl<'a, S: Source> Cursor<'a, S> {
         Self::open_within(source, scan, None).await
     }
 
-    /// Like [`Self::open`], but each snapshot piece first waits for `cost` in the memory budget
-    /// that it shares with workers.
+    /// Like [`Self::open`], but reserves `cost` before reading each part of the snapshot. The
+    /// memory budget is shared with workers, so this may wait.
     pub(crate) async fn open_within(
         source: &'a mut S,
         scan: Scan,

@@ -21,9 +21,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use crate::checkpoint_store::CheckpointStore;
 use crate::sink::Sink;
 
-/// The suffix on the first word of the checkpoint's nonce that marks the lease as released. Older
-/// versions of the host ignore it. Every writer generates a new nonce, so the mark is never
-/// inherited.
+/// Marks the lease as released when appended to the first word of the checkpoint's nonce. Older
+/// versions of the host ignore this suffix. Every writer generates a new nonce, so a later
+/// checkpoint never inherits the suffix.
 const CLOSED: &str = "-closed";
 
 /// The timing of a lease. All workers of a sink must use the same terms.
@@ -54,9 +54,9 @@ pub(crate) struct Lease {
     epoch: Option<u64>,
     /// Requests from a previous worker or a failed attempt may be in flight until this instant.
     not_before: Instant,
-    /// The last batch that the sink wrote successfully. A retry does not write it again, because
-    /// the first attempt's checkpoint may still be stored late, while the target is being
-    /// rewritten.
+    /// The last batch that the sink wrote successfully. A retry skips writing this batch again.
+    /// Otherwise, a delayed checkpoint write from the first attempt could land while the retry is
+    /// rewriting the target.
     applied: Option<BatchInfo>,
     /// The checkpoint that this worker has stored, unless it has begun another write since.
     stored: Option<String>,
@@ -118,8 +118,9 @@ impl Lease {
         Ok(())
     }
 
-    /// Releases the lease, unless a request of this worker or of a predecessor may still arrive.
-    /// The sink must be closed. A failure only makes the successor wait.
+    /// Releases the lease, unless a request from this worker or a previous one may still reach the
+    /// target. Call this only after closing the sink. If the release fails, the next worker just
+    /// waits for the lease to expire.
     pub(crate) async fn release(&mut self, store: &mut impl CheckpointStore) {
         let is_quiet = self.not_before <= Instant::now();
         let Some(stored) = self.stored.take().filter(|_| is_quiet) else {
@@ -196,8 +197,8 @@ impl Lease {
     }
 }
 
-/// Returns a worker's checkpoint with the lease marked as released. Returns `None` for a command's
-/// checkpoint, which must not change because a waiting worker watches it.
+/// Returns the checkpoint `text` with its lease marked as released. Returns `None` if an operator's
+/// command wrote the checkpoint, because a waiting worker watches such a checkpoint for changes.
 fn closed(text: &str) -> Option<String> {
     let mut checkpoint: Checkpoint = serde_json::from_str(text).ok()?;
     if checkpoint.is_held() || checkpoint.is_released() {

@@ -13,11 +13,12 @@ use mz_sink_core::types::{Envelope, View};
 
 use crate::source::Source;
 
-/// How often a lookup is repeated while the catalog lists no storage for a new object.
+/// The maximum number of retries of a lookup while the catalog lists no storage for a newly created
+/// object.
 const STORAGE_RETRIES: u32 = 4;
 
-/// Classifies a server error that occurred in `phase`. Redacts the row values that a view's error
-/// quotes.
+/// Classifies a server error that occurred in `phase`. If the error comes from evaluating a view,
+/// any row values in it are redacted.
 pub fn server_error(phase: Phase, error: ServerError) -> SessionError {
     let class = classify(phase, error.code.as_deref(), &error.message);
     let error = view_error::redact(error);
@@ -178,7 +179,8 @@ pub async fn views(
     Ok((objects, views))
 }
 
-/// Whether [`Source::known_objects`] can replace a lookup on this connection.
+/// Whether the objects in [`Source::known_objects`] are valid for this connection, so that they
+/// need not be looked up again.
 async fn knows_objects(source: &mut impl Source) -> Result<bool, SessionError> {
     let known = source.known_objects();
     if known.is_empty() || !known.iter().all(ResolvedObject::follows_clock) {
@@ -188,7 +190,7 @@ async fn knows_objects(source: &mut impl Source) -> Result<bool, SessionError> {
     is_server_of(source, &first).await
 }
 
-/// Whether this connection has reached the server on which `object` was looked up.
+/// Whether `source` is connected to the same server on which `object` was looked up.
 pub(crate) async fn is_server_of(
     source: &mut impl Source,
     object: &ResolvedObject,

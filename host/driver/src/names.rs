@@ -19,18 +19,19 @@ use crate::look_up::log_in;
 use crate::progress::Progress;
 use crate::source::{BlockEnd, RowBlock, Source};
 
-/// The catalog reports progress every second, so a longer silence means a dead connection.
+/// How long the catalog subscription may be silent before its connection counts as dead. A working
+/// subscription reports progress every second.
 const SILENCE: Duration = Duration::from_secs(30);
 
 /// How long to collect newly watched names before subscribing, because each change to the set needs
 /// a new subscription.
 const BATCH_WINDOW: Duration = Duration::from_millis(200);
 
-/// The reconnect backoff is short, so that a swap is detected soon after Materialize is back.
+/// The longest delay between reconnects. It is short, so that a swapped object is detected soon
+/// after Materialize is back.
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 
-/// A failure is reported only after it has lasted this long, so that a quick reconnect logs no
-/// warning.
+/// How long a failure must last before it is reported, so that a quick reconnect logs no warning.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// A handle to the task that watches the catalog for swapped objects. Dropping the last handle
@@ -131,7 +132,7 @@ impl Watchers {
     }
 
     /// Subscribes to the watched names and reports their changes. Returns when no worker is left,
-    /// or when one needs a name or table that the subscription lacks.
+    /// or when a worker needs a name or table that the subscription does not cover.
     async fn follow<S: Source>(&mut self, source: &mut S) -> Result<(), ServerError> {
         self.update();
         let all = self.all.iter().flat_map(|watcher| &watcher.watched.names);
@@ -140,7 +141,7 @@ impl Watchers {
             return Ok(());
         }
         let tables: BTreeSet<_> = self.tables().cloned().collect();
-        // The server runs this on its catalog cluster, whatever the session's cluster is.
+        // No cluster is needed: Materialize always runs this subscription on its catalog cluster.
         log_in(source, None).await?;
         for statement in statements::subscribe_names(&watched, tables.iter().map(String::as_str)) {
             source.run(&statement).await?;

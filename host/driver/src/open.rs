@@ -14,7 +14,8 @@ use crate::sink::Sink;
 use crate::source::Source;
 use crate::writer::Writer;
 
-/// An open sink whose rows the command may read and write.
+/// A sink that was opened and admitted for an operator's command, which may now read and write its
+/// rows.
 pub(crate) struct Opened {
     pub(crate) admission: Admission,
     pub(crate) objects: Vec<ResolvedObject>,
@@ -81,8 +82,8 @@ impl Inspection {
     }
 }
 
-/// Selects the sink's state again if the checkpoint's owner is no longer `owner`, so that a command
-/// does not write the outdated owner back.
+/// Selects the sink's ledger and dead letters again if the owner in the checkpoint `stored` is no
+/// longer `owner`. Otherwise an operator's command would write the outdated owner back.
 async fn follow_owner(
     writer: &mut Writer<'_, impl Sink>,
     owner: Option<Owner>,
@@ -140,8 +141,9 @@ pub(crate) async fn inspect_any_environment(
     let names = writer.object_names(config)?;
     let (objects, views) = look_up::views(source, &names, config).await?;
     for found in &objects {
-        // An index on the object hides its retained history. That matters only if the sink relies
-        // on retention, because a worker's holds cover the index too.
+        // An index hides the object's retained history, so refuse an indexed object if the sink
+        // relies on retention. Other sinks rely on a worker's history holds, which also cover the
+        // index.
         if found.resumable_for() >= config.commit_lag() {
             found.object.check_index()?;
         }
@@ -167,7 +169,8 @@ async fn open_with_state(
     Ok(stored)
 }
 
-/// Returns the views that the sink last wrote, from the host's state or else from the checkpoint.
+/// Returns the views that the sink last wrote. Uses the views that the host has recorded, and falls
+/// back to those in the checkpoint.
 async fn written_views(
     writer: &mut Writer<'_, impl Sink>,
     config: &SessionConfig,
@@ -176,8 +179,8 @@ async fn written_views(
     if !recorded.is_empty() {
         return Some(recorded);
     }
-    // Try without views first: `open` may create tables for its views, so placeholder views are the
-    // last resort.
+    // Open the sink without views first. Placeholder views are the last resort, because `open` may
+    // create tables for them.
     let mut stored = writer.open(&[]).await;
     if stored.is_err() && writer.has_checkpoint_store() {
         stored = writer.checkpoint().await;
@@ -218,8 +221,8 @@ fn key_only(view: &ViewConfig) -> Option<View> {
     View::with_key(&name, columns.collect(), key)
 }
 
-/// Opens the sink, and checks that the command may write to it. Returns `None` if there is no
-/// checkpoint yet.
+/// Opens the sink, and checks that an operator's command may write to it. Returns `None` if there
+/// is no checkpoint yet.
 pub(crate) async fn open(
     source: &mut impl Source,
     writer: &mut Writer<'_, impl Sink>,
@@ -229,8 +232,8 @@ pub(crate) async fn open(
     admit(inspection, writer, config).await
 }
 
-/// Checks that the command may write to the opened sink, against a freshly read checkpoint. Returns
-/// `None` if there is no checkpoint.
+/// Reads the checkpoint again, and checks that an operator's command may write to the opened sink.
+/// Returns `None` if there is no checkpoint.
 pub(crate) async fn admit(
     inspection: Inspection,
     writer: &mut Writer<'_, impl Sink>,
@@ -265,8 +268,8 @@ pub(crate) async fn admit(
     let Some(stored) = stored else {
         return Ok(None);
     };
-    // Repeat the admission for the fresh checkpoint, because the command's write will expect that
-    // one.
+    // Repeat the admission check, because the command's write will expect the checkpoint that was
+    // just read.
     let (admission, found) = admit(&stored)?;
     Ok(Some(Opened {
         at: tokio::time::Instant::now(),

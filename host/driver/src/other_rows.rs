@@ -12,8 +12,8 @@ use mz_sink_core::verification::{Unrepaired, Verification};
 
 use crate::sink::Sink;
 
-/// Checks whether the target already has rows for the views that are new to it, and returns the
-/// resulting warnings and refusals. [`views_to_check`] explains `stored` and `claim`.
+/// Checks whether the target already has rows for views that are about to get their first snapshot.
+/// Returns the resulting warnings and refusals. See [`views_to_check`] for `stored` and `claim`.
 ///
 /// # Errors
 /// Returns the sink's error if it cannot list the target while `policy.other_rows` is set, because
@@ -30,16 +30,16 @@ pub async fn objections(
         match sink.occupancy(index).await {
             Ok(found) => objections.extend(objection(policy, &views[index as usize].name, found)),
             Err(error) if policy.other_rows.is_some() => return Err(error),
-            // Without `other_rows`, tolerate a `list` that fails before the first write. Reopen the
-            // sink in case it has trapped.
+            // If `other_rows` is not set, ignore the error: a sink's `list` may fail before its
+            // first write. Reopen the sink in case it has trapped.
             Err(_) => drop(sink.open(views).await?),
         }
     }
     Ok(objections)
 }
 
-/// With [`OtherRows::Refuse`], refuses a snapshot that would clear the rows that the `last`
-/// comparison has attributed to another writer.
+/// Fails if the policy is [`OtherRows::Refuse`] and a snapshot in `batch` would delete another
+/// writer's rows. `last` is the latest comparison, which shows whether the target has such rows.
 pub(crate) fn check_snapshot(
     policy: &SchemaPolicy,
     last: &Verification,

@@ -65,8 +65,8 @@ impl ReplayFailure {
 pub struct ReplayOptions {
     /// Whether the receiver of an at-least-once sink stores the latest row of each key.
     pub stores_state: bool,
-    /// Whether an at-least-once sink can be sent some rows of a snapshot again as snapshot events,
-    /// without treating them as the whole view.
+    /// Whether an at-least-once sink accepts a partial snapshot: replayed rows can be sent as
+    /// snapshot events, and the sink does not treat them as the whole view.
     pub replays_snapshots: bool,
     /// Whether the sink gets [previous rows](pairing).
     pub pairs_rows: bool,
@@ -78,8 +78,8 @@ pub struct ReplayOptions {
     /// Whether to write one row for a duplicated key (the first in text order), instead of leaving
     /// the key unchanged.
     pub writes_first_rows: bool,
-    /// Whether to read only the affected keys with a filter, if they are few, instead of the whole
-    /// view.
+    /// Whether to read a small set of affected keys with a filtered query, instead of reading the
+    /// whole view.
     pub selects_keys: bool,
 }
 
@@ -95,7 +95,8 @@ pub struct RepairHooks<'a, C> {
     pub dead_letters: Option<Arc<dyn DeadLetters>>,
     /// Pauses the worker. It is awaited only after Materialize is connected and the sink is open.
     pub pause: Option<PauseWorker<'a>>,
-    /// A second connection to Materialize, on which a few keys are read before the pause.
+    /// A second connection to Materialize. A small repair reads its rows on this connection before
+    /// it pauses the worker.
     pub prefetch_source: Option<C>,
 }
 
@@ -276,8 +277,8 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
             )
             .await?;
             held = next;
-            // Reopen the sink, so that its instance does not mistake the next write for a retry of
-            // this one.
+            // Reopen the sink, so that it does not mistake the next write for a retry of the
+            // previous write.
             let reopened = writer.open(&opened.views).await;
             reopened.map_err(|error| SessionError::of_sink("open", error))?;
         }
@@ -323,8 +324,9 @@ async fn write_rows(
     }
     writer.switch_views(&views).await?;
     let chunks: Vec<_> = match form {
-        // These dead letters predate the sink's use of previous rows, so the kind of change is
-        // unknown.
+        // These are the view's current rows, not original events, so their kind of change is
+        // unknown. This happens, for example, if the dead letters predate the sink's use of
+        // previous rows.
         None if options.pairs_rows => chunks
             .iter()
             .map(|chunk| pairing::of_unknown_kind(chunk).into())
@@ -343,8 +345,8 @@ async fn write_rows(
         &views,
     );
     let rows = match form.map(|form| form.kind) {
-        // Send snapshot rows as plain changes, because this sink might replace all of its
-        // receiver's rows on a snapshot.
+        // Send snapshot rows as plain changes. Otherwise this sink might treat them as a complete
+        // snapshot, and replace all rows at its receiver.
         Some(EventKind::Snapshot) if !options.replays_snapshots => {
             rows.into_events(EventKind::Change)
         }

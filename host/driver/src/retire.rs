@@ -57,8 +57,9 @@ pub async fn belongings(
     found
 }
 
-/// Fences the sink's worker, and removes the sink's checkpoint and, unless `keep_data`, its data.
-/// Works even if the checkpoint was deleted. Returns false if the sink does not support retirement.
+/// Fences the sink's worker and removes the sink's checkpoint. Also removes the sink's data, unless
+/// `keep_data` is true. Works even if the checkpoint was deleted. Returns false if the sink does
+/// not support retirement.
 ///
 /// # Errors
 /// Returns an error if the sink cannot be claimed or removed. Retrying is safe.
@@ -118,8 +119,8 @@ async fn attempt(
     Ok(retired.map_err(|error| SessionError::of_sink("retire", error))?)
 }
 
-/// Whether the target of a leased sink may hold other writers' rows: it is shared, or no worker has
-/// claimed it, as after a refused first snapshot.
+/// Whether the target of a leased sink may hold other writers' rows. It may if it is shared, or if
+/// no worker has claimed it yet, for example because the first snapshot was refused.
 fn may_have_other_rows(
     writer: &Writer<'_, impl Retire>,
     inspection: &Inspection,

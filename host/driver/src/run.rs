@@ -28,7 +28,8 @@ use reporter::Reporter;
 pub use services::Services;
 use services::Shared;
 
-/// How long a fenced worker keeps its history hold, so that its successor has time to open its own.
+/// How long a fenced worker keeps its history hold, so that the succeeding worker has time to open
+/// a hold of its own.
 const HANDOVER: Duration = Duration::from_secs(5);
 
 /// What a run needs besides a source and a sink.
@@ -253,8 +254,8 @@ impl<B: RowBlock> Run<B> {
     /// Waits for the next input, and gives it to the session.
     async fn feed(&mut self, session: &mut Session) -> Result<(), &'static str> {
         let (start, progress, spill) = (self.start, &self.reporter.progress, &self.prepare.spill);
-        // Reading may pause to save spill space only while a write is running, because its result
-        // will wake this loop.
+        // Pause reading to save spill space only while a write is running, because the end of the
+        // write will wake this loop again.
         let is_reading_ahead = session.is_writing() && self.rows_to.is_none();
         let yields_disk = is_reading_ahead && spill.is_scarce() && session.spilled_bytes() > 0;
         let has_room = self.disk.waiting() <= self.prepare.memory && !yields_disk;

@@ -83,7 +83,8 @@ impl SharedCatalog {
 struct CatalogReader<S> {
     source: S,
     cluster: Option<String>,
-    /// The catalog ids of each session that waits for the next poll.
+    /// The requests that wait for the next poll: a session's catalog ids, and where to send the
+    /// response.
     polls: Vec<(Vec<String>, ReplyTo)>,
 }
 
@@ -135,8 +136,8 @@ impl<S: Source> CatalogReader<S> {
         }
     }
 
-    /// Looks up `names` on a fresh connection. Sessions request lookups after a failure, which may
-    /// have broken this connection too.
+    /// Reconnects, and looks up `names`. Sessions request lookups after a failure, and the same
+    /// failure may have broken the shared connection.
     async fn look_up(&mut self, names: Vec<ObjectName>) -> Result<Vec<LookUpResult>, ServerError> {
         self.source.disconnect().await;
         log_in(&mut self.source, self.cluster.as_deref()).await?;

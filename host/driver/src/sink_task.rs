@@ -22,24 +22,27 @@ use crate::sink::Sink;
 use crate::state::Intent;
 use crate::writer::{Payload, WriteError, Writer};
 
-/// Lets a waiting worker poll the checkpoint without reopening the sink. If a command has retired
-/// the sink meanwhile, `open` would recreate its tables, or refuse the tables that were kept.
+/// A request to read the checkpoint for a waiting worker without reopening the sink. Reopening must
+/// be avoided because an operator may have retired the sink: `open` would then recreate its tables,
+/// or refuse any tables that were kept.
 #[derive(Clone, Copy)]
 struct Poll {
-    /// Whether the worker keeps waiting while a command holds the sink. The command may be about to
-    /// retire it.
+    /// Whether the worker keeps waiting while an operator's command holds the sink. That command
+    /// may be about to retire the sink.
     waits_for_command: bool,
 }
 
 impl Poll {
-    /// Returns `None` unless the session opens the sink only to check whether it can continue.
+    /// Returns a `Poll` if the session opens the sink only to check whether it can continue, and
+    /// `None` otherwise.
     fn of(session: &Session) -> Option<Self> {
         session.polls_checkpoint().then(|| Self {
             waits_for_command: session.waits_for_command(),
         })
     }
 
-    /// Whether the polled checkpoint `stored` makes reopening unnecessary: it is gone, or a command
+    /// Whether the sink need not be reopened, given the polled checkpoint `stored`. That is the
+    /// case if the checkpoint is gone, or if the worker is waiting for an operator's command that
     /// still holds the sink.
     fn is_settled_by(self, stored: Option<&str>, sink_id: &str) -> bool {
         stored.is_none_or(|text| {
@@ -49,7 +52,8 @@ impl Poll {
     }
 }
 
-/// A command with the session state at the time it was sent. The origin is set only for `OpenSink`.
+/// A command for the sink task, with the session state at the time it was sent. The `Origin` is set
+/// only for `OpenSink`.
 type Call = (Command, Option<Poll>, Option<Origin>);
 
 /// A handle to the sink task, for sending calls and receiving their results.
@@ -86,8 +90,9 @@ impl SinkTask {
         event
     }
 
-    /// Closes the sink, and waits for that until the deadline `until`. A call that is still running
-    /// is aborted instead. Both are safe, because the target holds everything that was committed.
+    /// Closes the sink, waiting at most until the deadline `until`. If a call is still running,
+    /// aborts the task instead. No data is lost in either case, because the target holds everything
+    /// that was committed.
     pub(crate) async fn close(mut self, until: Instant) {
         if self.pending > 0 {
             self.task.abort();
@@ -95,7 +100,8 @@ impl SinkTask {
         }
         let (commands, _) = mpsc::unbounded_channel();
         self.commands = commands;
-        // A panic in the sink has been reported by the runtime; there is nothing left to close.
+        // Ignore a panic of the sink task: Tokio has already reported it, and nothing is left to
+        // close.
         if tokio::time::timeout_at(until, &mut self.task)
             .await
             .is_err()
@@ -176,7 +182,8 @@ pub(crate) fn spawn<S: Sink>(
         let mut writer = Writer::new(&mut sink, ledger)
             .with_intent(Intent::Run)
             .with_policy(policy);
-        // After an error, the instance may be gone until the sink is opened again.
+        // Whether the sink has a live instance. After an error, it may have none until it is opened
+        // again.
         let mut has_instance = false;
         while let Some((command, poll, origin)) = inbox.recv().await {
             // Ignore a send error here. If the run loop has ended, sending the call's result below

@@ -126,7 +126,7 @@ pub(crate) enum SourceResponse<B> {
 pub(crate) struct SourceTask<B> {
     commands: mpsc::UnboundedSender<Box<(SourceCommand, Vec<String>)>>,
     /// Messages from the task. They are boxed to save memory, because a channel allocates room for
-    /// 32 at once.
+    /// 32 messages at once.
     reports: mpsc::Receiver<Box<Report<B>>>,
     /// The sequence number of the current connection, which increases with each disconnect.
     connection: u64,
@@ -224,8 +224,8 @@ pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::
                     let fetching = fetch(&mut source, &sql, silence, connection, &outbox);
                     tokio::select! {
                         biased;
-                        // A command interrupts the FETCH. The session sends only `Disconnect` at
-                        // this point.
+                        // A new command interrupts the FETCH. During a FETCH, the session sends no
+                        // command other than `Disconnect`.
                         command = inbox.recv() => {
                             interrupted = command;
                             if interrupted.is_none() {

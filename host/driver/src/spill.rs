@@ -84,7 +84,7 @@ impl SpillFiles {
         })
     }
 
-    /// Counts the files against `total` instead of the total of the process.
+    /// Counts this store's files against `total` instead of the process-wide spill limit.
     #[doc(hidden)]
     #[must_use]
     pub fn within(self, total: &'static SpillTotal) -> Self {

@@ -20,7 +20,7 @@ pub enum Intent {
     Run,
     /// Write rows for a replay or a repair.
     Repair,
-    /// Replace the sink's checkpoint, which is how an operator accepts a change.
+    /// Replace the sink's checkpoint. An operator does this to accept a change.
     Steer,
     /// Delete the sink's rows or its state.
     Remove,
@@ -55,9 +55,9 @@ pub struct Identity {
 pub type IdentifyFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Identity, SessionError>> + Send + 'a>>;
 
-/// A sink's ledger and dead letters. A writer calls [`identify`](Self::identify) after reading the
-/// checkpoint, [`reserve`](Self::reserve) before it claims the sink, and [`adopt`](Self::adopt)
-/// afterwards.
+/// The ledger and dead letters that the host stores for a sink. A writer calls
+/// [`identify`](Self::identify) after reading the checkpoint, [`reserve`](Self::reserve) before it
+/// claims the sink, and [`adopt`](Self::adopt) afterwards.
 pub trait SinkState: std::fmt::Debug + Send + Sync {
     /// Returns the objects, the component and the settings against which a writer's admission is
     /// checked.
@@ -67,32 +67,33 @@ pub trait SinkState: std::fmt::Debug + Send + Sync {
     /// nothing.
     fn identify<'a>(&'a self, opening: Opening<'a>) -> IdentifyFuture<'a>;
 
-    /// Persists which state was selected, so that the choice survives a crash right after the
-    /// claim. May block.
+    /// Persists the selection that [`identify`](Self::identify) made, so that it survives a crash
+    /// right after the sink is claimed. May block.
     ///
     /// # Errors
     /// Returns an error if the selection cannot be stored.
     fn reserve(&self) -> Result<(), SessionError>;
 
-    /// Marks the selected state as owned by this sink, and records its views. May block.
+    /// Marks the selected ledger and dead letters as owned by this sink, and records `views`. May
+    /// block.
     ///
     /// # Errors
     /// Returns an error if the state cannot be written.
     fn adopt(&self, views: &[View], intent: Intent) -> Result<(), SessionError>;
 
-    /// Records that the stored checkpoint requests the snapshot that [`Claim::needs_snapshot`]
-    /// called for. May block.
+    /// Records that [`Claim::needs_snapshot`] has been handled, because the stored checkpoint now
+    /// requests a snapshot. May block.
     fn snapshot_requested(&self);
 
     /// Returns the views that were recorded when the sink was last claimed, or an empty list.
     fn views(&self) -> Vec<View>;
 
-    /// Returns the ledger's options, if the sink keeps one. Its store uses whichever state
-    /// [`identify`](Self::identify) selects.
+    /// Returns the options of the sink's ledger, or `None` if the sink keeps no ledger. The store
+    /// in these options accesses the ledger that [`identify`](Self::identify) selects.
     fn ledger(&self) -> Option<LedgerOptions>;
 
-    /// Returns the stored result of the last verification, whether by a worker or a command. May
-    /// block.
+    /// Returns the stored result of the last verification, which either a worker or an operator's
+    /// command may have run. May block.
     fn last_comparison(&self) -> Option<Verification> {
         None
     }

@@ -177,7 +177,7 @@ async fn attempt(
     let writer = &mut Writer::new(sink, None).with_intent(Intent::Steer);
     let mut inspection = inspect_any_environment(source, writer, config).await?;
     inspection.refresh(writer).await?;
-    // A damaged checkpoint may be replaced, but not the intact one of another sink.
+    // A damaged checkpoint may be replaced, but an intact checkpoint of another sink may not.
     if let Some(stored) = &inspection.stored
         && let Err(error @ CheckpointError::OtherSink { .. }) =
             Checkpoint::parse(stored, &config.sink_id)
@@ -191,8 +191,8 @@ async fn attempt(
     }
     let views = identities(&inspection, config);
     let mut found = inspection.stored.clone();
-    // The previous component stored its checkpoint elsewhere. If `decide` needs a checkpoint, as a
-    // request for a snapshot does, give it a fresh one.
+    // This component replaces another one, and cannot see the old component's checkpoint. Create a
+    // fresh checkpoint if `decide` needs one, for example to request a snapshot.
     if found.is_none() && writer.replaces_component() {
         let beyond = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let operator = Operator { command: 0, beyond };
@@ -214,8 +214,8 @@ async fn attempt(
         .map_err(SessionError::from)?;
     let text = next.encode().map_err(SteerError::from)?;
     if inspection.stored.is_none() && Owner::of(&text).is_some() {
-        // Importing a checkpoint moves its sink here, so select the state of the checkpoint's
-        // owner.
+        // Importing a checkpoint moves its sink to this target, so select the ledger and dead
+        // letters of the owner that is named in the checkpoint.
         let found = writer.find_state(&mut Some(text)).await;
         found.map_err(|error| error.during("checkpoint"))?;
     }

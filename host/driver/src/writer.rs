@@ -33,8 +33,8 @@ use crate::other_rows::objections;
 use crate::sink::{Page, ReadBack, Retire, Sink};
 use crate::state::{Identity, Intent, Opening, SinkState};
 
-/// How many times [`Writer::find_state`] tries to match the state with a checkpoint that a running
-/// worker keeps replacing.
+/// The maximum number of attempts in [`Writer::find_state`]. An attempt can fail if a running
+/// worker replaces the checkpoint meanwhile.
 const FIND_ATTEMPTS: usize = 20;
 
 /// The rows of a write.
@@ -46,8 +46,8 @@ pub(crate) enum Payload<'a> {
         prepare: &'a Prepare,
         report: &'a (dyn Fn(Report) + Sync),
     },
-    /// A command's rows, which are below the committed frontier. Replayed rows that are rejected
-    /// again remain dead letters.
+    /// Rows from an operator's command, all below the committed frontier. Replayed rows that are
+    /// rejected again remain dead letters.
     Command(Box<Rows>),
 }
 
@@ -67,7 +67,7 @@ impl From<SinkError> for WriteError {
 impl From<SessionError> for WriteError {
     fn from(error: SessionError) -> Self {
         match error {
-            // An unreachable store is retried like an unreachable target.
+            // Retry an unreachable state store in the same way as an unreachable target.
             SessionError::SinkRetryable(call) => Self::Sink(SinkError::Retryable(call.failure)),
             error => Self::State(error),
         }
@@ -125,7 +125,8 @@ impl<'a, S: Sink> Writer<'a, S> {
         Self { intent, ..self }
     }
 
-    /// Sets the worker's policy, which must also apply to a sink that has no [`SinkState`].
+    /// Sets the schema policy. A worker must call this, because the default comes from
+    /// [`SinkState`], which not every sink has.
     pub(crate) fn with_policy(self, policy: SchemaPolicy) -> Self {
         Self { policy, ..self }
     }
@@ -137,8 +138,8 @@ impl<'a, S: Sink> Writer<'a, S> {
             .is_some_and(|identity| identity.replaces_component)
     }
 
-    /// Creates a writer for a command that writes rows. With the diff envelope it has no ledger,
-    /// because a dead letter is already recorded as delivered.
+    /// Creates a writer for an operator's command that writes rows. With the diff envelope the
+    /// writer has no ledger, because the ledger already counts dead letters as delivered.
     pub(crate) fn for_command(sink: &'a mut S, config: &SessionConfig, seed: u64) -> Self {
         let state = sink.state().filter(|_| config.envelope == Envelope::Upsert);
         let ledger = state.and_then(|state| state.ledger());
@@ -211,8 +212,9 @@ impl<'a, S: Sink> Writer<'a, S> {
         self.sink.maintain(committed).await
     }
 
-    /// Selects the host's state that belongs to the checkpoint `stored`, and returns the claim to
-    /// record in the next checkpoint. Updates `stored` if the checkpoint had to be read again.
+    /// Selects the ledger and dead letters that belong to the checkpoint `stored`. Returns the
+    /// claim to record in the next checkpoint. Updates `stored` if the checkpoint had to be read
+    /// again.
     pub(crate) async fn find_state(
         &mut self,
         stored: &mut Option<String>,
@@ -288,9 +290,9 @@ impl<'a, S: Sink> Writer<'a, S> {
         }
     }
 
-    /// Ensures that a command's rows cannot bypass a valid ledger. If this process cannot update
-    /// the ledger, removes its tag from `claim` to invalidate it, or fails if the sink depends on
-    /// it.
+    /// Ensures that the ledger does not stay valid if it misses the rows of an operator's command.
+    /// If this process cannot update the ledger, invalidates it by removing the ledger tag from
+    /// `claim`. Fails instead if the sink depends on its ledger.
     pub(crate) async fn plan_ledger(
         &mut self,
         stored: &str,
@@ -303,9 +305,9 @@ impl<'a, S: Sink> Writer<'a, S> {
         let status = self.inspect_ledger(&mut Some(stored.into())).await;
         match status.map_err(|error| error.during("checkpoint"))? {
             Some(Status::Valid { .. }) => {}
-            // Event sinks and sinks with a shared target need their ledger to close the next gap,
-            // so refuse. If the checkpoint has changed meanwhile, the claim fails anyway and is
-            // planned again.
+            // Refuse to invalidate the ledger: event sinks and sinks with a shared target need it
+            // to recover from lost history. No error is needed if the checkpoint has changed
+            // meanwhile, because the claim then fails and is planned again.
             Some(_)
                 if config.guarantee == Guarantee::AtLeastOnce || self.policy().shares_target() =>
             {
@@ -361,8 +363,9 @@ impl<'a, S: Sink> Writer<'a, S> {
                 match ledger {
                     _ if batch.info.rows == 0 => {}
                     Some(ledger) => ledger.check_ownership(self.sink, expected).await?,
-                    // Check for a successor even without a ledger: the successor may keep a ledger,
-                    // which late rows from this worker would make wrong.
+                    // This worker has no ledger, but must still check that no other worker has
+                    // taken over. The new worker may keep a ledger, and late rows from this worker
+                    // would make that ledger wrong.
                     None if is_unchecked => check_checkpoint(self.sink, expected).await?,
                     None => {}
                 }
@@ -422,13 +425,14 @@ impl<'a, S: Sink> Writer<'a, S> {
         Ok(())
     }
 
-    /// Updates the host's state and the ledger for a checkpoint that is known to be stored. After a
-    /// write with an unknown outcome, this happens before the next write.
+    /// Updates the host's state and the ledger once the checkpoint `stored` is known to be
+    /// committed. If a write's outcome is unknown, the update is deferred until just before the
+    /// next write.
     async fn observe(&mut self, stored: Option<&str>) -> Result<(), SessionError> {
         if let (Some(state), Some(Identity { claim, .. })) = (&self.state, &mut self.identity) {
             if !self.has_adopted_state {
-                // Always reserve on the first call, because the selected state can change even if
-                // the owner is the same.
+                // Always call `reserve` the first time, because a different ledger or dead-letter
+                // store may have been selected even if the owner is unchanged.
                 let is_claimed = stored.and_then(Owner::of) == Some(claim.owner);
                 if !(is_claimed && self.has_reserved_state) {
                     blocking(|| state.reserve())?;
@@ -465,7 +469,8 @@ impl<S: ReadBack> Writer<'_, S> {
 }
 
 impl<S: Retire> Writer<'_, S> {
-    /// Whether retiring may delete anything but a checkpoint that the host stores.
+    /// Whether retiring the sink may delete anything in its target. Returns false only if the sink
+    /// lists no objects and the host stores its checkpoint.
     pub(crate) async fn has_belongings(&mut self) -> bool {
         let is_empty =
             matches!(self.sink.belongings().await, Ok(Some(things)) if things.is_empty());

@@ -10,8 +10,8 @@ use crate::traces;
 /// Every capability that a component may import.
 pub const CAPABILITIES: CapabilityRegistry = CapabilityRegistry(&REGISTRATIONS);
 
-// A `static`, because a `const` would make every crate that uses the registry compile all the
-// bindings again.
+// This is a `static`, because a `const` would make every crate that uses the registry compile all
+// the bindings again.
 static REGISTRATIONS: [Registration; 3] = [
     Registration::of::<HttpClient>(),
     Registration::of::<mz_sink_postgres::PostgresClient>(),

@@ -8,13 +8,13 @@ use tokio::task::JoinSet;
 
 use crate::last_failure::now_ms;
 
-/// The polling interval grows from this minimum to `MAX_INTERVAL`, because a snapshot or a standby
-/// can take hours.
+/// The initial polling interval. It grows to `MAX_INTERVAL`, because a worker can spend hours on a
+/// snapshot or in standby.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The lag at which a busy sink counts as caught up, since such a sink always has unwritten
-/// changes.
+/// The largest lag at which a sink counts as caught up. Some lag is allowed, because a busy sink
+/// always has unwritten changes.
 const MAX_LAG_MS: u64 = 5_000;
 
 /// Spawns a task that logs "caught up" once `progress` shows it. Dropping the returned set cancels

@@ -27,8 +27,9 @@ pub async fn request_snapshot(
     views: &[String],
 ) -> Result<String, Failure> {
     let policy = schema_policy(&deployment.config, &deployment.inspection);
-    // Error messages recommend this command even if the first snapshot has failed. With nothing
-    // committed, a snapshot is already pending, so the command succeeds without writing.
+    // If nothing is committed yet, a snapshot is already pending, so succeed without writing. This
+    // case must not fail, because error messages recommend requesting a snapshot even if the first
+    // snapshot has failed.
     let is_pending = AtomicBool::new(false);
     let asked = update(deployment, |stored, configured| {
         let mut found = parse(deployment, stored)?;
@@ -102,8 +103,8 @@ pub async fn accept_endpoint(deployment: &Deployment) -> Result<Checkpoint, Fail
     .await
 }
 
-/// Claims the sink and releases it without other changes. The claim makes the sink adopt its ledger
-/// and dead letters at the current address.
+/// Claims the sink and releases it without other changes. Used after a sink's checkpoint has moved
+/// to a new address: the claim makes the sink adopt its ledger and dead letters there.
 pub(crate) async fn reclaim(deployment: &Deployment) -> Result<Checkpoint, Failure> {
     update(deployment, |stored, _| {
         Ok(admission::reclaim(parse(deployment, stored)?, operator()))
@@ -215,9 +216,9 @@ pub fn write_failure(error: &CommandFailure) -> Failure {
     }
 }
 
-/// Returns how many milliseconds the sink could be stopped and still resume from `committed`,
-/// computed as a worker does. Returns `None` if the history of every object is only held while a
-/// worker runs.
+/// Returns how many milliseconds the sink could be stopped and still resume from `committed`. Uses
+/// the same calculation as a worker. Returns `None` if every object relies on a running worker's
+/// hold to keep its history.
 ///
 /// # Errors
 /// Returns an error if the catalog cannot be read.

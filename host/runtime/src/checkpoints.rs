@@ -36,8 +36,8 @@ pub(crate) fn check_other_rows(config: &Config, inspection: &Inspection) -> Resu
     Err(config.wrong(other_rows::SETTING, problem).into())
 }
 
-/// Pairs a sink with the store of its checkpoint, which is either the sink itself or
-/// `checkpoint.store`.
+/// Combines a sink with its checkpoint store. The checkpoint is stored either by the sink itself or
+/// in `checkpoint.store`.
 ///
 /// # Errors
 /// Returns an error if `checkpoint.store` is unusable, missing for a leased sink, or not needed.

@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-/// Acts as the compiler if the runtime started this process as one, and returns its exit code.
+/// Runs the component compiler and returns its exit code, if the runtime started this process as
+/// its compiler subprocess. Returns `None` otherwise.
 ///
 /// Components are untrusted, so the runtime compiles them under resource limits by running the
 /// current executable with the arguments `compile MEMORY SECONDS`. Call this first in `main`, and

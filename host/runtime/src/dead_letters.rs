@@ -65,8 +65,8 @@ pub fn read(config: &Config) -> Result<Box<dyn LetterStore>, Failure> {
     Ok(Box::new(file))
 }
 
-/// Reads the configured dead-letter store, and locks out other commands until the result is
-/// dropped.
+/// Reads the configured dead-letter store, and locks it against other operator commands until the
+/// result is dropped.
 ///
 /// # Errors
 /// Fails as [`read`] does, and also if the store is in use or may belong to another copy of the

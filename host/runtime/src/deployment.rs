@@ -46,8 +46,8 @@ pub struct Deployment {
     pub inspection: Inspection,
     /// The quotas that sinks created from this deployment are charged to.
     pub accounting: Option<Accounting>,
-    /// Objects that are already resolved, which this deployment's sources use instead of a catalog
-    /// lookup.
+    /// Catalog objects that are already resolved. Sources created from this deployment use them
+    /// instead of querying the catalog.
     pub(crate) known_objects: Vec<ResolvedObject>,
     state: OnceLock<State>,
     failures: OnceLock<Arc<FailureFile>>,
@@ -165,8 +165,9 @@ impl Deployment {
         source
     }
 
-    /// Returns the objects that were looked up while resolving `--from`, so that a run can skip its
-    /// own lookup. The result is empty if they are too old or do not match the configured names.
+    /// Returns the catalog objects that were looked up for `--from`, so that a run need not look
+    /// them up again. Returns an empty list if that lookup is too old or does not match the
+    /// configured names.
     pub(crate) fn prefetched_objects(&self) -> Vec<ResolvedObject> {
         const MAX_AGE: Duration = Duration::from_secs(10);
         match (&self.config.provenance.lookup, self.spec().object_names()) {
@@ -188,7 +189,8 @@ impl Deployment {
         self.spec().into()
     }
 
-    /// Combines the settings with the keywords that the component declares. Internal.
+    /// Builds the sink's [`SinkSpec`] from the configuration and the keywords in the component's
+    /// schema. Internal.
     #[doc(hidden)]
     pub fn spec(&self) -> SinkSpec {
         let mut settings = self.config.source_settings();
@@ -227,8 +229,8 @@ impl Deployment {
         self.other_rows() == Some(OtherRows::Keep)
     }
 
-    /// Returns whether an extra row in the target may belong to another writer: the sink is leased,
-    /// and `target.other_rows` says neither to keep nor to replace such rows.
+    /// Returns whether an extra row in the target may belong to another writer. This is the case
+    /// for a leased sink whose `target.other_rows` is unset or `refuse`.
     pub(crate) fn has_unknown_writers(&self) -> bool {
         checkpoints::is_leased(&self.inspection)
             && matches!(self.other_rows(), None | Some(OtherRows::Refuse))
@@ -270,7 +272,7 @@ pub async fn load_component(
     Ok((component, inspection))
 }
 
-/// Builds the policy that decides which changes to the views and settings the component follows.
+/// Builds the schema policy, which decides how the sink handles changes to its views and settings.
 pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
     let SchemaPolicy {
         on_change,
@@ -289,8 +291,9 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
         policy.settings.bind_to_target(config.target_addresses());
         policy.other_rows = other_rows;
     }
-    // An update has the same idempotency key as the insertion of its new row. Bind the setting to
-    // the checkpoint, so that a redelivered change cannot switch between the two forms.
+    // Record the previous-rows setting in the checkpoint, so that it cannot change between two
+    // deliveries of one change. A paired update and a plain insert of its new row have the same
+    // idempotency key.
     if previous_rows::pairs_rows(config, inspection) {
         policy
             .settings
@@ -336,9 +339,9 @@ fn session_config(
     has_maintenance: bool,
 ) -> SessionConfig {
     let envelope = previous_rows::envelope(config, inspection);
-    // A sink that asks for the upsert envelope assumes one change per key value, so it gets no key
-    // if the diff envelope is forced on it. An event sink is the exception: its key only says which
-    // changes must stay in order.
+    // Decide whether to tell the sink its key. A sink that asks for the upsert envelope assumes one
+    // change per key value, so it gets no key if it is forced to use the diff envelope. An event
+    // sink always gets the key, which only tells it which changes must stay in order.
     let has_key = inspection.envelope == Envelope::Diff
         || envelope == Envelope::Upsert
         || inspection.guarantee == Guarantee::AtLeastOnce;

@@ -39,8 +39,8 @@ pub struct Failure {
     /// The message, rendered for the audience.
     text: String,
     message: Box<Message>,
-    /// The audience that `text` is worded for. Set if the error concerns a different sink than the
-    /// process's arguments select.
+    /// The audience that `text` is worded for. Set only if the error is about a sink other than the
+    /// one selected on the command line.
     audience: Option<Box<Audience>>,
 }
 

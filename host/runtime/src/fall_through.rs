@@ -13,12 +13,12 @@ use crate::Deployment;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How many polls to wait for the dropped object. The worker then reads the checkpoint again,
-/// because an operator may have accepted the object in the other schema.
+/// The maximum number of times to poll for a dropped object. The worker then reads the checkpoint
+/// again, because an operator may have accepted a same-named object in another schema.
 const MAX_POLLS: usize = 30;
 
-/// Returns the full name of the sink's object if the session failed because that object was dropped
-/// and its name resolves to another one.
+/// Returns the full name of the sink's source object if the session failed because the object was
+/// dropped and its unqualified name now resolves to a different object.
 pub(crate) async fn dropped_object(deployment: &Deployment, outcome: &Outcome) -> Option<String> {
     let Outcome::Failed(SessionError::Catalog(CatalogError::ConfigurationChanged {
         setting: "source.object",

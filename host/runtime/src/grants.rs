@@ -1,4 +1,4 @@
-//! Compares the targets that a sink's settings name with its grants, without connecting. Internal.
+//! Checks, without connecting, that a sink's grants cover the targets in its settings. Internal.
 //!
 //! The sandbox enforces grants, but an idle sink may make no request for days. This check finds the
 //! denial when the sink is deployed instead. It reports only what is certain from the settings.
@@ -120,8 +120,8 @@ fn http_denial(config: &Config, client: &HttpClient, access: &HttpAccess) -> Opt
         let grants = config.grants.http.iter();
         let grants = grants.filter_map(|grant| Url::parse(&grant.url).ok());
         urls.extend(grants.filter(|grant| grant.as_str().starts_with(url.as_str())));
-        // The full path is unknown, and a credential may be bound to a longer path than this
-        // prefix. So skip the headers whose secret or signing rule is defined.
+        // Do not check headers that use a defined secret or signing rule. Only a prefix of the URL
+        // is known, and such a credential may be restricted to a longer path.
         let secrets = config
             .secret_sources
             .keys()

@@ -20,7 +20,7 @@ use crate::state::failure_file;
 /// call.
 pub(crate) const SOURCE: &str = "source";
 
-/// The sink calls that a successful commit proves to be working again.
+/// The sink calls that precede a commit. A successful commit proves that they work.
 const BEFORE_COMMIT: [&str; 3] = ["open", "checkpoint", "write"];
 
 /// The stored record of a sink's last failure. It does not implement `Debug`, because it can quote
@@ -138,8 +138,8 @@ pub(crate) fn show_command() -> Part {
 pub(crate) struct FailureFile {
     path: PathBuf,
     granted_objects: Option<Vec<String>>,
-    /// The call that failed last, until the sink recovers. It is cached so that a successful call
-    /// needs no file I/O.
+    /// The name of the last call that failed, or `None` once the sink has recovered. It is cached
+    /// so that a successful call needs no file I/O.
     unrecovered: Mutex<Option<String>>,
 }
 
@@ -183,7 +183,8 @@ impl FailureFile {
         {
             return;
         }
-        // Check the file as well, because a command may have stored a different failure meanwhile.
+        // Check which call the failure file names, because a separate CLI process may have stored a
+        // different failure since this process last wrote the file.
         if let Ok(Some(mut stored)) = read_at(&self.path)
             && stored.recovered_at.is_none()
             && calls.contains(&stored.call.as_str())
@@ -225,8 +226,8 @@ impl FailureRecorder for FailureFile {
     }
 
     fn succeeded(&self, call: &'static str) {
-        // A successful `write` does not prove recovery: a claim is a write too, and succeeds even
-        // if the target still rejects the rows.
+        // A successful `write` does not prove recovery. Claiming the sink also calls `write`, and
+        // succeeds even if the target still rejects the rows.
         if call != "write" {
             self.recovered(&[call]);
         }

@@ -74,9 +74,9 @@ fn places_of(config: &Config) -> Hex<8> {
 }
 
 impl LastRun {
-    /// Returns the last run of this sink, if it has a readable record. A run with other settings
-    /// counts if it used the same checkpoint, for example before the file was edited or with an
-    /// extra `--set`.
+    /// Returns the last run of this sink, or `None` if it has no readable record. Runs are matched
+    /// by checkpoint location and Materialize URL, so a run still counts after other settings were
+    /// edited or overridden with `--set`.
     pub fn of(config: &Config) -> Option<Self> {
         let (own, places) = (path_of(config), places_of(config));
         let files = own
@@ -89,8 +89,9 @@ impl LastRun {
         Self::latest(records, |run| run.places == Some(places))
     }
 
-    /// Returns the last run that was started with these flags. Unlike [`Self::of`], this needs no
-    /// configuration, which may require Materialize or unset variables to derive.
+    /// Returns the last run that was started with `flags`. Unlike [`Self::of`], this needs no
+    /// configuration. Deriving one could require a connection to Materialize, or environment
+    /// variables that are not set.
     pub fn with_flags(flags: &str) -> Option<Self> {
         let digest = address::digest(flags);
         Self::latest(failure_file::all_runs(), |run| run.flags == Some(digest))
@@ -188,8 +189,8 @@ impl RunRecorder {
         self.run.route.clone_from(route);
     }
 
-    /// Records the epoch that the worker has claimed. This also takes the record over from an
-    /// earlier process that is still running.
+    /// Records the epoch that the worker has claimed. This overwrites the run record even if an
+    /// earlier process that is still running wrote it.
     pub fn set_epoch(&mut self, epoch: Option<u64>) {
         if self.run.epoch != epoch {
             self.run.epoch = epoch;
@@ -212,8 +213,8 @@ impl RunRecorder {
         stored.is_some_and(|stored| stored.is_alive && stored.id != self.run.id)
     }
 
-    /// Returns whether this process may still write the record, which is not the case once `retire`
-    /// has deleted it or a later process has claimed the sink.
+    /// Returns whether this process may still write the run record. Returns false once `retire` has
+    /// deleted the record or a later process has claimed the sink.
     fn is_current(&self) -> bool {
         LastRun::read(self.run.path.clone()).is_some_and(|stored| {
             stored.started_at <= self.run.started_at || stored.epoch <= self.run.epoch

@@ -152,7 +152,7 @@ fn load(
 }
 
 /// Like [`Engine::new`], but continues without a cache if the cache directory is not writable. A
-/// directory that is writable but untrusted is still an error, which keeps root from leaving files
+/// writable but untrusted directory is still an error, so that the root user does not leave files
 /// in a service's state directory. Internal.
 #[doc(hidden)]
 pub fn new_engine(options: EngineOptions) -> Result<Engine, LoadError> {
@@ -215,9 +215,9 @@ pub fn default_cache_dir() -> Option<PathBuf> {
     Some(base.join("mz-wasm-sink").join("components"))
 }
 
-/// Returns the `[sink]` table as JSON. The WIT interface does not tell a sink that
-/// `source.envelope` overrides its envelope, so the override is added as `source_envelope` if the
-/// sink's schema declares that setting.
+/// Returns the `[sink]` table as JSON. If `source.envelope` is set and the sink's schema declares a
+/// read-only `source_envelope` setting, the value is added under that name. The WIT interface has
+/// no other way to tell a sink that its envelope is overridden.
 pub fn sink_settings(config: &Config, schema_json: &str) -> String {
     const SETTING: &str = "source_envelope";
     let mut settings = config.sink.clone();

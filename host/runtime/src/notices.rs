@@ -305,8 +305,8 @@ pub fn logger(
     explain_after_claim(log)
 }
 
-/// Wraps `log` to delay the notices about how a view is read until the sink is claimed, so that
-/// they do not appear before a startup error such as a wrong password.
+/// Wraps `log` so that `KeyWatched` and `HoldingHistory` notices are held back until the sink is
+/// claimed. Otherwise they would appear before a startup error such as a wrong password.
 fn explain_after_claim(mut log: impl FnMut(&Notice) + Send) -> impl FnMut(&Notice) + Send {
     let mut held = Some(Vec::new());
     move |notice| match (notice, &mut held) {

@@ -30,7 +30,7 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 /// progressing.
 const QUIET_LIMIT: Duration = Duration::from_secs(5 * 60);
 
-/// Replaces [`QUIET_LIMIT`] while the run is retrying an error.
+/// The limit that applies instead of [`QUIET_LIMIT`] while the run is retrying an error.
 const FAILING_LIMIT: Duration = Duration::from_secs(20);
 
 type Counters = (Arc<Progress>, Arc<Usage>);

@@ -30,7 +30,7 @@ pub fn pairs_rows(config: &Config, inspection: &Inspection) -> bool {
     declares(config, inspection, PREVIOUS_ROWS)
 }
 
-/// Returns the name of the setting that enables previous rows, for use in messages.
+/// Returns the name of the sink setting that enables previous rows.
 pub(crate) fn setting(inspection: &Inspection) -> String {
     let schema: Value = serde_json::from_str(&inspection.config_schema).unwrap_or_default();
     let name = schema[PREVIOUS_ROWS]
@@ -50,7 +50,8 @@ pub fn envelope(config: &Config, inspection: &Inspection) -> Envelope {
     }
 }
 
-/// Refuses a sink or a source whose rows cannot be paired as requested.
+/// Returns an error if the sink asks for previous rows, but the sink or its source does not support
+/// them.
 pub(crate) fn check(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
     if !pairs_rows(config, inspection) {
         return Ok(());

@@ -14,8 +14,7 @@ const POSTGRES: &str = "postgres";
 
 const DEFAULT_SCHEMA: &str = "public";
 
-/// The settings that conventionally name the table, index or similar collection that a sink writes
-/// to.
+/// The conventional names of the settings that select a sink's table, index or similar collection.
 const COLLECTIONS: [&str; 7] = [
     "namespace",
     "index",
@@ -148,7 +147,8 @@ fn tables(config: &Config) -> Vec<(String, String)> {
     names.map(with_table).collect()
 }
 
-/// Warns about settings that look as if they chose the schema of the PostgreSQL sink, but do not.
+/// Returns a warning for each setting that appears to select the PostgreSQL sink's target schema,
+/// but does not.
 pub(crate) fn schema_warnings(config: &Config, component: &str) -> Vec<Message> {
     let mut warnings = Vec::new();
     if component != POSTGRES {

@@ -82,8 +82,8 @@ pub fn header(component: &ComponentPlace) -> String {
 
 /// A configuration that is derived from source objects and a target address.
 pub struct Scaffold {
-    /// The derived sink id. It depends only on the sink, the object's full name or the query's name
-    /// and, for an event sink, the receiver.
+    /// The derived sink id. It depends only on the sink's name and on the object's full name or the
+    /// query's name. For an event sink, it also depends on where the events are sent.
     pub sink_id: String,
     /// The object's full name.
     pub object: String,
@@ -240,8 +240,8 @@ impl Scaffold {
                 &format!("file:{}.checkpoint", self.sink_id),
             );
         }
-        // Make the store optional, because only an event sink's first write shows whether it stores
-        // its own checkpoint.
+        // Mark the checkpoint store as optional for an event sink. Such a sink may store its own
+        // checkpoint, and the host cannot tell until the first write.
         if self
             .declaration
             .as_ref()
@@ -268,8 +268,8 @@ impl Scaffold {
         header(&self.component) + &self.toml()
     }
 
-    /// Parses [`Self::toml`] or [`Self::file`] as the file `path`, with the target URL's
-    /// credential.
+    /// Parses `text`, the output of [`Self::toml`] or [`Self::file`], as if it were read from
+    /// `path`. The credential from the target URL is supplied in place of its environment variable.
     ///
     /// # Errors
     /// Returns an error if a setting is invalid.
@@ -291,8 +291,8 @@ fn sink_id(view: &View, sink: &str, target: &str) -> String {
     format!("{}-{sink}-{digest}", portable_name(&view.full_name[2]))
 }
 
-/// Strips the login and the options from a database URL, because they can change while the target
-/// stays the same.
+/// Strips the login from a database URL, and all options except those for the host, port and
+/// database. The stripped parts can change while the target stays the same.
 fn database_location(url: &str) -> String {
     let (server, query) = url.split_once('?').unwrap_or((url, ""));
     let locates = |pair: &&str| {

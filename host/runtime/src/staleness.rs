@@ -132,8 +132,8 @@ impl Probe {
     }
 }
 
-/// Builds the query for the statuses of these objects and of the sources that they depend on. It
-/// needs no privileges, as the recorded session `paused_source` shows.
+/// Builds a query for the statuses of the objects `ids` and of the sources that they depend on. The
+/// query needs no privileges; see the recorded test session `paused_source`.
 fn statuses_query<'a>(ids: impl Iterator<Item = &'a str>) -> String {
     let ids = ids.map(literal).collect::<Vec<_>>().join(", ");
     format!(
@@ -173,8 +173,8 @@ fn stopped_sources(
         let is_part = matches!(kind.as_deref(), Some("table" | "subsource" | "progress"));
         stopped.push((is_part, name, one_line(status), error.as_ref()));
     }
-    // A source's tables have the same status as the source, so they are left out if the source is
-    // listed by name.
+    // Collect the statuses of the sources that are listed by name. Tables and subsources with one
+    // of these statuses are left out below, because they only repeat the status of their source.
     let named = stopped
         .iter()
         .filter(|(is_part, name, ..)| !*is_part && name.is_some());
@@ -225,8 +225,8 @@ impl Watcher {
             let previous = std::mem::replace(&mut position, self.position());
             if position != previous {
                 (due, interval) = (Instant::now() + FIRST_CHECK, MIN_INTERVAL);
-                // Only a frontier that moves forward ends the staleness. A reconnect also changes
-                // the position, by resetting the read frontier to 0.
+                // Clear the staleness report only if the read frontier has advanced. A changed
+                // position is not enough, because a reconnect resets the read frontier to 0.
                 if previous.0 != 0 && position.0 > previous.0 {
                     self.report(None);
                 }

@@ -1,5 +1,5 @@
-//! Shares access to Materialize between workers: history holds, catalog lookups, the watch for
-//! swapped names, and the memory budget.
+//! Shares Materialize resources between workers: history holds, catalog lookups, the detection of
+//! swapped object names, and the memory budget.
 
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;

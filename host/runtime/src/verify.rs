@@ -60,8 +60,9 @@ impl VerifyRequest {
     }
 }
 
-/// Compares the target with its views. A complete match clears a worker's stored alert. Rows that
-/// may belong to another writer are recorded, so that no snapshot or retirement clears them.
+/// Compares the target with its views. If a full comparison finds no differences, the worker's
+/// stored alert is cleared. If it finds rows that may belong to another writer, that is recorded so
+/// that neither a snapshot nor `retire` deletes them.
 ///
 /// # Errors
 /// Returns an error if the target, the views or the dead letters cannot be read.
@@ -184,7 +185,8 @@ async fn compare_views(
     .map_err(failure)
 }
 
-/// Returns whether the worker keeps one row of a duplicated key in the target.
+/// Returns whether the worker leaves one row in the target when a view has several rows with the
+/// same key.
 fn keeps_duplicated_keys(deployment: &Deployment) -> bool {
     let settings = deployment.config.source_settings();
     settings.keeps_duplicated_keys

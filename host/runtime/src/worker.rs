@@ -111,8 +111,9 @@ impl Worker {
         self.once = Some(has_finished);
     }
 
-    /// Prepares a [`Self::set_once`] run for a command that follows it: the run leaves its history
-    /// held in [`WorkerContext::upstream`], and fails if the sink has no checkpoint. Internal.
+    /// Marks this [`Self::set_once`] run as the first step of a CLI command. The run then fails if
+    /// the sink has no checkpoint, and keeps its history hold in [`WorkerContext::upstream`] when
+    /// it ends. Internal.
     #[doc(hidden)]
     pub fn precede_command(&mut self) {
         self.precedes_command = true;

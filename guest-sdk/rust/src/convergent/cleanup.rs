@@ -21,7 +21,8 @@ const MAX_DELETED: usize = 50;
 pub struct CleanupState {
     retired_grace_ms: u64,
     tombstone_grace_ms: Option<u64>,
-    /// For each incarnation name, the checkpoint that was stored when this worker first saw it.
+    /// Maps each incarnation's name to the checkpoint that was current when this worker first saw
+    /// the incarnation.
     first_seen: BTreeMap<String, String>,
 }
 
@@ -45,8 +46,8 @@ pub trait Cleanup: Target {
     /// Returns the naming schemes of the sink's current and former views.
     fn all_names(&self) -> Vec<Names>;
 
-    /// Lists the sink's incarnations that cleanup may consider. The list must omit any incarnation
-    /// that readers can reach other than through the control document.
+    /// Lists the incarnations that cleanup may consider for deletion. Omit any incarnation that
+    /// readers can reach without going through the control document.
     fn candidates(&self) -> Result<Vec<String>, Error>;
 
     /// Deletes an incarnation. Succeeds if the incarnation does not exist.
@@ -101,11 +102,10 @@ fn delete_unread(target: &mut impl Cleanup, epoch: u64) -> Result<(), Error> {
     let mut unused = Vec::new();
     for name in &candidates {
         let first_seen = state.first_seen.entry(name.clone());
-        // A new incarnation can be activated only by a compare-and-set against the checkpoint that
-        // was stored when the incarnation was created. So once the checkpoint has changed, an
-        // incarnation that the control document does not list can never become active, whatever its
-        // epoch. This also catches the leftovers of workers with higher epochs whose checkpoint was
-        // deleted.
+        // Ignore the incarnation's epoch if the checkpoint has changed since this worker first saw
+        // the incarnation. Activating it takes a compare-and-set against the checkpoint from the
+        // time of its creation, which can no longer succeed. This also cleans up after workers with
+        // higher epochs whose checkpoint was deleted.
         let is_older = *first_seen.or_insert_with(|| text.clone()) != text;
         let epoch = if is_older { u64::MAX } else { epoch };
         let unread =
@@ -123,9 +123,9 @@ fn delete_unread(target: &mut impl Cleanup, epoch: u64) -> Result<(), Error> {
     result
 }
 
-/// Returns the `candidates` that earlier workers left incomplete, so that the caller can delete
-/// them before a snapshot. [`clean_up`] is not enough, because it runs only after a commit, which a
-/// worker in a crash loop never reaches. `read` fetches the stored control document.
+/// Returns the incarnations among `candidates` that earlier workers left incomplete, so that the
+/// caller can delete them before loading a snapshot. [`clean_up`] runs only after a commit, so it
+/// never runs in a worker that keeps crashing. `read` fetches the stored control document.
 pub fn abandoned(
     mut candidates: Vec<String>,
     names: &Names,
@@ -135,8 +135,9 @@ pub fn abandoned(
 ) -> Result<Vec<String>, Error> {
     let known = control.incarnations();
     candidates.retain(|name| names.is_abandoned_before(name, &known, epoch));
-    // Epochs restart when the checkpoint is deleted, so a stale worker's epoch proves nothing.
-    // Delete only if the stored control document still matches this worker's copy.
+    // Return nothing to delete if the stored control document differs from this worker's cached
+    // copy. A stale worker cannot rely on comparing epochs, because epochs restart when the
+    // checkpoint is deleted.
     if !candidates.is_empty() && !is_same(control, read()?.as_ref()) {
         candidates.clear();
     }

@@ -11,8 +11,8 @@ const OWNER_DIGITS: usize = 10;
 /// The number of hex digits in the `<attempt>` part of an incarnation's name.
 const ATTEMPT_DIGITS: usize = 12;
 
-/// Names the incarnations of one view: `<base>-<owner>-g<generation>-e<epoch>-<attempt>`, in lower
-/// case after the base.
+/// The naming scheme for the incarnations of one view:
+/// `<base>-<owner>-g<generation>-e<epoch>-<attempt>`. Everything after `<base>` is in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Names {
     prefix: String,
@@ -39,12 +39,12 @@ impl Unread {
 }
 
 impl Names {
-    /// The maximum number of bytes that an incarnation's name adds to its base.
+    /// The maximum length of the suffix that follows `<base>` in an incarnation's name, in bytes.
     pub const MAX_SUFFIX_LEN: usize = 68;
 
-    /// Creates the naming scheme for `base`. `control` is the location of the control document.
-    /// Together with the sink id it identifies the owner, so two sinks with the same base get
-    /// different names and never delete each other's incarnations.
+    /// Creates the naming scheme for incarnations whose names start with `base`. `control` is the
+    /// location of the control document. Each name includes a hash of `control` and `sink_id`, so
+    /// two sinks with the same `base` never share or delete each other's incarnations.
     #[must_use]
     pub fn new(base: &str, control: &str, sink_id: &str) -> Self {
         let owner = digest(&format!("{control}\0{sink_id}"));
@@ -53,9 +53,9 @@ impl Names {
         }
     }
 
-    /// Returns the `current` naming schemes, plus any former scheme under which the same owner
-    /// created a `known` incarnation. Schemes change because adding or removing views changes the
-    /// bases.
+    /// Returns the `current` naming schemes, plus this sink's former schemes, which are recovered
+    /// from the incarnation names in `known`. A sink has former schemes because adding or removing
+    /// views changes the `<base>` part of the names.
     #[must_use]
     pub fn with_former(current: &[Names], known: &Incarnations) -> Vec<Names> {
         let mut all = current.to_vec();
@@ -85,9 +85,9 @@ impl Names {
         &self.prefix
     }
 
-    /// Returns the name for a new incarnation. `next` is the checkpoint that will be written, which
-    /// is unique to each attempt. A late request of an earlier attempt therefore writes to an
-    /// incarnation that nobody reads.
+    /// Returns the name for a new incarnation. The name includes a hash of `next`, the checkpoint
+    /// to be written, which is unique to each write attempt. A late request from an earlier attempt
+    /// therefore goes to an incarnation that nobody reads.
     #[must_use]
     pub fn name(&self, info: &Info, next: &str) -> String {
         let attempt = digest(next);
@@ -112,9 +112,9 @@ impl Names {
         epoch.parse().ok().filter(|_| is_ours)
     }
 
-    /// Returns whether a worker with an epoch below `epoch` left the incarnation incomplete. Unlike
-    /// [`Names::unread`], this is safe to act on between two attempts, while a checkpoint of the
-    /// current epoch may still be in flight.
+    /// Returns whether the incarnation `name` was left incomplete by a worker with an epoch below
+    /// `epoch`. Unlike the result of [`Names::unread`], this result is safe to act on between write
+    /// attempts, when a checkpoint write of the current epoch may still be in flight.
     #[must_use]
     pub fn is_abandoned_before(&self, name: &str, known: &Incarnations, epoch: u64) -> bool {
         epoch > 0 && self.unread(name, known, epoch - 1, 0, 0) == Some(Unread::Abandoned)

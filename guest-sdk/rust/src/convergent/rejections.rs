@@ -4,7 +4,8 @@ use super::target::Place;
 use crate::batch::Batch;
 use crate::error::Error;
 
-/// A snapshot fails once the server has rejected this many rows without accepting any.
+/// The maximum number of rejected snapshot rows to hold back. The snapshot fails once the server
+/// has rejected this many rows without accepting any.
 const MAX_HELD: usize = 1000;
 
 /// A row that the server rejected.
@@ -58,8 +59,8 @@ impl Rejections {
         self.has_accepted = true;
     }
 
-    /// Makes a dead letter of a row that was written to `place`. A row of a snapshot may be held
-    /// back until [`Self::flush`].
+    /// Makes `row` a dead letter. `place` is the incarnation that the row was sent to. If that
+    /// incarnation is loading a snapshot, the dead letter may be postponed until [`Self::flush`].
     pub fn add(
         &mut self,
         row: RejectedRow,
@@ -76,14 +77,14 @@ impl Rejections {
         Ok(())
     }
 
-    /// Makes dead letters of the rows that are held back. Fails if there are several and the server
-    /// has accepted no row. Call this at the end of the batch.
+    /// Makes dead letters of the rejected rows that [`Self::add`] has held back. Fails if several
+    /// rows are held and the server has accepted none. Call this at the end of the batch.
     pub fn flush(&mut self, batch: &mut impl Batch) -> Result<(), Error> {
         if self.has_accepted || self.held.len() <= 1 {
             return self.held.drain(..).try_for_each(|row| row.reject(batch));
         }
-        // Reject the first row anyway, so that the operator can read the server's message in its
-        // dead letter.
+        // The snapshot fails, but its first rejected row still becomes a dead letter, so that the
+        // operator can read the server's message there.
         self.held[0].reject(batch)?;
         Err(Error::permanent(
             "all-rows-rejected",

@@ -6,8 +6,8 @@ use super::incarnations::Incarnations;
 use crate::batch::{Batch, Info};
 use crate::error::{Error, Failure, PullError};
 
-/// How many times [`open`] checks the incarnations before it gives up because other workers keep
-/// replacing them.
+/// The maximum number of times that [`open`] checks whether the active incarnations exist. A check
+/// is repeated if another worker has replaced the incarnations meanwhile.
 const MAX_OPEN_ATTEMPTS: usize = 5;
 
 /// The incarnation to which a batch writes the rows of one view.
@@ -74,17 +74,17 @@ pub trait Target {
     /// indexed by view, and is `Some` for each view that may have rows.
     fn send<B: Batch>(&mut self, batch: &mut B, places: &[Option<Place>]) -> Result<(), Unsent>;
 
-    /// Deletes an incarnation whose batch failed before its checkpoint was sent, so that no control
-    /// document will ever list it. Without this, a snapshot that fails repeatedly leaves one
-    /// incarnation behind each time. A failure to delete can be ignored, because maintenance
-    /// deletes what is left. This must do nothing if a late write would recreate the incarnation.
+    /// Deletes a new incarnation after its batch has failed. The checkpoint was not sent, so no
+    /// control document will ever list the incarnation. Without this method, each failed attempt at
+    /// a snapshot leaves an incarnation behind. Errors can be ignored, because maintenance deletes
+    /// leftovers later. Do nothing if a late write would recreate the incarnation.
     fn discard(&mut self, name: &str) {
         let _ = name;
     }
 
-    /// Switches readers to the active incarnations, for a target in which the control document
-    /// alone does not do that. This is called after the document is read or written, and must do
-    /// nothing if readers already use the active incarnations.
+    /// Switches readers to the active incarnations. Implement this if writing the control document
+    /// does not switch them by itself. It is called after the control document is read or written,
+    /// and must do nothing if readers already use the active incarnations.
     fn show(&mut self) -> Result<(), Error> {
         Ok(())
     }
@@ -98,8 +98,8 @@ pub trait Target {
     fn unnamed(&self, view: usize) -> Error;
 }
 
-/// Reads the checkpoint when the sink opens, and checks that all active incarnations exist.
-/// Otherwise a missing incarnation would be noticed only at the next change.
+/// Reads the checkpoint when the sink opens, and checks that all active incarnations exist. Without
+/// this check, a missing incarnation would go unnoticed until its view changes.
 ///
 /// # Errors
 /// Returns any error of the target.
@@ -155,8 +155,9 @@ fn text<T: Target>(target: &mut T) -> Option<String> {
     target.control().text().map(str::to_owned)
 }
 
-/// Returns the error for an incarnation that the cached control document lists, but that does not
-/// exist. Rereads the document to distinguish a conflict from lost data.
+/// Returns the error to report when the incarnation `name` is listed in the cached control document
+/// but does not exist. Rereads the control document to distinguish a conflict with another worker
+/// from lost data.
 pub fn missing<T: Target>(target: &mut T, view: usize, name: &str) -> Error {
     let known = text(target);
     if let Err(error) = read(target) {
@@ -165,7 +166,8 @@ pub fn missing<T: Target>(target: &mut T, view: usize, name: &str) -> Error {
     let found = text(target);
     match found == known {
         true => target.gone(view, name),
-        // Another worker has retired the incarnation, or the control document was deleted with it.
+        // The checkpoint has changed: either another worker has retired the incarnation, or both
+        // the incarnation and the control document were deleted.
         false => Error::Conflict(found),
     }
 }
@@ -267,8 +269,8 @@ fn missing_place_error<T: Target>(target: &mut T, view: usize, places: &[Option<
     }
 }
 
-/// Returns the views that need a new incarnation: those with a snapshot and, before the first
-/// commit, those that have no incarnation yet.
+/// Returns the indexes of the views that need a new incarnation. A view needs one if the batch has
+/// a snapshot of it. Before the first commit, so does any view without an incarnation.
 fn fresh_views<T: Target>(
     target: &mut T,
     info: &Info,

@@ -22,7 +22,8 @@ const HASH_PREFIX: &[u8] = b"sha256:";
 /// Encodes the key of a view's rows as a string that can serve as a document id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TextKey {
-    /// The index and the text form of each key column.
+    /// The index of each key column, and how to format its values (`None` if they are already
+    /// strings).
     parts: Vec<(usize, Option<PlainText>)>,
     max_len: usize,
 }
@@ -77,8 +78,8 @@ impl TextKey {
         true
     }
 
-    /// Returns a valid document id for an arbitrary string, such as a sink id: the string itself if
-    /// it fits `max_len`, or else its hash.
+    /// Returns a valid document id for an arbitrary string, such as a sink id. The id is `text`
+    /// itself, or a hash if `text` is empty, is longer than `max_len` or starts with `sha256:`.
     #[must_use]
     pub fn bounded(text: &str, max_len: usize) -> String {
         match fits(text.as_bytes(), max_len) {

@@ -1,7 +1,8 @@
 //! Document versions, for targets that accept a write only if its version number is higher.
 
-/// The number of versions reserved for each millisecond. A manual edit increments a document's
-/// version, and the next change of its row must still have a higher version.
+/// The number of document versions reserved for each millisecond of Materialize time. The gap
+/// leaves room for manual edits: each edit increments a document's version, and the row's next
+/// change must still get a higher version.
 const VERSIONS_PER_MS: u64 = 256;
 
 /// Returns the version of a change, for a target that replaces a document only by one with a higher

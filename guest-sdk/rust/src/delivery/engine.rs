@@ -18,8 +18,8 @@ use crate::backoff::Policy;
 use crate::throttle::{Round, Throttle, is_throttling};
 use crate::{Batch, Clock, Error, Exchange, Failure, Http, HttpError, Level, Log, Result};
 
-/// The events that must be resent after a backoff of all keys, with the failure that caused it.
-/// `None` if no event needs that.
+/// The events to resend after a backoff that pauses all keys, and the failure that caused the
+/// backoff. `None` if there are no such events.
 type Unsettled<E> = Option<(Vec<E>, Failure)>;
 
 /// A request in flight, with at least one event.
@@ -49,13 +49,14 @@ pub struct Delivery<'a, H: Http, T: Transport> {
     throttle: Throttle,
     /// The requests that wait for a retry or a free slot. Used only with [`RetryMode::PerKey`].
     queue: RetryQueue<T::Event>,
-    /// The end of the last sleep. `now_ms` never returns less, even if the host's clock is coarse.
+    /// The monotonic time at which the last sleep was due to end. The `now_ms` method never returns
+    /// an earlier time, even if the host's clock is coarse.
     slept_until_ms: u64,
 }
 
 impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
-    /// Starts an attempt to deliver `batch`. If the previous attempt was at the same batch,
-    /// `progress` keeps its settled rows.
+    /// Starts an attempt to deliver `batch`. If this is a retry of the same batch, `progress` still
+    /// lists the rows that earlier attempts settled. Otherwise `progress` is reset.
     pub fn new(
         host: &'a H,
         transport: T,
@@ -84,7 +85,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         }
     }
 
-    /// Starts a request once there is a free slot and earlier changes of its keys are settled.
+    /// Starts a request for `events`, once the concurrency limit allows it and all earlier changes
+    /// of the same keys are settled.
     pub fn send(&mut self, mut events: Vec<T::Event>) -> Result {
         if self.progress.was_halved(&events) {
             let halves = self.progress.halve(events);
@@ -96,7 +98,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             return Ok(());
         }
         if events.len() < length {
-            // An earlier attempt may have split the remaining events too, so check them again.
+            // Start over with the unsettled events, because an earlier attempt may have split a
+            // request with exactly these events.
             return self.send(events);
         }
         if self.max_retries().is_some() {
@@ -156,8 +159,9 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         Ok(())
     }
 
-    /// Waits for all outstanding requests. If some are still waiting for a retry and the batch can
-    /// grow, returns a retryable error that defers the write until that retry is due.
+    /// Waits for all outstanding requests. If only delayed retries remain and the host can add
+    /// newer changes to the batch, returns a retryable error instead of sleeping. That error defers
+    /// the write until the next retry is due.
     pub fn finish(mut self) -> Result {
         let now_ms = self.run_while(|delivery| !delivery.flights.is_empty())?;
         if self.can_grow
@@ -199,11 +203,11 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         (self.host.monotonic_ns() / 1_000_000).max(self.slept_until_ms)
     }
 
-    /// Ends a failed attempt. Reads the responses still in flight, so that the events that they
-    /// accept are not sent again.
+    /// Ends a failed attempt. First reads the responses to all requests in flight, so that accepted
+    /// events are not sent again.
     pub(crate) fn abort(mut self) {
         while let Some(flight) = self.flights.pop_front() {
-            // Errors are ignored here, because the caller reports the one that ended the attempt.
+            // Ignore further errors, because the caller reports the error that ended the attempt.
             drop(self.receive(flight));
         }
     }
@@ -263,7 +267,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         Ok(())
     }
 
-    /// Waits for a response and, if events failed, for the backoff. Returns the events to resend.
+    /// Waits for the response to `flight`, and backs off if any of its events must be resent.
+    /// Returns those events.
     fn complete(&mut self, flight: Flight<H, T::Event>) -> Result<Unsettled<T::Event>> {
         let round = flight.round;
         let Some((events, failure)) = self.receive(flight)? else {
@@ -379,9 +384,9 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         parts.into_iter().try_for_each(|part| self.settle(part))
     }
 
-    /// Counts a failure towards `max_retries`, and requeues, splits or rejects the events. Returns
-    /// the events to the caller instead if the mode is not per-key, or if the server asked for too
-    /// long a pause.
+    /// Handles failed events in [`RetryMode::PerKey`]: counts the failure towards `max_retries`,
+    /// and then requeues, splits or rejects the events. In other modes, or if the server's
+    /// `Retry-After` is too long, returns the events for the caller to handle.
     fn retry(&mut self, events: Vec<T::Event>, failure: Failure) -> Result<Unsettled<T::Event>> {
         let requested = failure.retry_after_ms.unwrap_or(0);
         let max_retries = self.max_retries();
@@ -422,8 +427,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
 
     fn back_off(&mut self, round: Round, failure: Failure) -> Result {
         if !self.throttle.failed(self.host, round, &failure) {
-            // Read the remaining responses before failing, so that the next attempt does not resend
-            // the events that they accept.
+            // Before failing, read the responses to all requests in flight, so that the next
+            // attempt does not resend accepted events.
             for flight in std::mem::take(&mut self.flights) {
                 self.receive(flight)?;
             }

@@ -54,8 +54,8 @@ impl Progress {
         retries.map(|retry| retry.due_ms).max().unwrap_or(0)
     }
 
-    /// Splits a request in half, and records the split. A later attempt must split the request in
-    /// the same way, or an event whose response was lost would be resent under another request's
+    /// Splits a request's events in half, and records the split so that later attempts repeat it.
+    /// Otherwise, after a lost response, an event could be resent in a request with a different
     /// idempotency key.
     pub(super) fn halve<E: Deliverable>(&mut self, mut events: Vec<E>) -> [Vec<E>; 2] {
         self.halved.insert((events[0].id(), events.len()));

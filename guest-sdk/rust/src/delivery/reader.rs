@@ -55,8 +55,8 @@ impl<'a> EventReader<'a> {
         snapshot: Snapshot,
     ) -> Self {
         let info = batch.info();
-        // Only the first snapshot may be ignored. A later snapshot replaces changes that were never
-        // sent.
+        // Only the first snapshot may be ignored. A later snapshot must be sent, because it stands
+        // in for changes that the receiver never got.
         let ignores_snapshot = snapshot == Snapshot::Ignore && info.committed.is_none();
         let state = |view: usize| {
             let is_snapshot = info.snapshot_of.contains(&(view as u32));
@@ -107,7 +107,8 @@ impl<'a> EventReader<'a> {
         let row: TypedRow = row.into();
         let (view, state) = self.view(&row)?;
         let key = row.key(view)?;
-        // Receivers store these keys, so the derivation must never change.
+        // The inputs of the idempotency key. They must never change, because receivers store
+        // idempotency keys.
         let identity = (
             self.sink_id,
             &view.name,
@@ -174,8 +175,9 @@ impl Change<'_> {
         })
     }
 
-    /// Encodes the change as JSON: in the format's standard envelope if it has one, and otherwise
-    /// as an [`Event`], extended by the previous row unless the format is plain.
+    /// Encodes the change as JSON. The Debezium and CloudEvents formats use their standard
+    /// envelopes. The plain format is an [`Event`], and the before-after format is an [`Event`]
+    /// extended by the previous row.
     pub(crate) fn to_json(&self) -> Result<String> {
         let paired = self.paired();
         if let Some(envelope) = paired

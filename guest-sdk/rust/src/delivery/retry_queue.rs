@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use super::transport::{Deliverable, total_bytes};
 
-/// While the queue exceeds `MAX_REQUESTS` or `MAX_BYTES`, the sink pulls no more rows.
+/// The capacity of the retry queue, in requests and in bytes. While the queue exceeds either limit,
+/// the sink pulls no more rows.
 const MAX_REQUESTS: usize = 1000;
 const MAX_BYTES: usize = 8 << 20;
 
@@ -44,14 +45,15 @@ impl<E: Deliverable> RetryQueue<E> {
         self.waiting.push_back(Waiting { events, due_ms });
     }
 
-    /// Requeues events that were in flight, and so precede all queued changes of their keys.
+    /// Puts events that were in flight back at the front of the queue, because they are older than
+    /// any queued change of the same keys.
     pub fn push_front(&mut self, events: Vec<E>, due_ms: u64) {
         self.bytes += total_bytes(&events);
         self.waiting.push_front(Waiting { events, due_ms });
     }
 
-    /// Removes the first request that is due and shares no key with an earlier queued request or
-    /// with `busy`, the keys in flight.
+    /// Removes and returns the first request that is due and not blocked. A request is blocked if
+    /// it shares a key with an earlier queued request, or has a key in `busy` (the keys in flight).
     pub fn pop_ready(&mut self, now_ms: u64, busy: &HashSet<Rc<str>>) -> Option<Vec<E>> {
         let mut blocked = HashSet::new();
         let ready = self.waiting.iter().position(|waiting| {
@@ -66,7 +68,8 @@ impl<E: Deliverable> RetryQueue<E> {
         Some(events)
     }
 
-    /// Returns the earliest due time after `now_ms`, if any request is still waiting for one.
+    /// Returns the time at which the next delayed request becomes due, or `None` if no request has
+    /// a due time after `now_ms`.
     pub fn next_due_ms(&self, now_ms: u64) -> Option<u64> {
         let times = self.waiting.iter().map(|waiting| waiting.due_ms);
         times.filter(|due_ms| *due_ms > now_ms).min()

@@ -3,7 +3,8 @@
 use crate::Failure;
 use crate::backoff::{Backoff, Policy};
 
-/// A backoff that divides a write into *rounds*, the periods between two of its pauses.
+/// A backoff that counts *rounds*. A round is the period between two consecutive backoff pauses of
+/// a write.
 #[derive(Default)]
 pub struct Rounds {
     round: u64,
@@ -17,7 +18,8 @@ impl Rounds {
         Policy::SHORT.can_wait(failure)
     }
 
-    /// Returns the pause after a failure that was preceded by `earlier` other failures.
+    /// Returns the backoff delay after `failure`. `earlier` is the number of failures before this
+    /// one.
     pub fn pause_ms(earlier: u32, failure: &Failure) -> u32 {
         Policy::SHORT.delay_ms(earlier, failure)
     }

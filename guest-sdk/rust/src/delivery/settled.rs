@@ -11,17 +11,18 @@ pub type RowId = (usize, usize);
 pub struct SettledRows {
     start: [u64; 2],
     end: [u64; 2],
-    /// The view states of the batch. They are part of its identity, because a resync, a swap or a
-    /// replay can have different rows for the same time interval.
+    /// The state of each view in the batch, used to recognise a repeated batch. The time interval
+    /// alone is not enough, because a resync, a view swap or a replay can have different rows for
+    /// the same interval.
     views: Vec<ViewState>,
     /// For each view, a bit set of the indexes of its settled rows.
     bits: Vec<Vec<u64>>,
 }
 
 impl SettledRows {
-    /// Starts an attempt, and returns whether it repeats the batch of the previous attempt. If not,
-    /// the set is cleared. After a deferred attempt, a batch with added rows counts as the same
-    /// batch.
+    /// Starts a write attempt, and returns whether it has the same batch as the previous attempt.
+    /// If the batch differs, forgets all settled rows. If `was_deferred` is true, a batch to which
+    /// the host has added rows counts as the same batch.
     pub fn begin(&mut self, reader: &EventReader, was_deferred: bool) -> bool {
         let info = &reader.info;
         let (start, end) = ([info.generation, info.lower], [info.upper, info.rows]);

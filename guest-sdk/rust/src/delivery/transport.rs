@@ -38,8 +38,8 @@ pub trait Transport {
     /// Interprets a response. An error fails the write.
     fn verdict(&mut self, events: &[Self::Event], response: &Response) -> Result<Verdict>;
 
-    /// Returns the reason to make dead letters of the events, if their values made the host refuse
-    /// the request. `None` fails the write instead.
+    /// Decides whether the events' values caused the host to refuse their request. If so, returns
+    /// the failure to record in their dead letters. Returning `None` fails the write instead.
     fn rejection(&self, _events: &[Self::Event], _error: &HttpError) -> Option<Failure> {
         None
     }
@@ -48,8 +48,9 @@ pub trait Transport {
 /// How failed requests are retried.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RetryMode {
-    /// All keys pause, and no other request starts until the failed one has succeeded. As an
-    /// exception, a rate-limited write that has had many successes retries concurrently.
+    /// All keys pause, and no other request starts until the failed request has succeeded. The
+    /// exception is a rate-limit error after many successful requests, which is retried
+    /// concurrently.
     Serial,
     /// All keys pause, and then the failed request is retried concurrently with the others.
     Concurrent,

@@ -6,14 +6,13 @@ use crate::{Batch, Chunk, Error, Info, PullError};
 /// The maximum total number of vector elements in one chunk, which bounds its size in memory.
 const MAX_NUMBERS: usize = 768 << 10;
 
-/// The maximum number of rows in a chunk. The stored vectors of a chunk's rows are looked up
-/// together.
+/// The maximum number of rows in a chunk, and therefore in one lookup of stored vectors.
 const MAX_ROWS: usize = 1024;
 
 const MIN_PULL_BYTES: u64 = 16 << 10;
 
-/// A [`Batch`] that splits the chunks of views with embedders into small pieces, and passes each
-/// piece through the `extend` callback.
+/// A [`Batch`] adapter that adds columns to views with embedders. It splits each chunk of such a
+/// view into smaller chunks (*pieces*), and passes each piece through the `extend` callback.
 pub struct Extended<'a, B, F> {
     batch: &'a mut B,
     /// For each view, the maximum number of rows in a piece. `None` if the view has no embedders.

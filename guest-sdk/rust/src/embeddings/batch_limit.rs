@@ -7,13 +7,13 @@ use std::cell::Cell;
 pub(super) enum Oversize {
     /// The service rejected the request, but accepted the same texts in smaller requests.
     Refused,
-    /// The request stayed throttled, so it may exceed the whole quota.
+    /// The service kept rate-limiting the request, so the request alone may exceed the service's
+    /// quota.
     Throttled,
 }
 
-/// The adaptive limit on the number of texts in a request. The reason for lowering it may be
-/// temporary, for example a run of long texts, so larger requests are tried again at growing
-/// intervals.
+/// The adaptive limit on the number of texts in a request. A lowered limit is raised again at
+/// growing intervals, because the cause may have been temporary, such as a run of long texts.
 #[derive(Debug)]
 pub(super) struct BatchLimit {
     configured: usize,
@@ -61,8 +61,8 @@ impl BatchLimit {
     /// Records that a request with `texts` texts was too large. Returns true only the first time
     /// that the limit is lowered.
     pub(super) fn lower(&self, texts: usize, cause: Oversize) -> bool {
-        // If the service has accepted this many texts before, the cause is a few long texts, which
-        // is no reason to shrink other requests.
+        // Keep the limit if the request was below it and the service has accepted this many texts
+        // before. The likely cause is then a few long texts, so other requests need not shrink.
         let is_outlier = texts < self.get() && self.has_accepted(texts);
         if is_outlier || split_point(texts) >= self.get() {
             return false;

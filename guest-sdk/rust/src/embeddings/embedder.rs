@@ -10,8 +10,8 @@ use crate::{Chunk, Column, ColumnType, Error, StoredView, View};
 
 pub(super) const HASH_DIGITS: usize = 32;
 
-/// A [`Transform`] bound to the source columns of one view, with what has been learned about its
-/// service.
+/// A [`Transform`] bound to the source columns of one view. It also remembers which parameters and
+/// request sizes the embeddings service accepts.
 #[derive(Debug)]
 pub struct Embedder {
     /// The operator's settings.
@@ -86,9 +86,9 @@ impl Embedder {
         matches!(self.sources[..], [(only, _)] if only == column)
     }
 
-    /// Returns the suffix that follows a stored hash in the keys of [`Vectors`](super::Vectors). If
-    /// two endpoints have models with the same name, the suffix is hex digits that keep their
-    /// vectors apart. Otherwise it is empty.
+    /// Returns the suffix that [`Vectors`](super::Vectors) appends to text hashes to form its
+    /// lookup keys. The suffix is empty unless two endpoints have a model with the same name. In
+    /// that case it is a hex digest of the endpoint, which keeps the two models' vectors apart.
     pub fn scope(&self) -> &str {
         &self.scope
     }

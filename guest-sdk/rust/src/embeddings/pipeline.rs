@@ -19,8 +19,8 @@ use crate::{Batch, Clock, Error, Http, Log};
 const MAX_PIECES: usize = 12;
 const PULL_BYTES: u32 = 4 << 20;
 
-/// Once a piece has received this many new vectors, its finished rows are stored without waiting
-/// for a flush.
+/// The number of new vectors at which a piece (a part of a chunk) stores its finished rows, without
+/// waiting for [`Event::Flush`].
 const STORE_VECTORS: usize = 100;
 
 /// The target in which a sink looks up existing vectors and stores rows with their vectors.
@@ -43,8 +43,8 @@ pub trait VectorStore {
         batch: &mut impl Batch,
     ) -> Result<(), Self::Error>;
 
-    /// Saves the vectors of rows that still wait for another transform's vector, if the target has
-    /// somewhere to keep them.
+    /// Saves the vectors computed so far for rows that still lack the vector of another transform.
+    /// A target with no place for such partial results can do nothing.
     fn keep_partial(&mut self, _vectors: &Vectors<'_>, _rows: &[u32]) -> Result<(), Error> {
         Ok(())
     }
@@ -148,8 +148,8 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
             .missing()
             .map(|(at, row, hash)| (at, row, hash.to_owned()));
         let mut missing = Vec::from_iter(missing);
-        // Queue the texts row by row, because a row can be stored only once all its transforms have
-        // a vector.
+        // Sort by row, so that all texts of a row are queued together. A row cannot be stored until
+        // it has a vector for every transform.
         missing.sort_by_key(|(_, row, _)| *row);
         if !missing.is_empty() {
             self.store.check_not_fenced()?;
@@ -207,8 +207,8 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
         Ok(())
     }
 
-    /// Stores the finished rows of each piece that has all its vectors, or at least `min_vectors`
-    /// new ones.
+    /// Stores the rows that have all their vectors. Skips any piece that is still waiting for
+    /// vectors and has received fewer than `min_vectors` new ones.
     fn store_finished(
         &mut self,
         min_vectors: usize,

@@ -20,11 +20,12 @@ use super::{Embedded, Embedder, Service};
 use crate::throttle::{Round, Throttle};
 use crate::{Clock, Error, Exchange, Http, HttpError, Log, Response};
 
-/// The longest time for which the caller may hold vectors back to fill its writes.
+/// The longest time that received vectors wait before the queue emits [`Event::Flush`]. The delay
+/// lets the caller combine them into larger writes.
 const FLUSH_MS: u64 = 1000;
 
-/// After this long without a result, the queue emits [`Event::Stalled`], so that the caller uses
-/// the idle time to wait for its writes.
+/// The time without a new result after which the queue emits [`Event::Stalled`]. The caller can
+/// then use the idle time to wait for its pending writes.
 const STALL_MS: u64 = 2000;
 
 /// How long to wait for the oldest request before polling the other requests again.
@@ -41,7 +42,8 @@ pub enum Event<'a, T> {
     Embedded(&'a Embedder, Vec<(T, Embedded)>),
     /// Start to write all rows that have their vectors.
     Flush,
-    /// Write those rows and wait for the target, because a long pause or an error follows.
+    /// Write all rows that have their vectors, and wait until the target has stored them. A long
+    /// pause or an error follows this event.
     Stalled,
 }
 
@@ -64,12 +66,12 @@ pub struct EmbeddingQueue<'a, H: Http, T> {
     unflushed_ms: Option<u64>,
     /// When the last result arrived. Cleared when [`Event::Stalled`] is emitted.
     unsettled_ms: Option<u64>,
-    /// The start of the current period in which requests were throttled and none succeeded. Cleared
-    /// when requests are made smaller.
+    /// The time since which the service has been rate-limiting requests without any success.
+    /// Cleared when a result arrives or the request size is reduced.
     starved_ms: Option<u64>,
 }
 
-/// Requests that were sent, each with its exchange or its response.
+/// A queue of sent requests, each paired with an `R`: either its pending exchange or its response.
 type Attempts<'a, T, R> = VecDeque<(Attempt<'a, T>, Result<R, HttpError>)>;
 
 /// The content of one request.
@@ -209,8 +211,9 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         let to_service = requests().filter(|other| Rc::ptr_eq(&other.throttle, &next.throttle));
         let awaits_probe = !next.embedder.is_size_confirmed.get()
             && requests().any(|other| std::ptr::eq(other.embedder, next.embedder));
-        // While throttled, send a request of an unproven size with nothing else in flight. Only
-        // then does a 429 show that the request by itself exceeds the quota.
+        // While the service is rate-limiting, a request that is larger than any accepted so far
+        // must be the only one in flight. Only then does a 429 show that this request alone exceeds
+        // the quota.
         let must_go_alone = self.starved_ms.is_some()
             && !next
                 .embedder
@@ -224,8 +227,9 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
             && next.throttle.remaining_ms(self.host) == 0
     }
 
-    /// Returns whether the oldest request's response has arrived or a flush is due. A caller that
-    /// finds few new texts checks this, so that their vectors do not wait until the queue is full.
+    /// Returns whether the oldest request's response has arrived or a flush is due. Check this
+    /// between pushes. If new texts are rare, their vectors would otherwise go unprocessed until
+    /// the queue is full.
     pub fn has_event(&self) -> bool {
         let oldest = self
             .in_flight
@@ -237,8 +241,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
                 .is_some_and(|since_ms| self.now_ms() >= since_ms + FLUSH_MS)
     }
 
-    /// Waits for the next event. Returns `None` if nothing is left except partly filled requests
-    /// that are not sealed.
+    /// Waits for the next event. Returns `None` if no request is waiting or in flight. Partly
+    /// filled requests do not count until [`Self::seal`] is called.
     pub fn wait(&mut self) -> Result<Option<Event<'a, T>>, Error> {
         loop {
             self.dispatch();

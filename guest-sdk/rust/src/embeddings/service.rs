@@ -9,8 +9,9 @@ use super::{Embedded, Embedder, Refusal, Transform};
 use crate::convergent::Backoff;
 use crate::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 
-/// Until the vector size is confirmed, more than this many texts are preceded by a probe with a
-/// single text, because vectors of the wrong size are billed too.
+/// The maximum number of texts to send before the service is known to return vectors of the
+/// configured size. With more texts, a single text is sent first as a probe, because vectors of the
+/// wrong size are billed too.
 const PROBE_ABOVE: usize = 4;
 
 /// The names of the request parameter for the vector size, at OpenAI and at Voyage.
@@ -19,11 +20,12 @@ const SIZE_PARAMETERS: [&str; 2] = ["dimensions", "output_dimension"];
 const TEST_TEXT: &str = "probe";
 const CHECK_TIMEOUT_MS: u32 = 30_000;
 
-/// How many times a text must fail (for example with a 403 or an unexplained 500) while
-/// [`TEST_TEXT`] succeeds, before the text is rejected.
+/// The number of failures after which a text is rejected, for example because it keeps getting a
+/// 403 or an unexplained 500. A failure counts only if the service still accepts [`TEST_TEXT`].
 const FAILURES_TO_REJECT: u32 = 5;
 
-/// Checks a transform's service by embedding a test text, as a run would but without retries.
+/// Checks a transform's embeddings service by embedding a test text. The request is the same as in
+/// a running sink, but is not retried.
 pub fn check_service(host: &(impl Http + Clock + Log), transform: &Transform) -> Result<(), Error> {
     let service = Service {
         host,
@@ -124,7 +126,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         }
     }
 
-    /// Returns whether a single text must confirm the vector size before `texts` texts are sent.
+    /// Returns whether to send one text as a probe before sending `texts` texts. The probe confirms
+    /// that the service returns vectors of the configured size.
     pub fn needs_probe(&self, texts: usize) -> bool {
         texts > PROBE_ABOVE && !self.embedder.is_size_confirmed.get()
     }
@@ -151,8 +154,9 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         self.settle(request, &mut embedded).map(|()| embedded)
     }
 
-    /// Continues a request whose response the caller has read, and appends the result for each
-    /// text. `is_healthy` means that the service has just returned a vector.
+    /// Finishes a request whose `response` the caller has already read, retrying or splitting it as
+    /// needed. Appends the result for each text to `embedded`. Set `is_healthy` if the service has
+    /// just returned a vector.
     pub(super) fn resume(
         &self,
         texts: &[String],
@@ -161,7 +165,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         is_healthy: bool,
         embedded: &mut Vec<Embedded>,
     ) -> Result<(), Error> {
-        // `settle` skips its probe if the previous result is a vector, so prepend a placeholder.
+        // If the service is known to be healthy, start with a placeholder vector. `settle` then
+        // sends no test request before rejecting a text, because the previous result is a vector.
         let mut results = Vec::from_iter(is_healthy.then_some(Embedded::Vector(Vec::new())));
         let reply = Reply::Received(response);
         let outcome = self.settle(
@@ -188,8 +193,9 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         }
     }
 
-    /// Appends the results of one request. If the service rejects several texts, each half is sent
-    /// again, so that one bad text does not cost the others their vectors.
+    /// Waits for `request`, and appends the result for each of its texts to `embedded`. If the
+    /// service rejects a request with several texts, each half is resent separately, so that one
+    /// bad text does not fail the others.
     fn settle(
         &self,
         request: InFlight<'_, H::Exchange>,
@@ -243,8 +249,9 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         Ok(())
     }
 
-    /// Tries each size parameter except `tried`, and remembers the first that yields vectors of the
-    /// configured size.
+    /// Finds the request parameter with which this service sets the vector size. Sends `texts` with
+    /// each known parameter name except `tried`, and remembers the first name that yields vectors
+    /// of the configured size. Returns those vectors, or `None` if no name works.
     fn negotiate_size(
         &self,
         texts: &[String],
@@ -270,8 +277,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         Ok(None)
     }
 
-    /// Fails if the service also rejects a harmless text, so that no row is blamed for a wrong
-    /// model.
+    /// Sends a harmless test text, and fails if the service rejects it. This keeps a configuration
+    /// error, such as a wrong model name, from being blamed on a row.
     fn probe(&self) -> Result<(), Error> {
         let response = self.wait(self.start(&[TEST_TEXT.into()], None), |_| false)?;
         if response.status == 200 {
@@ -288,8 +295,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         ))
     }
 
-    /// Like [`Self::wait`], but also treats a 429 or 500 as a rejection if the texts seem to cause
-    /// it.
+    /// Like [`Self::wait`], but also treats a 429 or 500 response as a rejection if the request's
+    /// texts seem to be its cause.
     fn wait_for_rows(&self, request: InFlight<'_, H::Exchange>) -> Result<Response, Error> {
         let can_split = request.texts.len() > 1;
         let (mut throttled, mut failures) = (0, 0);
@@ -299,9 +306,10 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 throttled += 1;
                 can_split && throttled > 1
             }
-            // llama.cpp returns 500 for an overlong text, so check whether the test text works.
-            // Each failure needs one more successful test, so that a load balancer with one broken
-            // backend cannot keep failing the row while every test passes.
+            // llama.cpp returns 500 for an overlong text, so send a test text to see whether the
+            // service itself is healthy. Send one more test text after each failure. Otherwise a
+            // load balancer with one broken backend could route every retry of the row to that
+            // backend, and every test to a working one.
             500 => {
                 let is_healthy = (0..=failures).all(|_| self.accepts_test_text());
                 failures = if is_healthy { failures + 1 } else { 0 };
@@ -319,8 +327,9 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         response.is_ok_and(|response| response.status == 200 && !has_non_finite(&response.body))
     }
 
-    /// Returns whether `texts` caused their last failure, rather than the API key or the service. A
-    /// single text must fail repeatedly, with a growing number of successful test requests between.
+    /// Returns whether the last failure was caused by `texts`, rather than by the API key or the
+    /// service. The texts are blamed only if a test text succeeds. A single text must also fail
+    /// several more times, with a growing number of successful test requests after each failure.
     fn is_caused_by(
         &self,
         texts: &[String],
@@ -342,8 +351,9 @@ impl<H: Http + Clock + Log> Service<'_, H> {
             })
     }
 
-    /// Retries a request until the service accepts or rejects its content. `is_rejection` sees each
-    /// response that would be retried, after the pause.
+    /// Waits for a request, and retries it until the service accepts or rejects its texts. After
+    /// the backoff for a retryable response, calls `is_rejection`. If that returns true, the
+    /// response is returned instead of retried.
     fn wait(
         &self,
         mut request: InFlight<'_, H::Exchange>,
@@ -360,8 +370,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 Ok(response) if matches!(response.status, 200 | 400 | 413 | 422) => {
                     return Ok(response);
                 }
-                // A 403 can mean a content filter or a wrong API key. Only the filter rejects the
-                // texts.
+                // A 403 can come from a content filter or from a wrong API key. Treat it as a
+                // rejection of the texts only if the texts caused it.
                 Ok(response)
                     if is_forbidden(&response)
                         && self.is_caused_by(
@@ -398,7 +408,7 @@ impl<H: Http + Clock + Log> Service<'_, H> {
         let parsed: ResponseBody = serde_json::from_slice(body)
             .map_err(|_| malformed("a response without embeddings: check `endpoint`"))?;
         let mut vectors: Vec<_> = (0..texts).map(|_| None).collect();
-        // Gemini omits an index of 0.
+        // Gemini omits `index` when it is 0. So if any item has an index, a missing index means 0.
         let has_indexes = parsed.data.iter().any(|item| item.index.is_some());
         for (position, item) in parsed.data.into_iter().enumerate() {
             let index = item.index.unwrap_or(if has_indexes { 0 } else { position });
@@ -439,7 +449,8 @@ impl<H: Http + Clock + Log> Service<'_, H> {
                 format!("Bearer {{{{secret:{name}}}}}"),
             ));
         }
-        // Floats are the default `encoding_format`, and Voyage refuses a request that names them.
+        // Do not set `encoding_format` to `float`: that is the default, and Voyage rejects a
+        // request that sets it explicitly.
         let mut body = json!({ "model": self.embedder.settings.model_name(), "input": texts });
         if let Some(name) = size_parameter {
             body[name] = json!(self.embedder.settings.dimensions);

@@ -1,5 +1,5 @@
-//! Adds the setting `transforms` to a sink by wrapping it, because the sink's own settings type and
-//! host bounds are released API and cannot change.
+//! A wrapper that adds the setting `transforms` to a sink. It is needed because the sink's own
+//! settings type and the trait bounds on its host are released API, and cannot change.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,7 @@ use crate::{
     Result, Retire, Sink,
 };
 
-/// The transform settings that affect stored rows, so that a change needs a new snapshot.
+/// The transform settings that affect stored rows. Changing any of them requires a new snapshot.
 const STORED_SETTINGS: [&str; 5] = ["attribute", "sources", "model", "dimensions", "element"];
 
 /// A sink that can store embeddings.
@@ -88,8 +88,9 @@ impl<C: JsonSchema> JsonSchema for WithTransforms<C> {
 pub struct WithEmbeddings<S> {
     sink: S,
     transforms: Vec<Transform>,
-    /// The error that every write with data returns. `open` does not report it, so that the sink
-    /// can still be retired.
+    /// The error to return from every write with data, if a view has lost the source columns of a
+    /// transform. `open` does not return this error, so that the sink can still be opened and
+    /// retired.
     write_error: Option<Error>,
 }
 

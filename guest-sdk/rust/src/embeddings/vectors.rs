@@ -9,8 +9,8 @@ use crate::{Batch, Chunk, Clock, ColumnData, Error, Http, Log, Op, Values};
 
 pub(super) const TIMEOUT_MS: u32 = 60_000;
 
-/// The number of concurrent requests. With the default `batch_texts`, this embeds the largest chunk
-/// in one round trip.
+/// The number of concurrent requests to the embeddings service. With the default `batch_texts`,
+/// this is enough to embed the largest possible chunk in one round trip.
 const IN_FLIGHT: usize = 8;
 
 /// Collects the vectors for a chunk's rows, from the target and from the embeddings service. Each
@@ -144,8 +144,9 @@ impl<'a> Vectors<'a> {
         self.refused.iter()
     }
 
-    /// Returns the chunk, extended by the columns of [`with_columns`](super::with_columns). A row
-    /// whose text was rejected becomes a delete with count 2, like a key violation.
+    /// Returns the chunk, extended by the vector and hash columns of
+    /// [`with_columns`](super::with_columns). A row whose text was rejected becomes a delete with
+    /// count 2, which is also how a key violation is represented.
     pub fn into_chunk(self) -> Result<Chunk, Error> {
         if self.missing().next().is_some() {
             let message = "embeddings were lost before their rows were written";
@@ -176,7 +177,8 @@ impl<'a> Vectors<'a> {
     }
 }
 
-/// Formats finite numbers as a `real[]`. The JSON encoder is several times as fast as `Display`.
+/// Formats finite numbers as a `real[]` literal. Uses the JSON encoder, which is several times as
+/// fast as `Display`.
 pub(super) fn literal(numbers: &[f32]) -> Result<String, Error> {
     let json = serde_json::to_string(numbers)?;
     Ok(["{", json.trim_matches(['[', ']']), "}"].concat())

@@ -1,4 +1,5 @@
-//! Packs waiting messages into requests, so that a busy group does not hold up the others.
+//! Packs waiting messages into requests. An ordering group with a request in flight does not delay
+//! other groups.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -9,8 +10,8 @@ use crate::delivery::{Deliverable, RowId};
 
 /// Bounds the memory of messages that are waiting or in flight.
 const MAX_BYTES: usize = 8 << 20;
-/// Limits how many sequential round trips it can take to drain the backlog, because the host aborts
-/// a call that pulls no rows for `limits.idle_timeout`.
+/// The maximum number of sequential round trips needed to drain the backlog. The sink pulls no rows
+/// while it drains, and the host aborts a call that pulls none for `limits.idle_timeout`.
 const MAX_ROUND_TRIPS: usize = 1000;
 
 /// A [`Message`](super::Message) that has not been accepted or rejected yet.
@@ -53,8 +54,9 @@ pub(super) struct Backlog {
 
 impl Backlog {
     pub fn new(limits: Limits, in_flight: usize) -> Self {
-        // Assume the worst case. With `DistinctGroups`, all messages share one group and go one at
-        // a time. With `SingleGroup`, each has its own group and needs its own request.
+        // The number of messages sent per round trip in the worst case. With `DistinctGroups`, that
+        // is when all messages share one group and are sent one at a time. With `SingleGroup`, it
+        // is when each message has its own group and so needs its own request.
         let per_round_trip = match limits.packing {
             Packing::DistinctGroups => 1,
             Packing::SingleGroup => in_flight,
@@ -85,7 +87,8 @@ impl Backlog {
         }
     }
 
-    /// Returns whether a full request is ready, so that pulling more rows would not make it larger.
+    /// Returns whether enough messages are ready to fill a request. If so, pulling more rows would
+    /// not make the next request larger.
     pub fn has_full_request(&self, is_busy: impl Fn(&str) -> bool) -> bool {
         let mut ready = self.order.iter().filter(|group| !is_busy(group));
         let available = match self.limits.packing {

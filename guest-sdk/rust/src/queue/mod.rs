@@ -1,5 +1,5 @@
-//! Sinks for message queues with an HTTP API, one message for each change. Internal; not a stable
-//! API.
+//! Shared code for sinks that publish each change as one message to a queue with an HTTP API.
+//! Internal; not a stable API.
 //!
 //! ```text
 //!  batch ─► EventReader ─► Queue::message ─► Backlog ─────► Delivery ──► Queue::outcomes
@@ -52,7 +52,8 @@ pub trait Queue: DeserializeOwned + JsonSchema {
     /// Interprets a response. `positions` are the batch positions of the request's rows, in order.
     fn outcomes(&self, response: &Response, positions: &[u64]) -> Outcomes;
 
-    /// Checks the queue for [`Diagnose::diagnose`], without sending a message.
+    /// Runs the checks of [`Diagnose::diagnose`] against the queue, and returns warnings. Sends no
+    /// message.
     fn diagnose(&self, host: &impl Http) -> Result<Vec<String>>;
 }
 
@@ -61,7 +62,7 @@ pub trait Queue: DeserializeOwned + JsonSchema {
 pub struct Options {
     /// The format of each message's body.
     pub event_format: EventFormat,
-    /// Whether the first snapshot is sent.
+    /// Whether the rows of the initial snapshot are sent as messages.
     pub snapshot: Snapshot,
     /// The maximum number of concurrent requests.
     pub in_flight: NonZeroUsize,
@@ -85,8 +86,8 @@ pub struct Limits {
 /// Which messages may share a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Packing {
-    /// Every message of a request is from a different group, because the service can fail one
-    /// message and accept the next, which would reorder a group.
+    /// A request has at most one message from each ordering group. The service can fail one message
+    /// and accept the next, so two messages of one group could be reordered.
     DistinctGroups,
     /// All messages of a request are from one group, and the service accepts all or none.
     SingleGroup,
@@ -94,8 +95,8 @@ pub enum Packing {
 
 /// A change, encoded for the queue service.
 pub struct Message {
-    /// The ordering group. A message is sent only after the earlier messages of its group are
-    /// accepted or rejected, or in the same request as them.
+    /// The message's ordering group. The message is sent only when each earlier message of the
+    /// group has been accepted or rejected, or is in the same request.
     pub group: String,
     /// The message's part of a request body.
     pub entry: String,
@@ -112,7 +113,7 @@ pub enum Outcomes {
     Each(Vec<Outcome>),
 }
 
-/// Returns a digest of the view's name and the row's key, which is the same for every sink and
+/// Returns a digest of the view's name and the row's key. The digest is the same for every sink and
 /// every run.
 pub fn key_digest(change: &Change) -> [u8; 32] {
     // A view name has no control characters, so the newline is an unambiguous separator.

@@ -96,7 +96,7 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
             } else if has_slot && can_pull {
                 has_rows = self.pull()?;
             } else if self.delivery.is_idle() {
-                // No group is busy or ready, so the backlog is empty.
+                // No request is in flight and no message is ready to send, so the backlog is empty.
                 return Ok(());
             } else {
                 self.delivery.settle_oldest()?;

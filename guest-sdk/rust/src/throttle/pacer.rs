@@ -7,15 +7,15 @@
 /// The number of pauses over which the unpaced request rate is measured, before pacing starts.
 const MEASURED_PAUSES: u32 = 2;
 
-/// The minimum paced rate, as a multiple of the measured unpaced rate. This limits the slowdown
-/// from 429 responses that are not caused by a quota.
+/// The minimum request rate while pacing, as a multiple of the rate measured before pacing began.
+/// This limits the slowdown from 429 responses that are not caused by a quota.
 const MIN_RATE_FACTOR: f64 = 1.25;
 
 const DECREASE_FACTOR: f64 = 0.85;
 const INCREASE_PER_SECOND: f64 = 0.02;
 
-/// After about this many seconds without a pause, the rate rises steeply to probe for a higher
-/// quota. After twice as many seconds, pacing ends.
+/// The time without a pause after which the request rate rises steeply, to probe for a higher
+/// quota. Pacing ends after twice this time.
 const PROBE_SECONDS: f64 = 25.0;
 
 /// Estimates the request rate that a service's quota allows. All rates are in requests per second.

@@ -31,7 +31,8 @@ fn host(service: impl Fn(&Value) -> Reply) -> impl Fn(Request) -> Result<Respons
     }
 }
 
-/// Returns a successful response in which every element of a text's vector is the text's length.
+/// Returns a successful embeddings response. Each input text gets a vector filled with the length
+/// of that text.
 fn vectors(request: &Value, size: u64) -> Reply {
     let item = |(index, text): (usize, &Value)| {
         let embedding = vec![text.as_str().unwrap().len(); size as usize];

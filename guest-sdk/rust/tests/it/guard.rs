@@ -62,8 +62,8 @@ fn server(statuses: &[u16]) -> impl Fn(Request) -> Result<Response, HttpError> {
     }
 }
 
-/// Writes a batch, and returns a string with the error's kind and code, or with the rejected
-/// positions.
+/// Writes a batch through sink `S`, and summarizes the result as a string: the error's kind and
+/// code on failure, or the positions of the rejected rows on success.
 fn write<S: Sink>(host: S::Host, script: &str, ops: &[&str]) -> String {
     let (mut sink, _) = S::open(host, context(json!({ "script": script }))).expect("open");
     let mut batch = batch(ops);

@@ -24,8 +24,8 @@ enum Reply {
 /// Chooses the service's reply from the current time in milliseconds and the request body.
 type Rule = dyn FnMut(u64, &Value) -> Reply;
 
-/// Simulates the clock, the target, and an embeddings service that returns a numeric text's own
-/// value as its vector.
+/// Simulates a clock, a target and an embeddings service. Each input text is a number, and the
+/// service returns that number as the text's vector.
 struct World {
     rule: RefCell<Box<Rule>>,
     now_ms: Cell<u64>,
@@ -160,7 +160,8 @@ impl World {
         }
     }
 
-    /// Embeds rows whose texts are their positions. Returns the positions of the dead letters.
+    /// Embeds `rows` rows, using each row's position as its text. Returns the positions of the rows
+    /// that became dead letters.
     fn embed(mut self: &Self, rows: u32) -> Result<Vec<u64>, Error> {
         let transform = json!({
             "attribute": "v", "sources": ["t"], "endpoint": "https://e.test",

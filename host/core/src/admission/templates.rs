@@ -39,7 +39,8 @@ impl Template {
         })
     }
 
-    /// Returns whether a placeholder names a key column of `view`, or a position in its key.
+    /// Returns whether this template routes the rows of `view`. It does if a placeholder refers to
+    /// a key column, by name or by position in the key.
     fn routes(&self, view: &ViewIdentity) -> bool {
         self.placeholders.iter().any(|name| {
             let position = name.parse::<usize>();
@@ -64,17 +65,18 @@ impl Templates {
             .collect()
     }
 
-    /// Records the template digests in a worker's next checkpoint. A checkpoint without recorded
-    /// templates adopts them only in a write that `advances` the frontier, because a sink that
-    /// remembers a different template refuses only such writes.
+    /// Records the template digests in `next`, the annotations of a worker's next checkpoint. If no
+    /// templates are recorded yet, waits for a write that `advances` the frontier. A sink that has
+    /// stored a different template refuses only such writes, so an earlier write could record a
+    /// wrong template.
     pub(crate) fn record(&self, next: &mut Annotations, views: &[ViewIdentity], advances: bool) {
         if advances || next.templates.is_some() {
             next.templates = Some(self.digests(views));
         }
     }
 
-    /// Refuses templates that differ from the recorded ones, unless a command has just requested a
-    /// snapshot.
+    /// Fails if the configured templates differ from those in the checkpoint, unless an operator
+    /// command has just requested a snapshot of `view`.
     pub(crate) fn check(
         &self,
         stored: &Checkpoint,

@@ -47,9 +47,9 @@ impl Detail {
                 "SELECT strategy, value, id FROM mz_internal.mz_history_retention_strategies \
                  WHERE id IN ({list})"
             ),
-            // The LEFT JOIN also lists clusters without an index, to check that the session's
-            // cluster exists. The result therefore always has a row, which carries the environment
-            // id too.
+            // The LEFT JOIN also lists clusters without an index, so that the result shows whether
+            // the session's cluster exists. It also guarantees at least one row, from which the
+            // environment id is read.
             Self::Index => format!(
                 "SELECT i.name, c.name, i.on_id, mz_environment_id() FROM mz_catalog.mz_clusters c \
                  LEFT JOIN mz_catalog.mz_indexes i ON i.cluster_id = c.id AND i.on_id IN ({list}) \

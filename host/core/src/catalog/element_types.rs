@@ -1,4 +1,4 @@
-//! The element types of lists, maps and records, which `mz_columns` lacks.
+//! Fetches the element types of list, map and record columns, which `mz_columns` does not report.
 
 use super::{CatalogError, Object, Table};
 use crate::server_error::ServerError;
@@ -8,8 +8,8 @@ use crate::types::ColumnType;
 
 impl Object {
     /// Returns the SQL that fetches the full column types, or `None` if no column lacks element
-    /// types. The server folds the query to a constant and builds no dataflow (recording
-    /// `nested_types`).
+    /// types. The server folds the query to a constant and builds no dataflow, as the recorded
+    /// server session `nested_types` shows.
     pub(super) fn element_types_query(&self) -> Option<String> {
         let columns = self
             .columns
@@ -27,8 +27,9 @@ impl Object {
         })
     }
 
-    /// Applies the response to [`Self::element_types_query`]. If a reported type does not match the
-    /// column's catalog type, the column's values are still delivered as text.
+    /// Sets the full column types from the response to [`Self::element_types_query`]. A reported
+    /// type is ignored if it does not match the column's catalog type, and that column is then
+    /// delivered as text.
     pub(super) fn set_element_types(&mut self, table: &Table) {
         let columns = self
             .columns
@@ -42,9 +43,10 @@ impl Object {
         }
     }
 
-    /// Converts a failure of the element types query to an error, or to `None` if the server can
-    /// never run that query, in which case values fall back to text. Falling back after a fixable
-    /// error, such as a missing privilege, would mix text and typed values in the target.
+    /// Converts a failure of the element types query to an error. Returns `None` if the server can
+    /// never run the query; the affected columns are then delivered as text. A fixable error, such
+    /// as a missing privilege, gets no such fallback, because the target would mix text and typed
+    /// values once it is fixed.
     pub(super) fn element_types_error(&self, error: &ServerError) -> Option<CatalogError> {
         // The SQLSTATEs for an unsupported feature, a syntax error and an ambiguous column.
         let is_unsupported = matches!(error.code.as_deref(), Some("0A000" | "42601" | "42702"));

@@ -40,8 +40,8 @@ pub enum CatalogError {
     /// The `pg_typeof` query for the element types of an object's columns failed.
     #[doc(hidden)]
     ElementTypes { object: String, message: String },
-    /// A plain view or query has no history to resume from, and no read transaction holds the
-    /// history of its inputs.
+    /// A plain view or query cannot be resumed. It has no history of its own, and no read
+    /// transaction keeps the history of its inputs from being compacted.
     #[doc(hidden)]
     NotHeld(String),
     /// The catalog item is of a kind that cannot be subscribed to, such as an index.
@@ -69,14 +69,16 @@ pub enum CatalogError {
         /// The object's column names, separated by commas.
         columns: String,
     },
-    /// The object has an index, which would serve the subscription with only one second of history.
+    /// The object has an index. SUBSCRIBE would read from the index, which keeps only one second of
+    /// history.
     Indexed {
         /// The full name of the object.
         object: String,
         /// The name of the index.
         index: String,
     },
-    /// The object retains less history than a full series of retries can take.
+    /// The object's history retention is shorter than the total time that the sink may spend on
+    /// retries.
     ShortRetention {
         /// The full name of the object, quoted for SQL.
         object: String,
@@ -89,7 +91,8 @@ pub enum CatalogError {
         /// The retention to recommend, in whole hours and at least 1.
         advice: u64,
     },
-    /// The response to a catalog query has an unexpected format. Names what was queried.
+    /// The response to a catalog query has an unexpected format. Carries a short description of
+    /// what was queried, such as `mz_columns`.
     Shape(&'static str),
     /// The object's columns differ from the columns in the checkpoint.
     SchemaMismatch {
@@ -108,8 +111,8 @@ pub enum CatalogError {
         /// The columns that differ.
         difference: String,
     },
-    /// The columns changed, but the sink cannot follow because it does not declare
-    /// `mz:schema-changes`.
+    /// The object's columns have changed, and the sink cannot apply the change because it does not
+    /// declare `mz:schema-changes`.
     CannotFollow {
         /// The full name of the object.
         object: String,
@@ -142,16 +145,18 @@ pub enum CatalogError {
         /// Whether only the name differs.
         may_be_rename: bool,
     },
-    /// A command cannot run because a requested snapshot of this view has not been written yet.
+    /// An operator command cannot run because a requested snapshot has not been written yet.
+    /// Carries the name of the view.
     SnapshotPending(String),
-    /// A command cannot run until the sink has run and applied a change of the object's columns.
+    /// The object's columns have changed. An operator command cannot run until a worker has applied
+    /// the change to the target.
     SchemaChangePending {
         /// The full name of the object.
         object: String,
         /// A description of the columns that differ.
         difference: String,
     },
-    /// A different object, with different storage, has taken the name.
+    /// The configured name now refers to a different object with a different storage shard.
     Replaced {
         /// The full name of the object.
         object: String,
@@ -216,14 +221,15 @@ pub enum CatalogError {
     },
     /// The catalog lists no shard for the object. This is normal for a moment after its creation.
     NoStorage(String),
-    /// The checkpoint says that the object can never change again, but its frontier is still open.
+    /// The checkpoint says that the object can never change again, but the catalog reports that it
+    /// still can.
     GoesOn(String),
     /// The query's text is unchanged, but its names resolve to different objects. Carries the full
     /// names of those objects.
     #[doc(hidden)]
     OtherInputs(String),
-    /// The checkpoint records that the target is shared with other writers, but the configuration
-    /// does not say so.
+    /// The checkpoint marks the target as shared with other writers, but the configuration does
+    /// not.
     #[doc(hidden)]
     SharedTarget,
     /// The checkpoint was written from another Materialize environment.

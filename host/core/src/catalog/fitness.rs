@@ -6,8 +6,8 @@ use super::{CatalogError, Frontiers, Object};
 use crate::types::{CLOSED, Frontier};
 use crate::view_identity::ViewIdentity;
 
-/// How far a checkpoint may be ahead of the write frontier in the catalog, in milliseconds. The
-/// catalog normally lags by a second or two.
+/// The maximum amount, in milliseconds, by which a checkpoint may be ahead of the write frontier in
+/// the catalog. The catalog normally lags by a second or two.
 const CATALOG_LAG_MS: u64 = 60_000;
 
 impl Object {
@@ -27,7 +27,8 @@ impl Object {
         }
     }
 
-    /// Refuses an object whose timestamps cannot be compared with those of the other objects.
+    /// Refuses an object with its own timeline if the sink has several views, because their
+    /// timestamps could not be compared.
     ///
     /// # Errors
     /// Returns [`CatalogError::OwnTimeline`] if the check fails.
@@ -38,8 +39,8 @@ impl Object {
         }
     }
 
-    /// Refuses an object whose history is shorter than `needed`, the time that all retries can
-    /// take. `kind` is the object's kind in SQL.
+    /// Refuses an object that retains less history than `needed`, the total time that the sink may
+    /// spend on retries. `kind` is the object's kind as SQL spells it.
     ///
     /// # Errors
     /// Returns [`CatalogError::ShortRetention`] if the check fails.
@@ -76,9 +77,9 @@ impl Object {
         }
     }
 
-    /// Like [`Self::check_reached`], but accepts a closed frontier for a plain view or query that
-    /// is among the `committed` views. Its stream can end although its inputs continue, as with
-    /// `WHERE false`.
+    /// Like [`Self::check_reached`], but also accepts a closed frontier (end of stream) if this
+    /// object is a plain view or query listed in `committed`. The stream of such an object can end
+    /// while its inputs still change, for example with `WHERE false`.
     pub(crate) fn check_resumable(
         &self,
         from: Frontier,
@@ -93,7 +94,8 @@ impl Object {
         self.check_reached(from)
     }
 
-    /// Refuses an `up_to` that is in the past, because a first run begins with a current snapshot.
+    /// Refuses an `up_to` that is already in the past. A sink's first run starts with a snapshot at
+    /// the current time, so it cannot end at an earlier time.
     ///
     /// # Errors
     /// Returns [`CatalogError::Over`] if the check fails.

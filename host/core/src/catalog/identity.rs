@@ -1,4 +1,5 @@
-//! Checks whether an object is still the one from which the target's rows were read.
+//! Checks whether a configured name still refers to the object from which the target's rows were
+//! read.
 
 use super::{CatalogError, Object};
 use crate::planted::{self, Planted};
@@ -9,8 +10,8 @@ use crate::view_identity::ViewIdentity;
 /// The changes to an object that the operator allows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IdentityPolicy {
-    /// Whether to follow a different object with the same name and columns, by taking a new
-    /// snapshot.
+    /// Whether to take a new snapshot and continue when the configured name refers to a different
+    /// object with the same columns.
     pub refollow: bool,
     /// Whether added columns are ignored instead of causing an error.
     pub ignore_new_columns: bool,
@@ -20,15 +21,15 @@ pub struct IdentityPolicy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// A replacement was applied in Materialize. The object has a new catalog id but the same
-    /// storage, so the sink can resume.
+    /// The object's definition was replaced in place in Materialize. The object has a new catalog
+    /// id but the same storage shard, so the sink can resume.
     Replaced {
         /// The catalog id in the checkpoint.
         from: String,
         /// The current catalog id.
         to: String,
     },
-    /// A different object has taken the name, so a new snapshot is needed.
+    /// The configured name now refers to a different object, so a new snapshot is needed.
     Refollowed {
         /// The catalog id in the checkpoint.
         from: String,
@@ -45,7 +46,7 @@ pub enum Change {
     Added,
     /// The view was removed from the sink.
     Removed,
-    /// The object or its columns changed, and the schema policy follows the change.
+    /// The object or its columns changed, and the schema policy lets the sink adopt the change.
     Followed {
         /// A description of the change, for messages.
         difference: String,
@@ -53,8 +54,8 @@ pub enum Change {
         /// the changes of the new object.
         takes_snapshot: bool,
     },
-    /// A different object has taken the name, and the sink receives only the rows that differ from
-    /// the old object.
+    /// The configured name now refers to a different object. The sink receives only the rows that
+    /// differ between the old and the new object.
     #[doc(hidden)]
     Swapped {
         /// A description of the change, for messages.
@@ -164,7 +165,8 @@ impl Object {
 }
 
 /// Compares a view's current identity with the identity in the checkpoint. A different catalog id
-/// with the same shard is accepted, because it means that a replacement was applied.
+/// with the same shard is accepted, because it means that the object's definition was replaced in
+/// place.
 ///
 /// # Errors
 /// Returns an error if the name, object, envelope, key, columns or shard differ.

@@ -50,8 +50,9 @@ impl Inputs {
         self.pending.is_empty()
     }
 
-    /// Returns the SQL for the direct dependencies of the pending views. It fetches one level at a
-    /// time, because the transitive dependencies would continue through materialized views.
+    /// Returns the SQL that lists the direct dependencies of the pending views. Dependencies are
+    /// fetched one level at a time, because a transitive query would not stop at materialized
+    /// views.
     pub(super) fn query(&self) -> String {
         format!(
             "SELECT n.id, n.object_type, n.database_name, n.schema_name, n.name, d.object_id \
@@ -95,7 +96,8 @@ impl Inputs {
     }
 
     /// Derives the frontiers, timeline and refresh schedule of a view or query from its inputs. For
-    /// a query, `sql` is the configured text, from which its pseudo-shard is also derived.
+    /// a query, also derives the id that stands in for its storage shard from `sql`, the configured
+    /// text.
     pub(super) fn complete(
         &self,
         found: &mut ResolvedObject,
@@ -138,8 +140,8 @@ fn intersect(mut all: impl Iterator<Item = Option<Frontiers>>) -> Option<Frontie
 }
 
 impl Object {
-    /// Returns whether this is a plain view or a query, which each subscription computes anew
-    /// unless there is an index.
+    /// Returns whether this is a plain view or a query. Such an object has no storage, so each
+    /// subscription computes it anew unless it has an index.
     pub(crate) fn is_computed(&self) -> bool {
         self.shard.as_deref().is_some_and(is_computed)
     }
@@ -148,8 +150,8 @@ impl Object {
         self.id.starts_with('(')
     }
 
-    /// Returns the id to use in checkpoints and logs. For a query this is its digest, because they
-    /// must not contain the SQL.
+    /// Returns the id to use in checkpoints and logs. A query is identified by its digest, because
+    /// checkpoints and logs must not contain its SQL.
     pub(crate) fn short_id(&self) -> &str {
         let digest = self.shard.as_deref().filter(|_| self.is_query());
         digest.unwrap_or(&self.id)
@@ -167,7 +169,8 @@ impl From<&Object> for HoldTarget {
 
 #[doc(hidden)]
 impl ResolvedObject {
-    /// Returns the value that stands in for the shard of the query `sql` over this object's inputs.
+    /// Returns a digest of the query `sql` and this object's inputs. A query has no storage shard,
+    /// so the digest is used in place of a shard id.
     ///
     /// Checkpoints store this digest, so the way it is computed must never change. It hashes the
     /// configured SQL rather than the server's definition, because a server upgrade can print the
@@ -181,9 +184,9 @@ impl ResolvedObject {
         query_shard(&digest[..16])
     }
 
-    /// Refuses a query that reads an object outside a tenant's `patterns`. This needs a lookup
-    /// because only the server knows what a query reads. Plain object names are checked when the
-    /// configuration is loaded.
+    /// Refuses a query that reads an object not allowed by `patterns`, the tenant's allow-list.
+    /// Only the server knows what a query reads, so this check runs after the catalog lookup.
+    /// Configured object names are checked earlier, when the configuration is loaded.
     pub fn restrict(self, patterns: Option<&[String]>) -> LookUpResult {
         if let Some(patterns) = patterns
             && let mut inputs = self.named_inputs.iter()
@@ -198,8 +201,8 @@ impl ResolvedObject {
         Ok(self)
     }
 
-    /// Returns the objects that a subscription names, and therefore needs privileges on: the inputs
-    /// of a query, or else the object itself.
+    /// Returns the objects that the SUBSCRIBE statement refers to, and therefore needs privileges
+    /// on. For a query these are its direct inputs. Otherwise the result is the object itself.
     pub fn named(&self) -> &[Object] {
         if self.object.is_query() {
             &self.named_inputs
@@ -208,8 +211,8 @@ impl ResolvedObject {
         }
     }
 
-    /// Returns the objects that a read transaction must name to keep this object's history
-    /// readable.
+    /// Returns the objects that a read transaction must refer to in order to keep this object's
+    /// history from being compacted.
     pub fn hold_targets(&self) -> Vec<HoldTarget> {
         self.named().iter().map(HoldTarget::from).collect()
     }

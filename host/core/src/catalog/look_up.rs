@@ -11,11 +11,13 @@ use super::{CatalogError, LookUpResult, Object, ResolvedObject, Table};
 use crate::classify::{ErrorClass, Phase, classify};
 use crate::server_error::ServerError;
 
-/// How often a lookup restarts because a name has moved to a different object, before it fails.
+/// The maximum number of times that a lookup restarts before it fails. A lookup restarts if a name
+/// moves to a different object while it runs.
 const MAX_RESTARTS: u32 = 5;
 
-/// Looks up several objects together. Alternate [`Self::query`] and [`Self::handle`] until the
-/// latter returns the results. One name's error does not affect the others.
+/// Looks up several objects together. Run the SQL from [`Self::query`] and pass the response to
+/// [`Self::handle`], until `handle` returns the results. An error for one name does not affect the
+/// other names.
 #[derive(Clone, Debug)]
 pub struct BatchLookUp {
     names: Vec<ObjectName>,
@@ -34,9 +36,9 @@ pub struct BatchLookUp {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Describes the configured query at this position. The `Query` and `Names` steps run at both
-    /// the start and the end of a lookup, to detect a name that moved to a different object in
-    /// between.
+    /// Fetches the description of the configured query at this index in `names`. The `Query` and
+    /// `Names` steps run at both the start and the end of a lookup, to detect a name that moved to
+    /// a different object in between.
     Query(usize, Box<QueryLookUp>),
     Names,
     SearchPath,
@@ -75,8 +77,8 @@ impl BatchLookUp {
         }
     }
 
-    /// Returns the queries that are already known to follow [`Self::query`], provided that no
-    /// object fails. Internal to the host.
+    /// Returns the SQL of the steps after [`Self::query`], as far as it is known in advance.
+    /// Assumes that the lookup fails for none of the objects. Internal to the host.
     #[doc(hidden)]
     pub fn next_queries(&self) -> Vec<String> {
         let Step::Details(at) = self.step else {
@@ -295,8 +297,8 @@ impl LookUp {
         })
     }
 
-    /// Like [`Self::new`], for a subscription that is never resumed and so accepts objects without
-    /// storage.
+    /// Like [`Self::new`], but also accepts objects without storage. Use this for a subscription
+    /// that is never resumed.
     ///
     /// # Errors
     /// Returns [`CatalogError::BadName`] if the name is malformed.

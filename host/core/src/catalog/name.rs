@@ -27,7 +27,8 @@ impl Candidate {
         }
     }
 
-    /// Converts the item to an object without details, or fails if it cannot be subscribed to.
+    /// Converts the catalog item to an object that has only its id, name and kind. Fails if the
+    /// item cannot be subscribed to.
     pub(super) fn accept(self) -> LookUpResult {
         let refuse = |remedy: &str| CatalogError::NotDurable {
             name: self.full_name.join("."),
@@ -94,8 +95,8 @@ impl ObjectRef {
     /// second statement.
     pub fn parse(&self) -> Result<ObjectName, CatalogError> {
         let refuse = |why: &str| Err(CatalogError::BadQuery(why.into()));
-        // NUL is refused here because the wire protocol cannot carry it, so one name with a NUL
-        // would fail the lookup of the whole batch.
+        // Refuse NUL early. The wire protocol cannot carry it, so one name with a NUL would fail
+        // the lookup of all the other names too.
         let (parts, query) = match self {
             Self::Named(name) => (split_name(name).filter(|_| !name.contains('\0')), None),
             Self::Query(sql) if sql.contains('\0') => return refuse("contains NUL; remove it"),
@@ -128,7 +129,8 @@ pub struct ObjectName {
     parts: Vec<String>,
     pub(super) query: Option<String>,
     pub(super) needs_element_types: bool,
-    /// The columns that the sink reads, which the lookup passes on to its result.
+    /// The sink's declaration of the columns that it reads, if any. The lookup copies it into the
+    /// resolved object.
     pub(crate) declaration: Option<Arc<Declaration>>,
 }
 
@@ -142,9 +144,9 @@ impl ObjectName {
         self
     }
 
-    /// Derives this name's lookup result from `found`, an earlier result. Returns `None` if `found`
-    /// is another object or query, lacks needed element types, or has unpredictable frontiers.
-    /// Internal to the host.
+    /// Reuses `found`, the result of an earlier lookup, as the result for this name. Returns `None`
+    /// if `found` is a different object or query, if it lacks needed element types, or if its
+    /// frontiers cannot be predicted from the clock. Internal to the host.
     #[doc(hidden)]
     pub fn reuse(&self, found: &ResolvedObject) -> Option<ResolvedObject> {
         let lacks_types = self.needs_element_types && found.object.element_types_query().is_some();
@@ -191,8 +193,8 @@ impl ObjectName {
         )
     }
 
-    /// Picks this name's item from the response to [`Self::query`]. Prefers the match on the search
-    /// path, and otherwise requires a unique match.
+    /// Selects the catalog item for this name from the response to [`Self::query`]. An item on the
+    /// search path is preferred. If there is none, exactly one item must match.
     pub(super) fn resolve(
         &self,
         items: &Table,

@@ -199,8 +199,9 @@ fn check_unique(columns: &[(Column, String)]) -> Result<(), CatalogError> {
     }
 }
 
-/// Extracts the id of each `"Global": {"User": 7}` in a JSON plan. The format is not a stable API,
-/// so a plan is refused if it has no user id, or any other kind of global id.
+/// Extracts the id of each `"Global": {"User": 7}` in a JSON plan. Fails if the plan has no `User`
+/// id, or has a global id of another kind. The check is strict because the plan format is not a
+/// stable API.
 fn global_ids(plan: &str) -> Result<BTreeSet<String>, CatalogError> {
     let plan: String = plan.split_whitespace().collect();
     let user_id = |rest: &str| {

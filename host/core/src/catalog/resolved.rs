@@ -7,8 +7,8 @@ use super::{CatalogError, Object, Table};
 use crate::declared::Declaration;
 use crate::types::{CLOSED, Envelope, Frontier, View};
 
-/// The history window of an object without `RETAIN HISTORY`. Plain views and queries are assumed to
-/// have this window too, because an index on any input can shorten their history at any time.
+/// The history retention of an object without `RETAIN HISTORY`. The same retention is assumed for
+/// plain views and queries, because an index on any input can shorten their history at any time.
 const DEFAULT_RETENTION: Duration = Duration::from_secs(1);
 
 /// The outcome of a lookup for one name.
@@ -79,9 +79,9 @@ impl ResolvedObject {
             && !self.object.has_own_timeline
     }
 
-    /// Returns whether a new connection has reached the same environment and release as this lookup
-    /// did. The same address may lead to a different environment, in which the ids mean other
-    /// objects. Internal to the host.
+    /// Returns whether a new connection has the same Materialize environment and release as the
+    /// connection that looked this object up. The same address can lead to a different environment,
+    /// where the same catalog ids refer to other objects. Internal to the host.
     #[doc(hidden)]
     pub fn is_from_server(&self, environment: &Table, release: Option<u32>) -> bool {
         self.environment.is_some()
@@ -106,8 +106,8 @@ impl ResolvedObject {
 
     /// Restricts [`Self::view`] to the columns that a sink declares.
     pub(super) fn set_declaration(&mut self, declaration: Arc<Declaration>) {
-        // A declaration does not distinguish `character varying` from `text`, so the checkpoint
-        // must not either.
+        // A sink's column declaration treats `character varying` as `text`, so record it as `text`
+        // in the checkpoint too.
         for (_, sql) in &mut self.object.columns {
             if sql == "character varying" {
                 "text".clone_into(sql);
@@ -122,14 +122,15 @@ impl ResolvedObject {
         self.refresh != Refresh::OnCommit
     }
 
-    /// Returns whether `committed` has reached the time of the next refresh, so that the current
-    /// contents equal the contents at `committed - 1`.
+    /// Returns whether the object has a refresh schedule and `committed` has reached its next
+    /// refresh time. If so, the object's current contents equal its contents at `committed - 1`.
     pub fn awaits_refresh_at(&self, committed: Frontier) -> bool {
         self.is_scheduled() && self.object.frontiers.is_some_and(|f| f.write <= committed)
     }
 
-    /// Returns the longest stop after which a sink is sure to be able to resume. Retention counts
-    /// back from the frontier, which a refresh advances by a whole period at once.
+    /// Returns the longest time for which a sink can be stopped and still be sure to resume. For an
+    /// object with a refresh schedule this is less than its retention, because each refresh
+    /// advances the retained window by a whole period at once.
     pub fn resumable_for(&self) -> Duration {
         match self.refresh {
             Refresh::OnCommit => self.object.retention,
@@ -155,7 +156,7 @@ impl ResolvedObject {
         self.keys = keys.unwrap_or_default();
     }
 
-    /// Returns whether `columns` include all columns of some key that is proved unique.
+    /// Returns whether Materialize has proved `columns`, or a subset of them, to be a unique key.
     pub fn proves(&self, columns: &[String]) -> bool {
         let is_included = |at: &usize| {
             columns
@@ -165,8 +166,8 @@ impl ResolvedObject {
         self.keys.iter().any(|key| key.iter().all(is_included))
     }
 
-    /// Returns the best proved key, preferring keys without nullable columns, and then shorter
-    /// keys.
+    /// Returns the best of the keys that Materialize has proved unique, or `None` if there is none.
+    /// Prefers keys without nullable columns, and then shorter keys.
     pub fn proved_key(&self) -> Option<Vec<String>> {
         let column = |at: &usize| &self.object.columns[*at].0;
         let mut keys = self.keys.clone();
@@ -179,8 +180,8 @@ impl ResolvedObject {
         Some(best.iter().map(|at| column(at).name.clone()).collect())
     }
 
-    /// Builds the [`View`] that a sink sees. If `key` is empty, the upsert envelope uses the proved
-    /// key.
+    /// Builds the [`View`] that a sink sees. With the upsert envelope, an empty `key` defaults to
+    /// [`Self::proved_key`].
     ///
     /// # Errors
     /// Returns the same errors as [`Object::view`], or if the object lacks a column that the sink
@@ -203,7 +204,8 @@ impl ResolvedObject {
     }
 }
 
-/// Reads `// { arity: 3, keys: "([0], [1, 2])" }` from the root of a plan.
+/// Parses the unique keys from the annotation on the root node of an `EXPLAIN` plan, such as `// {
+/// arity: 3, keys: "([0], [1, 2])" }`.
 fn parse_keys(plan: &str, arity: usize) -> Option<Vec<Vec<usize>>> {
     let mut lines = plan.strip_prefix("Explained Query:\n")?.lines();
     let mut root = lines.next()?;

@@ -1,6 +1,7 @@
 use super::*;
 
-/// Looks `names` up in a catalog of `items`. Returns the full names or errors, and the query count.
+/// Looks `names` up in a catalog of `items`. Returns the full name or the error for each name, and
+/// the number of queries run.
 fn look_up(names: &[&str], items: &[&str], search_path: &str) -> (Vec<String>, usize) {
     let mut batch = BatchLookUp::new(
         names

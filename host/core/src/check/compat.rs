@@ -1,4 +1,5 @@
-//! Wrappers that keep the released API of the checks, which takes a [`SourcePolicy`].
+//! Backward-compatible wrappers for the preflight checks. They keep the signatures of earlier
+//! releases, which take a [`SourcePolicy`].
 
 use super::{Finding, RetentionSupport};
 use crate::catalog::{Object, ResolvedObject};
@@ -39,15 +40,15 @@ pub fn checkpoint_with(
     Forecast::new(&policy.to_spec(config), config, &objects).check_checkpoint(stored, &views)
 }
 
-/// Reports how the uniqueness of `key` is ensured: proved by Materialize, watched at run time, or
-/// trusted. Warns if none of these applies.
+/// Reports whether `key` is proved unique by Materialize, checked for duplicates at run time, or
+/// trusted to be unique. Returns a warning if none of these applies.
 pub fn key_proof(found: &ResolvedObject, key: &[String], policy: &SourcePolicy) -> Finding {
     let config = SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);
     policy.to_spec(&config).check_key(found, key)
 }
 
-/// Like [`fitness`](super::fitness), but also considers history holds, the refresh schedule and
-/// whether the server supports `RETAIN HISTORY`.
+/// Like [`fitness`](super::fitness), but also considers read transactions that hold back
+/// compaction, the refresh schedule, and whether the server supports `RETAIN HISTORY`.
 pub fn resumability(
     found: &ResolvedObject,
     support: RetentionSupport,

@@ -1,5 +1,5 @@
-//! Checks whether an object keeps enough history for a sink to resume, and tailors the advice to
-//! the server's features.
+//! Checks whether an object keeps enough history for a sink to resume. The suggested remedy depends
+//! on which features the server supports.
 
 use super::{Finding, Level, fitness};
 use crate::catalog::{Refresh, ResolvedObject, Table};
@@ -30,8 +30,8 @@ impl RetentionSupport {
 }
 
 impl Forecast<'_> {
-    /// Like [`fitness`], but also considers history holds, the refresh schedule and whether the
-    /// server supports `RETAIN HISTORY`.
+    /// Like [`fitness`], but also considers read transactions that hold back compaction, the
+    /// refresh schedule, and whether the server supports `RETAIN HISTORY`.
     pub fn check_history(&self, found: &ResolvedObject, support: RetentionSupport) -> Vec<Finding> {
         let Self { spec, config, .. } = *self;
         let mut findings = fitness(&found.object, &found.kind, config);

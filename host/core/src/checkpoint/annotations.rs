@@ -36,15 +36,16 @@ pub(crate) struct Annotations {
     /// The id of the Materialize environment that the rows come from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) environment: Option<String>,
-    /// The digest of the sink's `mz:stored-settings`.
+    /// A digest of the setting paths that the sink lists in `mz:stored-settings`.
     #[serde(skip_serializing_if = "Option::is_none")]
     paths: Option<String>,
-    /// By view, the digests of the settings that its rows were written with. Views without such
-    /// settings are omitted.
+    /// For each view, the digests of the settings with which its rows were written. Views that have
+    /// no such settings are omitted.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     settings: BTreeMap<String, Digests>,
-    /// By setting name, the digests of numeric settings that may identify a leased sink's target,
-    /// such as a table id.
+    /// The digests of numeric settings, by setting name. Recorded for a leased sink, whose
+    /// checkpoint is stored outside its target, because a number such as a table id may identify
+    /// the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) numbers: Option<Digests>,
     /// The digests of the [endpoints](super::endpoints) that computed the stored embeddings. Empty
@@ -55,8 +56,8 @@ pub(crate) struct Annotations {
     /// of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) templates: Option<BTreeMap<String, String>>,
-    /// By view, a digest of the changed object, key and columns that an operator has accepted for
-    /// the view's next snapshot.
+    /// The schema changes that an operator has accepted for each view's next snapshot, by view
+    /// name. Each value is a digest of the view's new object, key and columns.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     accepted: BTreeMap<String, String>,
     /// The tag of the last batch that the [ledger](crate::ledger) has recorded. Releases without
@@ -66,13 +67,13 @@ pub(crate) struct Annotations {
     /// The views whose resync may have begun but has not been committed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) resync: BTreeSet<String>,
-    /// Under the diff envelope, the time of each view's last snapshot, which supersedes the view's
-    /// earlier dead letters.
+    /// The timestamp of each view's last snapshot, recorded under the diff envelope. A snapshot
+    /// supersedes the view's earlier dead letters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) snapshots: BTreeMap<String, Timestamp>,
-    /// By view, the time range of the dead letters that were replayed into a target that counts
-    /// rows and cannot be read back. A crash can leave those dead letters in the store, and
-    /// replaying them again would count their rows twice.
+    /// The time range of the dead letters already replayed, by view name. Recorded for a target
+    /// that counts rows and cannot be read back. A crash can leave replayed dead letters in the
+    /// store, and a second replay would count their rows twice.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) replayed: BTreeMap<String, (Timestamp, Timestamp)>,
     /// The target that a leased sink has claimed. `None` in checkpoints of older releases.
@@ -83,7 +84,7 @@ pub(crate) struct Annotations {
     pub(crate) gap: Option<Gap>,
 }
 
-/// An interval whose individual changes the sink did not get.
+/// A range of timestamps for which the sink did not receive the individual changes.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

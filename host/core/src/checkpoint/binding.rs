@@ -1,5 +1,5 @@
-//! The facts that a writer records when it claims a checkpoint, so that the next start can
-//! recognize the same sink. Internal to the host; not a stable API.
+//! The data that a worker or operator command records when it claims a checkpoint. The next run
+//! uses this data to recognize the same sink. Internal to the host; not a stable API.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,8 @@ use super::Checkpoint;
 use crate::catalog::ResolvedObject;
 use crate::owner::{Hex, Owner, QueryDigest, ReceiverDigest, RelativeAddressDigest};
 
-/// The Materialize environment and the objects to which a lookup resolved the configured views.
+/// Describes where a sink's rows come from: the Materialize environment, its release, and the
+/// objects that the configured queries read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// The id of the Materialize environment.
@@ -52,8 +53,8 @@ pub struct QueryNames {
     pub inputs: Hex<8>,
 }
 
-/// The query, event receiver and stores that a checkpoint was written for, recorded so that the
-/// next start can detect a change.
+/// The query, event receiver and stores that a sink was configured with. The checkpoint records
+/// them so that the next run can detect a change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Binding {
@@ -63,20 +64,20 @@ pub struct Binding {
     /// The digests of the configured query. `None` unless the sink reads a query.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub query: Option<QueryNames>,
-    /// Whether a named dead-letter store keeps this sink's entries under the checkpoint's address,
-    /// rather than under the plain sink id.
+    /// Whether this sink's entries in a named dead-letter store are keyed by the location of its
+    /// checkpoint, rather than by the sink id alone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_partition: bool,
-    /// The checkpoint's location relative to the dead-letter database. `None` unless dead letters
-    /// are stored in a table.
+    /// A digest of the checkpoint's location relative to the dead-letter database. `None` unless
+    /// dead letters are stored in a table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relative_address: Option<RelativeAddressDigest>,
     /// Whether the last writer was configured for typed values. This is the only setting that a
     /// checkpoint reset records.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_typed_values: bool,
-    /// The server's [`Origin::release`], if the sink has keys that another release may print
-    /// differently. The session records this field, so a claim leaves it empty.
+    /// The server's [`Origin::release`], recorded only if another release may print the sink's keys
+    /// differently. The session sets this field, so it is `None` in a [`Claim`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<u32>,
 }
@@ -88,15 +89,15 @@ pub struct Claim {
     pub owner: Owner,
     /// The source, receiver and stores with which this writer started.
     pub binding: Binding,
-    /// Whether a snapshot is needed because another sink has written to the target since this sink
-    /// did.
+    /// Whether a snapshot is needed because another sink has written to the target after this
+    /// sink's last write.
     pub needs_snapshot: bool,
 }
 
 impl Claim {
-    /// Records the claim in a command's checkpoint. A recorded receiver or query is kept, so that
-    /// the command does not hide a change from the next worker. The exception is a request to
-    /// snapshot all views, which accepts the current query.
+    /// Records the claim in a checkpoint that an operator command writes. An already recorded
+    /// receiver or query is not overwritten, so that the next worker can still detect a change.
+    /// However, if every view awaits a snapshot, the current query replaces the recorded query.
     pub fn annotate(self, checkpoint: &mut Checkpoint) {
         let keeps_rows = checkpoint.views.iter().any(|view| !view.needs_snapshot);
         checkpoint.annotate(|annotations| {
@@ -105,8 +106,8 @@ impl Claim {
             annotations.binding = Some(Binding {
                 receiver: recorded.receiver.or(self.binding.receiver),
                 query: recorded.query.filter(|_| keeps_rows).or(self.binding.query),
-                // Keep the release even if it is `None`, because its absence can make the next
-                // worker take a snapshot.
+                // Keep the recorded release even if it is `None`, because a missing release can
+                // make the next worker take a snapshot.
                 release: recorded.release,
                 ..self.binding
             });
@@ -114,8 +115,8 @@ impl Claim {
     }
 }
 
-/// The claim data that a stored checkpoint records. Older releases record fewer fields, and a
-/// corrupt checkpoint yields the default.
+/// The data of the last [`Claim`], as read from a stored checkpoint. Older releases record fewer
+/// fields. For a corrupt checkpoint, all fields have their default values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claimed {
     /// The owner of the sink's state, such as its ledger and dead letters.
@@ -126,7 +127,8 @@ pub struct Claimed {
     pub component: Option<String>,
     /// The source, receiver and stores that the last claim recorded.
     pub binding: Option<Binding>,
-    /// The ledger tag, which a matching ledger lists in its manifest.
+    /// The tag of the last batch recorded in the ledger. A ledger matches the checkpoint if its
+    /// manifest lists this tag.
     pub tag: Option<String>,
     /// Whether the next run begins with a snapshot of every view.
     pub awaits_snapshot: bool,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Guarantee;
 
-/// Limits the length of the name, which comes from an untrusted component.
+/// The maximum length of a component's name. The name is limited because components are untrusted.
 const MAX_NAME_CHARS: usize = 128;
 
 /// Identifies a component by its declared name and guarantee, which survive a rebuild.

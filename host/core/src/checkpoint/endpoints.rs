@@ -8,20 +8,22 @@ use serde_json::{Value, json};
 
 use super::digest::{Digests, address, digest};
 
-/// Limits the number of transforms, because they come from an untrusted configuration and are
-/// stored with every commit.
+/// The maximum number of embedding transforms to track. The list comes from an untrusted
+/// configuration, and is stored with every commit.
 const MAX_TRANSFORMS: usize = 64;
 
 /// Limits how many endpoint digests are kept for transforms that are no longer configured.
 const MAX_FORMER: usize = 16;
 
-/// Replaces the endpoint digest once workers have used two endpoints, so that reverting the setting
-/// does not silence the warning.
+/// The marker that a checkpoint stores in place of an endpoint's digest once a transform has used
+/// two different endpoints. It matches neither, so reverting the setting does not silence the
+/// warning about a changed endpoint.
 const MIXED: &str = "mixed";
 
-/// The embedding transforms in the setting that `mz:embeddings` names. A checkpoint stores a digest
-/// of each transform's endpoint, keyed by a digest of its attribute, model and dimensions, which
-/// determine whether stored vectors are reused.
+/// A sink's embedding transforms, read from the setting that its schema names in `mz:embeddings`. A
+/// checkpoint stores a digest of each transform's endpoint. The entry is keyed by a digest of the
+/// transform's attribute, model and dimensions, because those three determine whether stored
+/// vectors are reused.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Endpoints(Vec<Transform>);
 
@@ -64,8 +66,8 @@ impl Endpoints {
         digests
     }
 
-    /// Returns the digests for a worker's next checkpoint, given those `recorded` in the current
-    /// checkpoint.
+    /// Returns the endpoint digests to store in the next checkpoint. `recorded` holds the digests
+    /// in the current checkpoint.
     pub(super) fn next(&self, recorded: &Digests) -> Digests {
         let mut digests = self.configured();
         for (key, endpoint) in &mut digests {
@@ -73,8 +75,8 @@ impl Endpoints {
                 *endpoint = MIXED.into();
             }
         }
-        // Keep the digests of unconfigured models too: a snapshot with a new model can be
-        // abandoned, and the old vectors are then reused.
+        // Also keep the digests of models that are no longer configured. If a snapshot with a new
+        // model is abandoned, the old model's vectors are reused.
         let former = recorded
             .iter()
             .filter(|(key, _)| !digests.contains_key(*key));

@@ -11,8 +11,8 @@ use super::digest::{Digests, address, digest};
 use super::endpoints::Endpoints;
 use crate::view_identity::ViewIdentity;
 
-/// Limits the setting paths, which come from an untrusted component and are evaluated for every
-/// commit.
+/// The maximum number of setting paths in `mz:stored-settings`. The paths come from an untrusted
+/// component, and are evaluated for every commit.
 const MAX_PATHS: usize = 64;
 const MAX_PATH_BYTES: usize = 128;
 
@@ -24,14 +24,15 @@ pub(super) const FULL_NAME: &str = "=";
 pub struct StoredSettings {
     paths: BTreeSet<String>,
     values: Value,
-    /// The digests of settings that the host tracks in addition to the declared paths, by full
-    /// name.
+    /// The digests of additional settings that the host tracks although the sink does not declare
+    /// them in `paths`. Keyed by the setting's full name.
     bound: Digests,
-    /// The digests of the numeric settings of a leased sink that declares no paths. A number may be
-    /// a table id or just a tuning parameter, so a change is reported but not refused.
+    /// The digests of the numeric settings. Set only for a leased sink that declares no `paths`. A
+    /// number may identify the target table or may be just a tuning parameter, so a change is
+    /// reported but not refused.
     pub(super) numbers: Option<Digests>,
-    /// A digest of all settings and connections of a leased sink, any of which may locate its
-    /// target. `None` for other sinks.
+    /// For a leased sink, a digest of all its settings and connections, because any of them may
+    /// determine which target it writes to. `None` for other sinks.
     pub(crate) target: Option<String>,
     /// The component that the settings configure.
     pub(crate) component: Option<Component>,
@@ -70,14 +71,14 @@ impl StoredSettings {
         }
     }
 
-    /// Also tracks the settings that locate the target of a leased sink. Its checkpoint is stored
-    /// outside the target, so a change of target would otherwise go unnoticed. `connections` maps
-    /// setting names to database addresses. Internal to the host.
+    /// Adds the settings that identify a leased sink's target to the tracked settings. A leased
+    /// sink stores its checkpoint outside the target, so a change of target would otherwise go
+    /// unnoticed. `connections` maps setting names to database addresses. Internal to the host.
     #[doc(hidden)]
     pub fn bind_to_target(&mut self, connections: BTreeMap<String, String>) {
         self.target = Some(digest(&json!([connections, self.values])));
-        // If the sink declares no paths, any string setting may name an index, a bucket or a
-        // prefix.
+        // If the sink lists no paths in `mz:stored-settings`, any string setting may identify the
+        // target, for example by naming an index, a bucket or a prefix.
         let is_declared = !self.paths.is_empty();
         let mut target: Map<_, _> = connections
             .into_iter()
@@ -112,8 +113,8 @@ impl StoredSettings {
         digest(&json!(self.number_digests()))
     }
 
-    /// Returns the numeric settings that may locate a leased sink's target and have changed since a
-    /// worker wrote `checkpoint`. Internal to the host.
+    /// Returns the names of the numeric settings that have changed since `checkpoint` was written.
+    /// Such a change may point a leased sink at a different target. Internal to the host.
     #[doc(hidden)]
     pub fn changed_numbers(&self, checkpoint: &str) -> Vec<String> {
         match (
@@ -133,16 +134,17 @@ impl StoredSettings {
             .changed(&Checkpoint::annotations_in(checkpoint).endpoints)
     }
 
-    /// Records that `setting` is turned on, so that turning it on or off needs a snapshot. Internal
-    /// to the host.
+    /// Records that the boolean `setting` is enabled. Checkpoints then track it, so enabling or
+    /// disabling it requires a new snapshot. Internal to the host.
     #[doc(hidden)]
     pub fn bind_flag(&mut self, setting: &str) {
         self.bound
             .insert(format!("{FULL_NAME}{setting}"), digest(&true.into()));
     }
 
-    /// Returns the names of the settings for `view` that differ in `other`. The view's columns are
-    /// not known, so the settings of every column are compared.
+    /// Returns the names of the settings for `view` that differ between `self` and `other`.
+    /// Per-column settings are compared for all columns, because the view's columns are not known
+    /// here.
     pub fn difference(&self, other: &Self, view: &str) -> Vec<String> {
         changed(
             view,
@@ -151,8 +153,9 @@ impl StoredSettings {
         )
     }
 
-    /// Returns a digest of the tracked setting paths. Settings are comparable only if this digest
-    /// is equal. Internal to the host.
+    /// Returns a digest of the tracked setting paths, or `None` if there are none. Two
+    /// `StoredSettings` can be compared only if this digest is the same for both. Internal to the
+    /// host.
     #[doc(hidden)]
     pub fn paths_digest(&self) -> Option<String> {
         (!self.paths.is_empty()).then(|| digest(&json!(self.paths)))
@@ -195,7 +198,8 @@ fn numbers(value: &Value) -> Option<Value> {
     (reduced != json!([]) && reduced != json!({})).then_some(reduced)
 }
 
-/// Collects the parts of a setting that may locate a target.
+/// Appends to `found` the parts of a setting's value that may identify a target: URLs, ports and,
+/// unless `only_urls` is set, all other strings.
 fn locations(name: &str, value: &Value, only_urls: bool, found: &mut Vec<String>) {
     match value {
         Value::String(url) if url.contains("://") => found.push(address(url)),

@@ -22,7 +22,7 @@ pub enum OtherRows {
 pub(crate) struct ClaimedTarget {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) other_rows: Option<OtherRows>,
-    /// A digest of the settings that may locate the target.
+    /// A digest of the sink's settings and connections, which identifies the target.
     pub(crate) settings: String,
     /// The views that may have rows in the target, including any whose first snapshot is
     /// unfinished.

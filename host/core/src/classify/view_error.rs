@@ -12,8 +12,8 @@ const CATEGORIES: [&str; 5] = [
     "Invalid data in source",
 ];
 
-/// Phrases that are safe to show and name the kind of an error. A longer phrase precedes any phrase
-/// that it contains.
+/// Known phrases that name the kind of an evaluation error. They contain no row values, so they are
+/// safe to show. If one phrase contains another, the longer one comes first.
 const KINDS: &[&str] = &[
     "division by zero",
     "more than one record produced in subquery",
@@ -94,7 +94,8 @@ fn kind(cause: &str) -> Option<&str> {
     found.min_by_key(|(at, _)| *at).map(|(_, kind)| kind)
 }
 
-/// Reduces a view's error to its kind. Other errors are returned unchanged.
+/// Removes row values from a view's evaluation error, keeping only the kind of error, such as
+/// "division by zero". Other errors are returned unchanged.
 pub fn redact(error: ServerError) -> ServerError {
     if !is_view_error(&error) {
         return error;

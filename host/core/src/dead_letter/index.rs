@@ -31,9 +31,10 @@ pub fn parse(line: &[u8]) -> Option<Entry> {
     super::entry(str::from_utf8(line).ok()?.trim_end(), 0).ok()
 }
 
-/// Returns a line that marks the key violation `entry` as resolved, and is not listed itself. This
-/// deletes the entry from a file that cannot be rewritten because other workers append to it. Older
-/// releases ignore the line, because it repeats an id.
+/// Returns a tombstone: a line that marks the key violation `entry` as resolved. Appending it
+/// deletes the entry without rewriting the file, to which other workers may be appending. The
+/// tombstone is never listed as a dead letter. Older releases ignore it, because it repeats the
+/// entry's id.
 pub fn tombstone(entry: &Entry) -> Option<String> {
     let mut members: serde_json::Map<_, _> = serde_json::from_str(&entry.line).ok()?;
     members.insert("message".into(), RESOLVED.into());
@@ -44,9 +45,9 @@ fn hash(text: &str) -> u128 {
     xxh3_128(text.as_bytes())
 }
 
-/// Returns the series of `entry`, within which newer dead letters supersede older ones. The
-/// snapshot rows of a key form one series, and its key violations another. An ordinary rejected
-/// change is in no series, so it is never superseded.
+/// Returns the series of `entry`. A series is a group of dead letters in which newer ones supersede
+/// older ones. Each key has two series: its rejected snapshot rows, and its key violations. Returns
+/// `None` for an ordinary rejected change, which is never superseded.
 fn series(entry: &Entry) -> Option<(u128, bool)> {
     let is_violation = entry.category == KEY_VIOLATION;
     (entry.snapshot || is_violation).then(|| (hash(&entry.key), is_violation))
@@ -113,8 +114,8 @@ impl Index {
         })
     }
 
-    /// Returns whether about half of the stored bytes are duplicated or superseded. Compacting only
-    /// then takes amortised constant time per entry.
+    /// Returns whether about half of the stored bytes belong to duplicated or superseded entries.
+    /// Waiting for this threshold keeps the amortised cost of compaction constant per entry.
     pub fn needs_compaction(&self) -> bool {
         self.stored_bytes * 10 > self.live_bytes * 19
     }

@@ -239,7 +239,7 @@ fn a_leased_sink_is_bound_to_the_settings_that_locate_its_target() {
         let moved = policy(schema, &first, "other");
         assert_eq!(outcome(&moved, &stored, OLD, &config()), "settings-changed");
     }
-    // A checkpoint of an earlier release says nothing about the target.
+    // A checkpoint from an earlier release does not record the target, so the sink resumes.
     let earlier = stored(&SchemaPolicy::default());
     let now = policy(&undeclared, &first, "d");
     assert_eq!(outcome(&now, &earlier, OLD, &config()), "resume");

@@ -23,14 +23,14 @@ use crate::duplicates::{DuplicateKeys, Key};
 use crate::text::parse_unsigned;
 use crate::types::{ColumnType, Frontier, View};
 
-/// The bytes of view data to aim for per bucket. A bucket's sum takes about 50 bytes on the wire,
-/// so fetching all sums costs about 1% of reading the view.
+/// The target amount of view data per bucket, in bytes. A bucket's checksum takes about 50 bytes on
+/// the wire, so fetching all checksums costs about 1% as much as reading the view.
 const BUCKET_BYTES: u64 = 8 << 10;
 
 const MIN_BUCKETS: u64 = 64;
 
-/// With this many buckets, 1,000 changes select 0.8% of the rows, and the bitmap takes 32 KiB of
-/// SQL.
+/// The maximum number of hash buckets per view. At this count, a resync after 1,000 changes reads
+/// 0.8% of the rows, and its query needs 32 KiB of SQL for the bitmap of buckets to read.
 const MAX_BUCKETS: u64 = 1 << 17;
 
 /// Asks the driver for the [`BucketSums`] of a view.
@@ -71,8 +71,9 @@ fn key_hashes<'a>(
     })
 }
 
-/// Returns a bitmap that selects the buckets of `keys`. With up to 256 keys, it matches at most one
-/// in 4,096 other rows. The largest bitmap takes 256 KiB of SQL.
+/// Returns a bitmap with one bit per hash bucket, in which the buckets of `keys` are set. For up to
+/// 256 keys, those buckets hold at most about 1 in 4,096 of the view's other rows. The largest
+/// bitmap takes 256 KiB as an SQL literal.
 pub(crate) fn key_bitmap(view: &View, keys: &[&Key]) -> Vec<u8> {
     let buckets = keys.len().clamp(1, 256).next_power_of_two() << 12;
     let mut bitmap = vec![0; buckets / 8];
@@ -88,8 +89,8 @@ pub(crate) fn key_bitmap(view: &View, keys: &[&Key]) -> Vec<u8> {
 pub struct Sum {
     rows: u64,
     digests: u64,
-    /// Whether the target's state is uncertain for some row. Such a sum never equals the server's,
-    /// which forces the bucket to be read.
+    /// Whether any of the rows has an unknown state in the target. A sum with this flag never
+    /// equals the server's sum, so a resync reads its bucket.
     is_in_doubt: bool,
 }
 
@@ -116,7 +117,7 @@ impl AddAssign for Sum {
     }
 }
 
-/// The sum of each bucket of a view.
+/// The checksum of each hash bucket of a view.
 pub struct BucketSums {
     pub(crate) salt: String,
     pub buckets: Vec<Sum>,
@@ -137,7 +138,8 @@ impl BucketSums {
         }
     }
 
-    /// Adds a row of the server's response. Returns `None` if it is malformed.
+    /// Records one row of the server's response to the query for bucket sums. Returns `None` if the
+    /// row is malformed.
     pub(crate) fn push(&mut self, row: &(impl Fields + ?Sized)) -> Option<()> {
         if row.len() != 3 {
             return None;
@@ -161,8 +163,8 @@ impl BucketSums {
         }
     }
 
-    /// Selects the buckets whose sum differs from the server's. Returns `None` if they outnumber
-    /// the non-empty buckets that match.
+    /// Selects the buckets whose sum differs from the server's. Returns `None` if there are more
+    /// differing buckets than matching non-empty ones.
     pub(crate) fn compare(&self, server: &Self) -> Option<Selection> {
         let mut selection = Selection {
             bitmap: vec![0; self.buckets.len() / 8],
@@ -219,8 +221,8 @@ pub struct BucketCodec {
     /// bucket.
     fields: Vec<(ColumnType, bool)>,
     key: RecordHasher,
-    /// Computes row digests if the ledger's keys are whole rows, because such entries store no
-    /// digest.
+    /// The hasher for row digests. Present only if ledger keys are whole rows, because the entries
+    /// then store no digest.
     row: Option<RecordHasher>,
     mask: usize,
 }

@@ -44,7 +44,7 @@ impl Version {
         Self { time, state }
     }
 
-    /// Returns the entry as it must be read from a run whose batch may not have committed: a put or
+    /// Returns this entry as it must be interpreted if its batch may not have committed: a put or
     /// delete becomes [`State::InFlight`].
     #[must_use]
     pub fn unconfirmed(self) -> Self {
@@ -54,8 +54,8 @@ impl Version {
         }
     }
 
-    /// Returns the sort key that selects a key's winning entry. The newest entry wins, so a commit
-    /// does not override an `InFlight` entry beyond its frontier.
+    /// Returns this entry's rank among the entries of its key. The highest rank wins. Entries are
+    /// ranked by timestamp first, so a committed change never overrides a later `InFlight` entry.
     fn precedence(&self) -> (Timestamp, u8) {
         match self.state {
             State::InFlight if has_ledger_bug(LedgerBug::MarkClearedEarly) => (0, 0),
@@ -110,8 +110,8 @@ pub struct Presence {
     pub is_retracted: bool,
 }
 
-/// Returns when the target may last have had the row with these [reduced](reduce) entries, or
-/// `None` if the target cannot have the row.
+/// Returns the latest time at which the target may have had a row, or `None` if the target cannot
+/// have the row. `versions` are the row's [reduced](reduce) ledger entries.
 pub fn last_presence(versions: &[Version]) -> Option<Presence> {
     let (mut last, mut count, mut highest) = (None, 0_i64, 0);
     for version in versions {

@@ -15,7 +15,8 @@ const PREFETCH: usize = 64;
 /// A changed row is mistaken for one of `n` delivered rows with a probability of `n / 2^63`.
 #[derive(Debug)]
 pub struct Fingerprints {
-    /// The sorted fingerprints. The lowest bit is a flag that is set once the row was found.
+    /// The sorted fingerprints. The lowest bit of each is a flag that is set once a lookup has
+    /// found that fingerprint.
     values: Vec<u64>,
     /// The offset in `values` at which each bucket begins. Fingerprints are uniformly distributed,
     /// so this index avoids most cache misses of a search.
@@ -31,8 +32,8 @@ impl Fingerprints {
         xxh3_64_with_seed(key, u64::from_le_bytes(digest)) & !1
     }
 
-    /// Assigns `key` to one of `passes` passes, for a comparison that handles a subset of the keys
-    /// at a time.
+    /// Returns the pass, in `0..passes`, that handles `key`. A comparison can run in several
+    /// passes, each over a subset of the keys.
     pub fn pass_of(key: &[u8], passes: u64) -> u64 {
         if passes == 1 {
             0

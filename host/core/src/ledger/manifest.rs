@@ -17,8 +17,8 @@ const FORMAT: u32 = 1;
 /// The number of runs of a similar size that triggers a merge.
 const FAN_IN: usize = 8;
 
-/// Runs below this size form the smallest merge tier, and a table below this size is not worth a
-/// full merge.
+/// The size below which a run belongs to the smallest merge tier. A table below this size is also
+/// too small to be worth a full merge.
 const SMALL_BYTES: u64 = 16 << 10;
 
 /// A sorted run: consecutive pages whose entries are in key order.
@@ -43,7 +43,8 @@ pub struct Table {
     pub layout: Layout,
     /// The runs that hold the entries, in no particular order.
     pub runs: Vec<Run>,
-    /// Earlier layouts with fewer columns, in which some of the rows were delivered, oldest first.
+    /// The table's previous layouts, oldest first. Each has fewer columns than `layout`, and was in
+    /// use when some of the rows were delivered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Layout>,
 }
@@ -64,8 +65,9 @@ impl Table {
         [&self.layout].into_iter().chain(self.earlier.iter().rev())
     }
 
-    /// Returns the runs to merge next, if any. Merging all runs whenever the table has doubled
-    /// bounds its size, and merging runs of a similar size in between bounds their number.
+    /// Returns the runs to merge next, if any. All runs are merged once the table is more than
+    /// twice the size of its largest run, which bounds the table's size. Until then, runs of a
+    /// similar size are merged, which bounds the number of runs.
     pub fn next_merge(&self) -> Option<Vec<Run>> {
         let total: u64 = self.runs.iter().map(|run| run.bytes).sum();
         let largest = self.runs.iter().map(|run| run.bytes).max()?;
@@ -86,7 +88,8 @@ impl Table {
 pub struct KeySet(BTreeSet<u64>);
 
 impl KeySet {
-    /// Limits the set, because it is part of the manifest, which every batch rewrites.
+    /// The maximum number of keys. The set must stay small, because it is stored in the manifest
+    /// and every batch rewrites the manifest.
     const MAX_KEYS: usize = 20_000;
 
     /// Returns whether the set contains `key`.
@@ -105,7 +108,8 @@ impl KeySet {
     }
 }
 
-/// The root record of a ledger, which lists its pages and the checkpoints that it matches.
+/// The root record of a ledger. It lists the ledger's pages, and the tags of the checkpoints that
+/// the ledger matches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Manifest {
@@ -125,23 +129,25 @@ pub struct Manifest {
     pub next_page: u64,
     /// The table of each view, by view name.
     pub tables: BTreeMap<String, Table>,
-    /// The views that an event sink no longer reads. Their tables are kept in case the views are
-    /// added again, unless the space is needed.
+    /// The names of the views that an event sink no longer reads. Their tables are kept in case the
+    /// views are added again, but may be dropped to free space.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub removed: BTreeSet<String>,
-    /// By view, the id of the target to which a leased sink wrote the recorded keys.
+    /// For a leased sink, maps each view name to the id of the target that received the view's
+    /// recorded keys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub targets: BTreeMap<String, String>,
     /// Whether other writers have rows in the target. Storing this here lets it survive the loss of
     /// the checkpoint.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
-    /// By view, the keys that the sink never wrote to a shared target, because every put was
-    /// rejected.
+    /// For a shared target, maps each view name to the keys that this sink never wrote, because
+    /// every put for them was rejected.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub never_put: BTreeMap<String, KeySet>,
-    /// Whether every key is known to come from a view. Up to release 0.1.5, a repair also recorded
-    /// the keys that it deleted.
+    /// Whether every recorded key is known to come from one of the sink's views. Older ledgers may
+    /// have other keys: up to release 0.1.5, a repair also recorded the keys that it deleted from
+    /// the target.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_only_own_keys: bool,
 }
@@ -205,8 +211,8 @@ impl Manifest {
 }
 
 impl Stamp {
-    /// Returns whether the sink with this stamp, whose checkpoint has `tag`, may continue or
-    /// replace `ledger`.
+    /// Returns whether the sink that this stamp identifies may continue or replace `ledger`. `tag`
+    /// is the ledger tag in the sink's checkpoint.
     pub fn may_use(&self, ledger: &Manifest, tag: Option<&str>) -> bool {
         ledger.stamp.as_ref().is_none_or(|other| {
             let is_replaceable = other.owner == self.owner || ledger.tables.is_empty();

@@ -121,8 +121,9 @@ impl PageReader {
 #[derive(Debug, Default)]
 pub struct RunBuilder {
     keys: Vec<u8>,
-    /// Each entry as the first eight bytes of its key, the key's range in `keys`, and the version.
-    /// The prefix decides most comparisons without reading `keys`.
+    /// The collected entries. Each holds the first eight bytes of its key, the key's range in
+    /// `keys`, and the version. The eight-byte prefix decides most comparisons without reading
+    /// `keys`.
     entries: Vec<(u64, Range<usize>, Version)>,
 }
 

@@ -17,7 +17,8 @@ use crate::types::{ColumnType, Envelope, Op, Timestamp, View};
 use crate::view_identity::ViewIdentity;
 
 /// The columns from which a ledger table's keys and digests are derived. Each column name maps to
-/// the name of its text form, which types that print equal values identically share.
+/// the name of its type's text form. Two types share a text form if they print equal values
+/// identically.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Layout {
@@ -74,8 +75,8 @@ impl Layout {
         }
     }
 
-    /// Returns the salt that precedes each record when it is digested. The salt depends on the
-    /// columns, so that digests in different layouts never match, and is long enough to fill all
+    /// Returns the salt that is prepended to a row's text before hashing. The salt depends on the
+    /// columns, so that digests in different layouts never match. It is long enough to fill all
     /// four lanes of seahash. `seed` is the manifest's seed.
     pub fn salt(&self, seed: u64) -> String {
         let mut input = Vec::new();
@@ -83,8 +84,8 @@ impl Layout {
         hex::encode(Sha256::digest(input))
     }
 
-    /// Returns the layout whose keys identify the rows of `view` to an event receiver: the view's
-    /// key, or the whole row if it has no key.
+    /// Returns the layout whose key columns are those by which a receiver of events identifies a
+    /// row of `view`. These are the view's key columns, or all columns if the view has no key.
     pub fn identifying(view: &View) -> Self {
         if view.key.is_empty() {
             Self::of(view, Envelope::Diff)
@@ -108,9 +109,10 @@ impl Layout {
             .all(|(name, form)| self.key.get(name) == Some(form))
     }
 
-    /// Returns whether a resync can compare entries in this layout with `view`. If the sink
-    /// receives previous rows (`pairs_rows`), stored rows with other columns can be
-    /// [converted](Self::convert), provided that the common columns have the same text form.
+    /// Returns whether a resync can compare ledger entries in this layout with the rows of `view`.
+    /// Normally the ledger keys must have the same columns. If the sink receives previous rows
+    /// (`pairs_rows`), the columns may differ, because the stored rows can be
+    /// [converted](Self::convert). The columns in common must still have the same text form.
     pub fn can_resync(&self, view: &View, envelope: Envelope, pairs_rows: bool) -> bool {
         let (now, mut columns) = (Self::of(view, envelope), self.key.iter());
         let agrees =
@@ -139,8 +141,9 @@ impl Layout {
         Ok(())
     }
 
-    /// Returns a converter for keys that releases of Materialize print differently, or `None` if no
-    /// key column is affected. `view` supplies the element types, which a layout lacks.
+    /// Returns a converter between the old and new spellings of ledger keys. Returns `None` if all
+    /// Materialize releases print the key columns identically. `view` supplies the element types of
+    /// collections, which a layout does not record.
     pub fn respeller(&self, view: &View) -> Option<KeyRespeller> {
         let type_of = |(name, form): (&String, &String)| {
             let mut columns = view.columns.iter();
@@ -155,7 +158,8 @@ impl Layout {
             .then_some(KeyRespeller(types))
     }
 
-    /// Returns whether a key of one layout identifies the same row in the other.
+    /// Returns whether this layout and `other` have the same kind of ledger key, so that a key
+    /// identifies the same row in both.
     pub fn has_key_of(&self, other: &Self) -> bool {
         self.key == other.key && self.has_whole_rows() == other.has_whole_rows()
     }
@@ -251,15 +255,15 @@ pub struct RowCodec {
     record: Option<RecordHasher>,
     /// The positions of the columns that are digested as an older server would have printed them.
     respelled: Vec<usize>,
-    /// The positions of the columns that were added after the layout was in use. A row counts as
-    /// delivered only while they are NULL.
+    /// The positions of the view's columns that the layout lacks because they were added later. A
+    /// row counts as delivered only if it is NULL in all of these columns.
     added: Vec<usize>,
     scratch: Vec<u8>,
 }
 
 impl RowCodec {
-    /// Creates a codec for entries in `layout`, which the view's own layout must
-    /// [extend](Layout::extends). `seed` is the manifest's seed.
+    /// Creates a codec that encodes rows of `view` as entries in `layout`. The view's own layout
+    /// must [extend](Layout::extends) `layout`. `seed` is the manifest's seed.
     pub fn new(view: &View, layout: &Layout, seed: u64) -> Self {
         let positions = |columns: &BTreeMap<String, String>| {
             let position = |name: &String| view.columns.iter().position(|c| c.name == *name);
@@ -329,8 +333,8 @@ impl RowCodec {
             }
             Op::Put if self.added.iter().any(is_set) => State::InFlight,
             Op::Put => State::Present(self.digest(chunk, row)),
-            // A delete with a count above 1 marks a key violation, for which the sink may keep the
-            // previous row.
+            // A delete with a count above 1 marks a key violation. The sink may keep the key's
+            // previous row in that case, so record the change as rejected.
             Op::Delete if count > 1 => State::Rejected,
             Op::Delete => State::Deleted,
         };

@@ -1,4 +1,4 @@
-//! Decides which commands in a string become advice.
+//! Decides which commands in an error string are accepted as suggestions to the operator.
 //!
 //! A command is accepted only if its name and all its options are known, and its arguments are
 //! quoted for a shell. So untrusted text cannot put anything else on a command line that the
@@ -37,7 +37,8 @@ pub(super) const COMMANDS: [(&str, bool, bool); 21] = [
     ("verify", true, true),
 ];
 
-/// Commands that delete data or override a safeguard. Only the host may advise them.
+/// Commands that delete data or override a safeguard. Only the host's own messages may suggest
+/// them.
 const RESERVED: [&str; 8] = [
     "checkpoint accept-component",
     "checkpoint accept-endpoint",
@@ -49,8 +50,8 @@ const RESERVED: [&str; 8] = [
     "rollback",
 ];
 
-/// Commands that any author may mention without arguments. They stay plain text, because they need
-/// no arguments that select the sink.
+/// Subcommands that any message may mention without arguments, whoever wrote it. They stay plain
+/// text, because rendering need not add arguments to select a sink.
 const MENTIONS: [&str; 12] = [
     "build",
     "dev",
@@ -66,7 +67,7 @@ const MENTIONS: [&str; 12] = [
     "test",
 ];
 
-/// The author of a string, which determines the commands that the string may advise.
+/// The source of an error string, which determines the commands that the string may suggest.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Author {
     Guest,
@@ -75,8 +76,8 @@ pub(super) enum Author {
     Host,
 }
 
-/// Splits a line of words, each preceded by a space and quoted by [`shell_word`], and unquotes
-/// them. Returns `None` if the line has any other form.
+/// Splits `line` into unquoted words. Returns `None` unless each word is preceded by a space and
+/// quoted exactly as [`shell_word`] would quote it.
 pub(super) fn shell_words(line: &str) -> Option<Vec<String>> {
     let (mut words, mut is_quoted) = (Vec::<String>::new(), false);
     let mut characters = line.chars();
@@ -122,12 +123,14 @@ fn are_known_options(name: &str, words: &[String], author: Author) -> bool {
     true
 }
 
-/// Parses the content of a code span as a command. Returns `None` unless `author` may advise it.
+/// Parses `code`, the text between two backticks, as a command. Returns `None` if it is not a known
+/// command, or if `author` may not suggest it.
 pub(super) fn accepted(code: &str, author: Author) -> Option<Part> {
     let full = code.strip_prefix(PROGRAM);
     let (name, arguments) = split_name(full.unwrap_or(code))?;
-    // Even the host's strings have exceptions: `retire` may refer to another sink, and a command
-    // without the program's name may come from a guest's text that the host has embedded.
+    // Only the host may suggest a `RESERVED` command, and there are two exceptions even then. A
+    // `retire` command may refer to another sink. A command without the program's name may come
+    // from guest text that is embedded in the host's message.
     let may_be_reserved = author == Author::Host && full.is_some() && name != "retire";
     let is_allowed = may_be_reserved || !RESERVED.contains(&name);
     (is_allowed && are_known_options(name, &shell_words(arguments)?, author)).then(|| {
@@ -153,13 +156,14 @@ fn must_quote(code: &str, author: Author) -> bool {
     !is_harmless || (full.is_some() && author != Author::Host)
 }
 
-/// Turns the commands that `author` may not advise into quotations. Parsing the result again, even
-/// as the host's text, therefore finds no further commands.
+/// Wraps each command that `author` may not suggest in a [`quotation`]. These commands then stay
+/// inert even if the result is parsed again as the host's own text.
 pub(super) fn quote_refused(text: &str, author: Author) -> String {
     let (mut result, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('`') {
         let (code, next) = after.split_once('`').unwrap_or((after, ""));
-        // A stray backtick may have shifted the spans, so the text between them is checked too.
+        // Check the text outside backticks too, because a stray backtick can make a command appear
+        // to be outside its code span.
         push_checked(&mut result, before, author);
         let is_truncated = code.len() == after.len() && code.contains(PROGRAM);
         if is_truncated || must_quote(code, author) {
@@ -173,8 +177,9 @@ pub(super) fn quote_refused(text: &str, author: Author) -> String {
     result
 }
 
-/// Appends text that is outside backticks. A command in such text has no known end, so everything
-/// from the start of the command is quoted.
+/// Appends `text`, which is outside backticks, to `result`. If `text` contains a command that
+/// `author` may not suggest, everything from the start of that command becomes a quotation, because
+/// its end is unknown.
 fn push_checked(result: &mut String, text: &str, author: Author) {
     let is_command = |&start: &usize| {
         let word = text[start + PROGRAM.len()..]

@@ -1,6 +1,6 @@
-//! Finds the remedy in an error that arrives as a string, from a guest, a server or a released
-//! type. The [parent module](super) lists these sources. The host builds all other messages from
-//! parts.
+//! Finds the remedy in an error that arrives as a plain string: from a guest, from a server, or in
+//! a type from an earlier release. The [parent module](super) lists these sources. The host builds
+//! all other messages from typed parts.
 //!
 //! By convention, such text states the problem and then the advice, in clauses that end with `;` or
 //! `.`. These forms become typed parts, and rendering them for a file restores the text:
@@ -20,31 +20,35 @@ use super::commands::{self, Author, PROGRAM};
 use super::quotation::{CLOSE_QUOTE, OPEN_QUOTE, own_words_start, quotation};
 use super::{Message, Part};
 
-/// Verbs with which advice begins.
+/// Imperative verbs that mark a clause of an error message as a remedy, as in "set `source.key`".
 const IMPERATIVES: &str = "add allow alter ask build cast change check choose connect convert correct \
     create declare delete drop encode export filter fix free generate give grant install keep list \
     lower make move name open pass percent-encode point put qualify raise rebuild recreate remove \
     rename renew replace report restart restore resume retire retry run save see send set shorten sign \
     specify start stop take try update upgrade upload use wait write";
 
-/// Words with which a condition or a purpose before the advice begins.
+/// Words that can precede the imperative verb of a remedy, such as "if" in "if the table is gone,
+/// run ...".
 const CONDITIONS: [&str; 7] = ["if", "to", "for", "once", "otherwise", "unless", "please"];
 
-/// The top-level tables of the configuration, with which the dotted name of a setting begins.
+/// The top-level tables of the configuration. The parser recognises a dotted name as a setting only
+/// if the name begins with one of these.
 const SECTIONS: &str = "admin buffer capabilities checkpoint commit component dead_letter grants ledger \
     limits materialize postgres registries retry secrets signing sink source verify";
 
 /// File extensions, which keep a file name such as `sink.wasm` from being parsed as a setting.
 const EXTENSIONS: [&str; 8] = ["checkpoint", "go", "js", "py", "rs", "toml", "ts", "wasm"];
 
-/// The most clauses that are searched for advice, which bounds the work for hostile text.
+/// The maximum number of clauses to search for a remedy. This bounds the work that hostile text can
+/// cause.
 const MAX_CLAUSES: usize = 64;
 
 const CLAUSE: &[&str] = &["; ", ". ", ": "];
 pub(super) const SENTENCE: &[&str] = &["; ", ". "];
 
 impl Message {
-    /// Parses the host's own text, from a released type that holds only strings.
+    /// Parses a message that the host wrote itself. This is needed for public types from earlier
+    /// releases, which hold errors only as strings.
     pub fn parse(text: &str) -> Self {
         split(text, Author::Host)
     }
@@ -54,8 +58,8 @@ impl Message {
         split(text, Author::Guest)
     }
 
-    /// Parses the text of a `serve` that sent no typed message. `code` is the error's code, or
-    /// empty.
+    /// Parses an error string from a `serve` process that did not send a typed message. `code` is
+    /// the error code, or empty if there is none.
     pub fn from_server(code: &str, text: &str) -> Self {
         match text.split_once("): ") {
             Some((call, rest))
@@ -67,15 +71,15 @@ impl Message {
         }
     }
 
-    /// The released name of [`Self::from_server`].
+    /// An alias of [`Self::from_server`], kept for compatibility with earlier releases.
     #[allow(clippy::disallowed_methods, reason = "an alias")]
     pub fn parse_error(code: &str, text: &str) -> Self {
         Self::from_server(code, text)
     }
 }
 
-/// Prepares the text of a target or of Materialize for use in a message: returns it as a
-/// [`quotation`] if it could be mistaken for advice, and otherwise unchanged.
+/// Prepares error text from a target or from Materialize for embedding in a message. Returns the
+/// text as a [`quotation`] if it could be mistaken for a remedy, and unchanged otherwise.
 pub fn foreign(text: &str) -> Cow<'_, str> {
     if text.contains([OPEN_QUOTE, CLOSE_QUOTE]) || resembles_advice(text) {
         quotation(text).into()
@@ -109,8 +113,9 @@ pub fn advice_start(text: &str) -> Option<usize> {
         .find(|&start| is_advice(&text[start..]))
 }
 
-/// Returns whether `text` could be parsed as advice once it is embedded in a message. Quotes and
-/// brackets are ignored here, because the surrounding text could change how they pair up.
+/// Returns whether `text` could be parsed as a remedy once it is embedded in a message. Clauses
+/// inside quotes and brackets count too, because the surrounding message could change how those
+/// pair up.
 pub fn resembles_advice(text: &str) -> bool {
     let separators = CLAUSE
         .iter()
@@ -125,8 +130,9 @@ pub fn resembles_advice(text: &str) -> bool {
         || starts.next().is_some()
 }
 
-/// Returns whether at least five spaces precede `start`, which suggests a whole statement. A colon
-/// that comes earlier usually follows a location or a setting's name, and does not end a clause.
+/// Returns whether the text before `start` has at least five spaces, and so is probably a full
+/// clause. Callers use this to decide whether a colon ends a clause: an earlier colon usually
+/// follows only a location or a setting's name.
 pub(super) fn follows_statement(text: &str, start: usize) -> bool {
     text[..start].split(' ').nth(5).is_some()
 }
@@ -179,13 +185,15 @@ fn is_advice(rest: &str) -> bool {
 
 fn is_imperative(clause: &str) -> bool {
     let (verb, object) = clause.split_once(' ').unwrap_or((clause, ""));
-    // A verb followed by JSON is a request that a server has echoed, as in `filter ["And"]`.
+    // A verb followed by JSON, as in `filter ["And"]`, is not a remedy but part of a request that a
+    // server has echoed.
     IMPERATIVES.split(' ').any(|imperative| imperative == verb)
         && !object.starts_with("[\"")
         && !object.starts_with('{')
 }
 
-/// Lowers the capital that begins a sentence, but not a keyword such as `GRANT`.
+/// Lowercases the first letter of `sentence`, unless it begins with an upper-case keyword such as
+/// `GRANT`.
 pub(super) fn without_capital(sentence: &str) -> String {
     match sentence.as_bytes() {
         [b'A'..=b'Z', b'a'..=b'z', ..] => sentence[..1].to_lowercase() + &sentence[1..],
@@ -216,11 +224,12 @@ fn parts(mut rest: &str, is_advice: bool, author: Author) -> Vec<Part> {
             rest = &rest[length..];
             continue;
         }
-        // Skip double-quoted text and unrecognized code spans whole. They hold values and the
-        // target's names, which must not be parsed as settings.
+        // Treat double-quoted text and unrecognized code spans as plain text. They hold values or
+        // names from the target, which must not be parsed as settings.
         let closed = rest.get(1..).filter(|_| "`\"".contains(first));
         let closed = closed.and_then(|after| after.find(first));
-        // An unpaired quote must not swallow a backtick, which would mispair the later backticks.
+        // Do not skip quoted text that contains a backtick. Its opening quote may be unpaired, and
+        // skipping one backtick would mispair all later ones.
         let closed = closed.filter(|&end| !rest[1..=end].contains('`'));
         let (skipped, after) = rest.split_at(closed.map_or(first.len_utf8(), |end| end + 2));
         plain += skipped;
@@ -278,8 +287,9 @@ fn code_span(whole: &str, is_advice: bool, author: Author) -> Option<(Part, usiz
     let is_other = [" for `", " with "]
         .iter()
         .any(|word| after.starts_with(word));
-    // Without the program's name, a word is more likely a column's name than a command if it is
-    // outside the advice, or is as common as `status`.
+    // A code span without the `mz-wasm-sink` prefix may be a column name rather than a command.
+    // Assume that it is a name if it is outside the remedy, or if it is a common word such as
+    // `status`.
     let is_name =
         !code.starts_with(PROGRAM) && (!is_advice || ["check", "logs", "status"].contains(&code));
     if let Some(command) = commands::accepted(code, author).filter(|_| !is_other && !is_name) {

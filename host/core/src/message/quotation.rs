@@ -1,4 +1,5 @@
-//! Keeps the words of a target or of Materialize from becoming advice.
+//! Marks error text from a target or from Materialize as quoted, so that it is never parsed as a
+//! remedy.
 //!
 //! Released types carry errors as plain strings, so foreign words are marked in the text itself,
 //! “like this”. A quotation has no backticks and therefore no command, and the parser looks for a

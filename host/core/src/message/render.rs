@@ -4,10 +4,10 @@ use super::commands::COMMANDS;
 use super::parse::{SENTENCE, clause_starts, follows_statement, without_capital};
 use super::{Message, Part};
 
-/// How the reader configures the sink.
+/// How the user who reads a message configures the sink.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Form {
-    /// With the reader's own configuration file.
+    /// With the user's own configuration file.
     #[default]
     File,
     /// With `--from` and `--to`.
@@ -16,15 +16,16 @@ pub enum Form {
     Tenant,
     /// With Kubernetes resources.
     Resource,
-    /// The reader has no sink, and calls `subscribe()` or runs `tail`.
+    /// The user has no sink, and calls `subscribe()` or runs `tail`.
     Library,
 }
 
-/// The reader of a message. In the fields that hold arguments, each argument is quoted for a shell
-/// and preceded by a space.
+/// Describes the user who reads a message, so that settings and commands can be shown in that
+/// user's terms. In `sink`, `running` and `server`, each argument is shell-quoted and preceded by a
+/// space.
 #[derive(Clone, Debug, Default)]
 pub struct Audience {
-    /// How the reader configures the sink.
+    /// How the user configures the sink.
     pub form: Form,
     /// The arguments that select the sink in a command that reads its configuration.
     pub sink: String,
@@ -36,7 +37,8 @@ pub struct Audience {
     pub restarts: bool,
 }
 
-/// The sections of a tenant's sink file. The operator sets the others.
+/// The configuration sections that a tenant may set in its sink file. Only the operator can set
+/// other sections.
 const TENANT_SECTIONS: [&str; 7] = [
     "commit",
     "component",
@@ -47,7 +49,7 @@ const TENANT_SECTIONS: [&str; 7] = [
     "verify",
 ];
 
-/// Settings that some readers know by another name, as `(setting, flag, name in the library)`.
+/// Alternative names of settings, as `(setting, name for Form::Flags, name for Form::Library)`.
 const ALIASES: [(&str, Option<&str>, Option<&str>); 9] = [
     ("capabilities.redis.main.url", Some("--to"), None),
     ("materialize.url", Some("MATERIALIZE_URL"), Some("the URL")),
@@ -60,8 +62,8 @@ const ALIASES: [(&str, Option<&str>, Option<&str>); 9] = [
     ("source.up_to", None, Some("the end")),
 ];
 
-/// If the first clause is longer than this many bytes, the summary ends at a colon within the
-/// clause.
+/// The preferred maximum length of a message's summary, in bytes. If the first clause is longer,
+/// the summary ends at a colon within that clause, if there is a suitable one.
 const SUMMARY_WIDTH: usize = 80;
 
 fn is_operator_setting(setting: &str) -> bool {
@@ -88,7 +90,8 @@ impl Audience {
         }
     }
 
-    /// Returns the flag or the phrase by which this reader knows `setting`, if not by its name.
+    /// Returns this audience's alias for `setting`, such as `--key` for `source.key`. Returns
+    /// `None` if the audience has no alias for it.
     pub fn alias(&self, setting: &str) -> Option<&'static str> {
         let (_, flag, noun) = ALIASES.iter().find(|(name, ..)| *name == setting)?;
         match self.form {
@@ -98,7 +101,8 @@ impl Audience {
         }
     }
 
-    /// Returns the command line that runs the command `name` on this reader's sink.
+    /// Returns the full command line for the subcommand `name`, including the arguments that select
+    /// this audience's sink and server.
     pub fn command_line(&self, name: &str, arguments: &str) -> String {
         let known = COMMANDS.iter().find(|(known, ..)| *known == name);
         let (sink, server) = known.map_or(("", ""), |&(_, is_configured, is_remote)| {
@@ -155,8 +159,8 @@ impl Audience {
         rendered.collect()
     }
 
-    /// Returns a sentence that tells a tenant which of the advised settings only the operator can
-    /// change.
+    /// Returns a note for a tenant that lists the settings in `remedy` that only the operator can
+    /// change. Returns `None` if there are no such settings, or if the audience is not a tenant.
     fn operator_note(&self, remedy: &[Part]) -> Option<String> {
         let reserved = remedy.iter().filter_map(|part| match part {
             Part::Setting { name, .. } if is_operator_setting(name) => Some(name.as_str()),
@@ -167,7 +171,7 @@ impl Audience {
             .then(|| format!(". Only the operator can change {reserved}"))
     }
 
-    /// Returns the part of a remedy that this reader can act on.
+    /// Returns the part of `remedy` that this audience can act on, which may be empty.
     fn applicable<'a>(&self, remedy: &'a [Part]) -> &'a [Part] {
         let needs_sink = |part: &Part| match part {
             Part::Setting { name, .. } => self.alias(name).is_none(),
@@ -203,8 +207,10 @@ pub(super) fn without_separator(clause: &str) -> &str {
 }
 
 impl Message {
-    /// Renders the settings for `audience`, and leaves the commands typed. A server knows how its
-    /// sinks are configured, but only its client knows the options that reach the server.
+    /// Renders the message's settings as text for `audience`, but keeps its commands as typed
+    /// parts. This lets a server render the settings, since it knows how its sinks are configured.
+    /// Its client renders the commands, since only the client knows the options for connecting to
+    /// the server.
     #[must_use]
     pub fn with_settings_for(&self, audience: &Audience) -> Self {
         let worded = |part: &Part| match part {

@@ -14,7 +14,8 @@ pub(super) const COLUMNS: [(&str, ColumnType, bool); 3] = [
 /// The position of `mz_before` in [`COLUMNS`].
 pub(crate) const BEFORE: usize = 1;
 
-/// Returns `view` with the pairing columns appended, as a sink that receives previous rows sees it.
+/// Returns `view` with the pairing columns appended. This is the schema for sinks that receive
+/// previous rows.
 pub fn extended(view: &View) -> View {
     let mut view = view.clone();
     let added = COLUMNS.map(|(name, ty, nullable)| Column {

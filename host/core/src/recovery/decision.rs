@@ -17,7 +17,8 @@ pub enum Recovery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     Nothing,
-    /// The view is new to the target, or a command or `source.refollow` requests a snapshot.
+    /// The view needs a snapshot, because it is new to the target, or because an operator command
+    /// or `source.refollow` requests a snapshot.
     Requested,
     HistoryLost(History),
     ViewError,
@@ -29,7 +30,8 @@ pub enum Cause {
     Altered,
     /// A resync of the view began but did not commit.
     Interrupted,
-    /// The joint frontier moves back so that another view of the sink can be read in full.
+    /// The committed frontier, which all views of the sink share, moves back so that another view
+    /// can be read in full.
     Rewound,
 }
 
@@ -66,7 +68,8 @@ pub struct Situation {
     pub timing: Timing,
 }
 
-/// Chooses how a view continues. Changes that the schema policy refuses fail before this is called.
+/// Chooses how a view recovers. Schema changes that the schema policy refuses cause an error before
+/// this function is called.
 pub fn decide(spec: &SinkSpec, situation: Situation) -> Recovery {
     use Recovery::{Resume, Resync, Skip, Snapshot, Stop};
     let (events, keeps_ledger) = (spec.sends_events(), spec.keeps_ledger());
@@ -76,8 +79,9 @@ pub fn decide(spec: &SinkSpec, situation: Situation) -> Recovery {
         OnHistoryLoss::SkipToNow => Skip,
     };
     let resync = match situation.ledger {
-        // A keyed target cannot resync from a future frontier, because its rows have later
-        // timestamps and would win over the resynced rows. Events never get future timestamps.
+        // A keyed target cannot resync while the committed frontier is in the future: its existing
+        // rows have later timestamps and would win over the resynced rows. Event sinks can, because
+        // events never get future timestamps.
         LedgerState::Valid if keeps_ledger && (events || situation.timing == Timing::Past) => {
             Resync
         }
@@ -111,8 +115,9 @@ pub fn decide(spec: &SinkSpec, situation: Situation) -> Recovery {
 }
 
 impl SinkSpec {
-    /// Returns the recovery for `cause`, assuming that nothing prevents a resync. Only a result of
-    /// `Resync` can change once the actual ledger and frontier are known.
+    /// Returns the recovery for `cause`, assuming a valid ledger and a committed frontier in the
+    /// past. If the result is `Resync`, the final decision may differ once the actual ledger and
+    /// frontier are known. Any other result is final.
     pub fn preferred(&self, cause: Cause) -> Recovery {
         let (ledger, timing) = (LedgerState::Valid, Timing::Past);
         decide(

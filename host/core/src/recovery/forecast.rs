@@ -83,15 +83,16 @@ impl<'a> Forecast<'a> {
     /// Returns whether the committed frontier `from` must move back before the view at index `view`
     /// can be read in full.
     pub(crate) fn must_rewind(&self, view: usize, from: Frontier) -> bool {
-        // If all views have refresh schedules, snapshot rows can get a future timestamp instead of
-        // rewinding. Events cannot, because they would have to wait for the next refresh.
+        // If all views have refresh schedules, snapshot rows can be given a future timestamp, which
+        // avoids the rewind. This does not work for events, which would have to wait for the next
+        // refresh.
         let dates_forward = self.objects.iter().all(ResolvedObject::is_scheduled)
             && self.spec.preferred(Cause::Rewound) == Recovery::Snapshot;
         is_behind(&self.objects[view], from) || !(self.is_ticking() || dates_forward)
     }
 
-    /// Determines what has happened to a view since `stored`. If the view has a followed change,
-    /// also updates that change in `now` to match the preferred recovery.
+    /// Determines what has happened to a view since the checkpoint `stored`. If the last change in
+    /// `now` is a [`Change::Followed`], also updates that change to match the preferred recovery.
     pub(crate) fn classify(&self, stored: &Checkpoint, now: &mut Reconciled) -> Cause {
         let (schema, annotations) = (&self.spec.settings.schema, stored.annotations());
         let then = stored.views.iter().find(|then| then.name == now.view.name);

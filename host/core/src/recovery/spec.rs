@@ -36,8 +36,8 @@ pub enum Holds {
 pub enum Runner {
     #[default]
     Standalone,
-    /// The `serve` command, which manages the sink's files and would not restart a sink that has
-    /// finished.
+    /// The sink runs under the `serve` command. That command manages the sink's files, and does not
+    /// restart a finished sink.
     Supervisor,
 }
 
@@ -58,7 +58,7 @@ pub enum Keyword {
 pub struct Settings {
     /// The object name or query of each view.
     pub objects: Vec<ObjectRef>,
-    /// The patterns of the objects that a tenant's query may read.
+    /// Name patterns that restrict which objects a tenant's query may read.
     pub allowed_objects: Option<Vec<String>>,
     pub resync: Resync,
     /// The reaction to lost history when `resync` does not apply.
@@ -68,9 +68,9 @@ pub struct Settings {
     pub holds: Holds,
     pub retry_attempts: u32,
     pub key_check: KeyCheck,
-    /// Whether a watched key stays in the target while it is duplicated, and its dead letter is
-    /// cleared afterwards. Version 1 of the configuration deletes the key, and keeps the dead
-    /// letter.
+    /// Whether a key that is found to be duplicated stays in the target. If so, its dead letter is
+    /// cleared once the key is unique again. Version 1 of the configuration instead deletes the key
+    /// and keeps the dead letter.
     pub keeps_duplicated_keys: bool,
     /// The size in bytes above which a snapshot is streamed to the sink instead of being buffered
     /// first.
@@ -82,13 +82,14 @@ pub struct Settings {
 /// How a sink closes a gap in its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Strategy {
-    /// Keeps a ledger, and sends only the difference.
+    /// Keeps a ledger of the target's rows, and sends only the difference between the view and the
+    /// ledger.
     Resync,
     /// Like `Resync`, except that lost history is handled as [`Settings::on_history_loss`] says.
     ResyncChanges,
     Snapshot,
-    /// Acts as `Snapshot` for objects whose history the host holds, and as `Configured` for others.
-    /// Only the released `SourcePolicy` selects this strategy.
+    /// Acts as `Snapshot` for objects whose history the host holds, and as `Configured` for other
+    /// objects. Only the compatibility type `SourcePolicy` selects this strategy.
     SnapshotIfHeld,
     /// Keeps no ledger, and handles lost history as [`Settings::on_history_loss`] says.
     Configured,
@@ -153,7 +154,8 @@ impl SinkSpec {
         self.hold_limit
     }
 
-    /// Returns whether a replaced worker's rows can reach the target although its commit fails.
+    /// Returns whether rows can reach the target even if their commit fails, as when the writing
+    /// worker has been replaced.
     #[doc(hidden)]
     pub fn writes_before_commit(&self) -> bool {
         self.guarantee != Guarantee::Transactional
@@ -169,9 +171,9 @@ impl SinkSpec {
         self.guarantee == Guarantee::AtLeastOnce
     }
 
-    /// Returns whether retries may continue for as long as history is held. This is false if the
-    /// operator has lowered the retry budget, and so wants an outage reported before the holds
-    /// expire.
+    /// Returns whether the sink may keep retrying for as long as the host holds the objects'
+    /// history. Returns false if the operator has lowered the number of retries, which signals that
+    /// an outage should be reported sooner.
     pub(crate) fn retries_while_held(&self) -> bool {
         self.settings.retry_attempts >= RetryPolicy::default().attempts
     }
@@ -216,9 +218,9 @@ impl SinkSpec {
         self.connections(config) + usize::from(self.settings.stream_above.is_some())
     }
 
-    /// Returns how many of [`Self::connections`] count towards a quota. The key watch of
-    /// configuration version 2 is exempt, because it is on by default and only a lookup shows
-    /// whether it is needed.
+    /// Returns how many of [`Self::connections`] count towards a quota. With configuration version
+    /// 2, connections that watch for duplicate keys are not counted. That version enables watching
+    /// by default, and only a catalog lookup shows whether the connections are needed.
     pub fn charged_connections(&self, config: &SessionConfig) -> usize {
         if self.keeps_duplicated_keys() {
             config.connections()
@@ -242,8 +244,9 @@ impl SinkSpec {
     /// on](Self::relies_on_key) the key.
     pub(crate) fn watches_key(&self, found: &ResolvedObject, key: &[String]) -> bool {
         let can_watch = if self.settings.keeps_duplicated_keys {
-            // The watch and the main subscription must start at the same held timestamp. An object
-            // on its own timeline cannot be held, so skip this default watch instead of failing.
+            // The subscription that watches for duplicates must start at the same timestamp as the
+            // main subscription, which requires a history hold. An object on its own timeline
+            // cannot be held. Watching is only a default here, so skip it instead of failing.
             !found.object.has_own_timeline
         } else {
             !self.declares(Keyword::PreviousRows)

@@ -60,7 +60,7 @@ pub enum StreamError {
     /// snapshot represents.
     #[error("the view was refreshed while its snapshot started")]
     Refreshed,
-    /// The slices of a snapshot do not add up to the server's own count.
+    /// The number of rows received in all slices of a snapshot differs from the server's row count.
     #[error("its snapshot has {found} rows, but {expected} were counted")]
     WrongCount {
         /// The number of rows that the server counted.

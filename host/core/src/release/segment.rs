@@ -26,7 +26,7 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Wraps a chunk that did not pass through the buffer, and therefore has no id of its own.
+    /// Creates a segment for a chunk that was never buffered. Such a segment has no unique id.
     pub(crate) fn alone(chunk: Arc<Chunk>) -> Self {
         Self {
             id: SegmentId::MAX,

@@ -155,7 +155,8 @@ proptest! {
     }
 }
 
-/// The large row seals a chunk in which only the first row is closed.
+/// The large second row causes the chunk to be sealed while only the first row's timestamp is
+/// closed.
 #[test]
 fn a_chunk_sealed_across_the_frontier_loses_nothing() {
     let decoder = decoder();

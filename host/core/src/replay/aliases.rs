@@ -1,5 +1,5 @@
-//! Finds the row of a dead letter whose key is [printed differently](crate::spelling) by the
-//! current version of Materialize.
+//! Matches a dead letter to its row in the view when the current version of Materialize [prints the
+//! key differently](crate::spelling).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,14 @@ use crate::keys;
 use crate::spelling::Spelling;
 use crate::types::{Envelope, View};
 
-/// The correlation keys of the dead letters whose keys have two spellings.
+/// Tracks the dead letters whose keys are printed differently by old and new versions of
+/// Materialize.
 #[derive(Debug, Default)]
 pub(super) struct Aliases {
     /// The dead letters' correlation keys, indexed by their key values in the new spelling.
     by_new_spelling: BTreeMap<Key, BTreeSet<String>>,
-    /// The matched dead letters' correlation keys, indexed by the correlation key of the view's
-    /// row.
+    /// Maps the correlation key of a row in the view to the correlation keys of the dead letters
+    /// that match the row.
     pub(super) found: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -43,8 +44,8 @@ fn spellings(view: &View, entry: &Entry) -> Option<[Key; 2]> {
 }
 
 impl ViewReplay {
-    /// Adds the row with the correlation key `key` to the replay, if a dead letter has its key in
-    /// either spelling.
+    /// Adds the view's row at index `row` to the replay if its key matches a dead letter's key in
+    /// the old or the new spelling. `key` is the row's correlation key.
     pub(super) fn resolve_aliases(&mut self, key: &str, row: usize) {
         if self.aliases.by_new_spelling.is_empty() {
             return;
@@ -66,8 +67,9 @@ impl ViewReplay {
         self.aliases.found.insert(key.into(), names.clone());
     }
 
-    /// Adds a second delete for an extra row, under the old spelling of its key. A repair knows
-    /// only the new spelling, but the target may have derived the row's id from either.
+    /// Adds a second delete, with the old spelling of the key, when a repair removes an extra row
+    /// from the target. A repair knows only the new spelling, but the target may have derived the
+    /// row's id from either spelling.
     pub(super) fn delete_old_spelling(&mut self, entry: &Entry) {
         if let Some([old, _]) = spellings(&self.view, entry).filter(|_| entry.category == WRONG) {
             let texts = self.view.key_names().into_iter().zip(old).collect();

@@ -54,11 +54,11 @@ pub struct CountedReplay {
     last: Timestamp,
     /// The time of the snapshot that is read, once the stream has begun.
     as_of: Option<Timestamp>,
-    /// Whether a snapshot may have superseded a dead letter without a record in the checkpoint,
-    /// because older versions of the host did not record snapshots.
+    /// Whether an unrecorded snapshot may have superseded a dead letter. Older versions of the host
+    /// did not record snapshots in the checkpoint.
     may_be_superseded: bool,
-    /// Whether the sink may have resynced to a different object. That object's history would not
-    /// show what the target was sent.
+    /// Whether the sink may have switched to a different object through a resync. If so, the
+    /// current object's history does not show which changes the target received.
     may_have_resynced: bool,
     entries: Vec<Entry>,
     counts: HashMap<Row, Counts>,
@@ -153,9 +153,9 @@ impl CountedReplay {
         self.reads_target
     }
 
-    /// Returns the timestamp from which the view's history is needed to infer the target's counts.
-    /// Returns `None` if a snapshot at the last committed timestamp is enough, or history cannot
-    /// help.
+    /// Returns the timestamp from which the view's history must be read to infer the target's row
+    /// counts. Returns `None` if a snapshot at the last committed timestamp is enough, or if the
+    /// history cannot reveal those counts.
     pub fn history_from(&self) -> Option<Timestamp> {
         let first_puts = self.counts.values().filter_map(|counts| counts.first_put);
         first_puts
@@ -185,7 +185,8 @@ impl CountedReplay {
         Ok(())
     }
 
-    /// Counts a row of a snapshot below the committed frontier, or of the changes that follow it.
+    /// Processes one row of a subscription to the view, and updates the row counts. The
+    /// subscription must start with a snapshot below the committed frontier.
     ///
     /// # Errors
     /// Returns an error if the stream is malformed.

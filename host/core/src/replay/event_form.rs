@@ -1,4 +1,5 @@
-//! Reconstructs the kind of batch and the columns that a dead letter's event originally had.
+//! Reconstructs the original form of a dead-lettered event: its columns, and the kind of batch that
+//! contained it.
 
 use super::Stays;
 use crate::dead_letter::{Entry, IN_RESYNC};

@@ -1,5 +1,5 @@
-//! Finds the row that a repair writes for a duplicated key. Like the key watch, it picks the row
-//! whose text form sorts first.
+//! Chooses the row that a repair writes for a duplicated key. It picks the row whose text form
+//! sorts first, as a running sink does when it watches for duplicate keys.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,8 @@ pub struct FirstRows {
     view: View,
     as_of: Timestamp,
     scratch: Chunk,
-    /// By correlation key, the text values of the row that sorts first so far.
+    /// Maps each correlation key to the text values of its first row in sort order, among the rows
+    /// read so far.
     rows: BTreeMap<String, Option<Vec<Option<String>>>>,
 }
 

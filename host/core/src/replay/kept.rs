@@ -14,8 +14,8 @@ use crate::verify::typed::normal_key;
 pub(super) const WRONG: &str = "wrong";
 
 /// Creates a synthetic dead letter for a target row that differs from the view, so that a replay
-/// rewrites its key. `key` has the text values by column name. Returns `None` if they do not match
-/// the view's key columns.
+/// rewrites that row. `key` maps the names of the key columns to their text values. Returns `None`
+/// if `key` does not match the view's key columns.
 pub fn wrong_row(
     sink_id: &str,
     view: &View,
@@ -44,9 +44,9 @@ pub fn wrong_row(
     })
 }
 
-/// Returns the normalized key of a [`wrong_row`] that the caller marked as a put because the view
-/// has the row. Returns `None` for other dead letters, and for keys that normalization cannot
-/// change.
+/// Returns the normalized key of `entry` if it is a [`wrong_row`] marked as a put, which means that
+/// the view has the row. Returns `None` for other dead letters, and for keys that normalization
+/// cannot change.
 pub(super) fn inexact_key(view: &View, entry: &Entry) -> Option<Vec<Option<String>>> {
     let is_put = entry.category == WRONG && entry.change.op == "put";
     normal_key(view, key(view, entry).filter(|_| is_put)?)

@@ -17,8 +17,9 @@ const MAX_FILTER_BYTES: usize = 256 << 10;
 /// Methods for reading only the replayed keys. Internal to the host.
 #[doc(hidden)]
 impl ViewReplay {
-    /// Restricts `relation` to the keys of the replay. Returns `None` if there are too many keys,
-    /// or if a literal might fail to match its row, because the replay would then delete that row.
+    /// Adds a filter to `relation` that selects only the replayed keys. Returns `None` if there are
+    /// too many keys, or if a key's SQL literal might not match its row. The replay would wrongly
+    /// delete a row that the filter missed.
     pub fn select_keys(&self, mut relation: Relation) -> Option<Relation> {
         let view = &self.view;
         let has_exact_key = view.key.iter().all(|at| is_exact(&view.columns[*at].ty));
@@ -31,8 +32,9 @@ impl ViewReplay {
         (filter.len() <= MAX_FILTER_BYTES).then_some(relation)
     }
 
-    /// Returns whether a filtered read is enough. The whole view has to be read if a key is
-    /// duplicated, or if the filter has missed a key that the view was known to have.
+    /// Returns whether the rows from a read filtered by [`Self::select_keys`] are sufficient. If a
+    /// key is duplicated, or the filter has missed a key that is known to be in the view, the whole
+    /// view must be read instead.
     pub fn has_exact_rows(&self) -> bool {
         let mut puts = self.entries.iter().filter(|entry| entry.change.op == "put");
         puts.all(|entry| !self.missing.contains(&entry.key)) && self.duplicates().is_none()
@@ -43,8 +45,9 @@ impl ViewReplay {
         self.progress
     }
 
-    /// Makes a filtered read write its rows at a later committed `frontier`. Returns `None` unless
-    /// the stream proves that the rows of its snapshot are still current there.
+    /// Moves the replay to a later committed `frontier`, reusing the rows from a read filtered by
+    /// [`Self::select_keys`]. Returns `None` unless the subscription has shown that those rows are
+    /// still current at `frontier`.
     pub fn advance_to(mut self, frontier: Frontier) -> Option<Self> {
         let last = resume_as_of(frontier);
         let is_current = !self.has_changes && self.last <= last && frontier <= self.progress;

@@ -19,14 +19,15 @@ pub struct Replayed {
     pub rows: Vec<Arc<Chunk>>,
     /// Why dead letters must remain, by correlation key (upsert) or by id (diff).
     stays: BTreeMap<String, Stays>,
-    /// Set if the rows are the original events, which need a write of their own. Internal.
+    /// The form of the events, if `rows` are the dead letters' original events. Such rows need a
+    /// separate write. Internal.
     #[doc(hidden)]
     pub events: Option<EventForm>,
-    /// Maps the id or correlation key of a written row to those of the dead letters that it
-    /// resolves.
+    /// Maps each written row to the dead letters that it resolves. Both are identified by id or by
+    /// correlation key.
     pub(super) stands_for: BTreeMap<String, Vec<String>>,
-    /// The view's name and the timestamp range of the dead letters whose rows a second replay would
-    /// count twice.
+    /// The view's name and the timestamp range of the dead letters that must not be replayed again,
+    /// because the target would count their rows twice.
     pub(super) unrepeatable: Option<(String, (Timestamp, Timestamp))>,
     view: u32,
     refused: usize,
@@ -52,7 +53,8 @@ impl Refusal {
             view: chunk.view,
             names: match envelope {
                 Envelope::Upsert => vec![keys::correlation_key(sink_id, view, chunk, row)],
-                // The id depends on whether the row was part of a snapshot, which is unknown here.
+                // The idempotency key depends on whether the row was part of a snapshot. That is
+                // unknown here, so compute both variants.
                 Envelope::Diff => [false, true].map(id).to_vec(),
             },
             has_null_key: is_upsert && view.key.iter().any(is_null),
@@ -81,8 +83,8 @@ impl Replayed {
         }
     }
 
-    /// Links dead letters whose key has a different spelling to the view's row, so that they share
-    /// that row's outcome.
+    /// Links each view row in `aliases` to the dead letters that spell its key differently. Those
+    /// dead letters are then resolved or kept according to the outcome for that row.
     pub(super) fn add_aliases(&mut self, aliases: BTreeMap<String, BTreeSet<String>>) {
         for (key, names) in aliases {
             if let Some(stays) = self.stays.get(&key).copied() {
@@ -103,8 +105,9 @@ impl Replayed {
             _ if self.events.is_some() => Stays::EventRefused,
             (false, _) => Stays::Refused,
             (true, false) => Stays::NullKey,
-            // The view has no row for this NULL key. A sink that rejects even the delete cannot
-            // have stored such a row, so the dead letter is resolved.
+            // The replay sent a delete for a key that contains NULL, so the view has no such row.
+            // If the sink rejects even the delete, it cannot have stored the row either. The dead
+            // letter is therefore resolved.
             (true, true) => return,
         };
         for name in &refused.names {

@@ -65,8 +65,8 @@ impl Writes {
         })
     }
 
-    /// Returns [`Self::next`] with a record of the replayed timestamp ranges that a later replay
-    /// must not write again. Internal.
+    /// Returns the checkpoint [`Self::next`], extended with the timestamp ranges that a later
+    /// replay must not write again. Internal.
     #[doc(hidden)]
     pub fn next_for(&self, replayed: &[Replayed]) -> Result<String, ReplayError> {
         let mut annotations = self.claimed.annotations();
@@ -84,8 +84,9 @@ impl Writes {
         Ok(next.encode()?)
     }
 
-    /// Returns the checkpoint for the intermediate write number `write` of a replay that needs
-    /// several writes. It keeps a running worker waiting. Internal.
+    /// Returns the checkpoint for an intermediate write, when a replay needs several writes.
+    /// `write` is the number of that write. The checkpoint keeps a running worker waiting.
+    /// Internal.
     #[doc(hidden)]
     pub fn held(&self, write: usize) -> Result<String, ReplayError> {
         let mut held = self.claimed.clone();

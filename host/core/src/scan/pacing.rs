@@ -19,8 +19,8 @@ const FIRST_WIDTH: u64 = 30_000;
 /// narrower window would not contain fewer timestamps.
 const MIN_WIDTH: u64 = 1000;
 
-/// The longest backlog, in milliseconds, that needs no memory reservation. Two ticks of the
-/// server's clock are no more than a running subscription receives at once.
+/// The longest backlog, in milliseconds, that needs no memory reservation. This is two ticks of the
+/// server's clock, which a running subscription may also receive at once.
 const NO_BACKLOG: u64 = 2000;
 
 /// The maximum factor by which a window can be wider than the previous window.
@@ -38,7 +38,7 @@ pub(super) struct Pacing {
     /// Whether the object's write frontier advances with the wall clock.
     follows_clock: bool,
     snapshot_bytes: Option<u64>,
-    /// The timestamp at which the current piece began.
+    /// The timestamp at which the current SUBSCRIBE began.
     opened: Frontier,
     /// The bytes that the current window has delivered.
     received: u64,
@@ -80,7 +80,8 @@ fn scaled(value: u64, numerator: u64, denominator: u64) -> u64 {
 }
 
 impl Scan {
-    /// Enables pacing, with which [`Self::fit`] keeps each piece within `budget`. Internal.
+    /// Enables pacing: [`Self::fit`] then limits each SUBSCRIBE so that its result fits into
+    /// `budget`. Internal.
     #[doc(hidden)]
     pub fn pace(
         &mut self,
@@ -102,13 +103,13 @@ impl Scan {
         });
     }
 
-    /// Estimates the size in bytes of the snapshot or backlog with which the next piece begins.
-    /// Returns `None` if there is no significant backlog, or if pacing is off.
+    /// Estimates the size in bytes of the snapshot or backlog that the next SUBSCRIBE delivers
+    /// first. Returns `None` if there is no significant backlog, or if pacing is off.
     pub(crate) fn expected_bytes(&self, now: Now) -> Option<u64> {
         let pacing = self.pacing.as_ref()?;
         let most = pacing.budget.max_result();
-        // A window is already open because the server refused a larger piece, so assume the
-        // maximum.
+        // A time window is already set, which means that the server has refused a result as too
+        // large. Assume the maximum size.
         if self.window.is_some() {
             return Some(most);
         }
@@ -130,9 +131,9 @@ impl Scan {
         upper.saturating_sub(lower)
     }
 
-    /// Limits the next piece to a window if its backlog is long. `stays_readable` says whether the
-    /// server will keep the history that later pieces need; without it, no window is set. Call this
-    /// before [`Self::statements`]. Internal.
+    /// Limits the next SUBSCRIBE to a time window if the backlog is long. No window is set unless
+    /// `stays_readable` is true, meaning that the server will keep the history for the later
+    /// windows. Call this before [`Self::statements`]. Internal.
     #[doc(hidden)]
     pub fn fit(&mut self, now: Now, stays_readable: bool) {
         let lower = self.lower();
@@ -149,13 +150,13 @@ impl Scan {
             let is_snapshot = self.start.is_snapshot();
             self.open_window(lower, if is_snapshot { 1 } else { pacing.width() });
             // Do not double this window. Doubling applies only after the server has refused a
-            // piece.
+            // result as too large.
             self.doublings = DOUBLINGS;
         }
         self.pacing = Some(pacing);
     }
 
-    /// Returns whether the current piece has delivered the snapshot or backlog with which it began.
+    /// Returns whether the current SUBSCRIBE has delivered its initial snapshot or backlog.
     pub(crate) fn has_caught_up(&self) -> bool {
         match (&self.pacing, self.start) {
             (Some(pacing), Start::Resume(closed)) => {
@@ -171,7 +172,7 @@ impl Scan {
         self.pacing.is_some() && !(self.is_last_piece() && self.has_piece_started)
     }
 
-    /// Returns the AS OF of the next piece, or `None` if the server chooses it.
+    /// Returns the AS OF of the next SUBSCRIBE, or `None` if the server chooses it.
     pub(crate) fn as_of(&self) -> Option<Frontier> {
         self.start.as_of()
     }

@@ -34,8 +34,9 @@ pub enum Event {
         /// The result of the lookup or poll.
         response: CatalogResponse,
     },
-    /// The response to [`Command::HoldHistory`], sent again whenever a lost hold is replaced.
-    /// Contains the time from which all objects are held, or `None` if holding them failed.
+    /// The response to [`Command::HoldHistory`]. It is sent again whenever a lost hold is replaced.
+    /// Contains the timestamp from which the history of all objects is held, or `None` if holding
+    /// failed.
     HistoryHeld(Option<Timestamp>),
     /// The response to [`Command::OpenSink`], with the stored checkpoint text if there is any.
     SinkOpened(Result<Option<String>, SinkError>),
@@ -48,7 +49,8 @@ pub enum Event {
     Maintained(Result<(), SinkError>),
     /// The sink needs rows of a streamed snapshot. This replaces any earlier request.
     RowsWanted {
-        /// The position of the first requested row, counted across the write's streamed segments.
+        /// The position of the first requested row, counted across all streamed segments of the
+        /// current write.
         row: u64,
         /// The approximate size limit of the response, in bytes.
         max_bytes: usize,
@@ -63,13 +65,13 @@ pub enum Event {
     /// A report from the driver about the state of the ledger. Internal.
     #[doc(hidden)]
     Ledger(ledger::Report),
-    /// The response to the [`Command::SumLedger`] with this id: the sums, or the reason why they
-    /// are unavailable. Internal.
+    /// The response to the [`Command::SumLedger`] with this id: the ledger's sums per hash bucket,
+    /// or the reason why they are unavailable. Internal.
     #[doc(hidden)]
     LedgerSummed(u64, Result<ledger::BucketSums, String>),
-    /// The owner and binding that the next claim records in the checkpoint, sent just before a
-    /// successful [`Self::SinkOpened`]. An `Err` can be sent instead of the result of any sink
-    /// call, and ends the session. Internal.
+    /// The owner and binding to record in the checkpoint when the session next claims an epoch.
+    /// `Ok` is sent just before a successful [`Self::SinkOpened`]. `Err` can replace the result of
+    /// any sink call, and ends the session. Internal.
     #[doc(hidden)]
     State(Result<crate::owner::Claim, SessionError>),
     /// The response to [`Command::WatchNames`], sent again after each change. Lists the objects
@@ -104,16 +106,17 @@ impl SourceEvent {
     }
 }
 
-/// A command for the driver. Each connection, the sink and the disk have a queue of their own:
-/// commands within a queue run one at a time and in order, and the queues run concurrently. A
-/// [`Command::Write`] is returned only when all earlier dead letters are durable.
+/// A command for the driver to execute. The driver has one queue per connection, one for the sink
+/// and one for the disk. Commands within a queue run one at a time and in order, and the queues run
+/// concurrently. The session emits a [`Command::Write`] only when all earlier dead letters are
+/// durable.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Command {
     /// Run a command on a connection to Materialize.
     Source {
-        /// The index of the connection. Each view uses its own index, and the side connection (for
-        /// holds and catalog polls) comes right after the last view.
+        /// The index of the connection. Each view's connection has the index of that view. The next
+        /// index after the last view is the connection for history holds and catalog polls.
         connection: usize,
         /// The command to run on the connection.
         command: SourceCommand,
@@ -192,8 +195,9 @@ impl Command {
     }
 }
 
-/// Consecutive segments of a streamed snapshot, each with the position of its first row, or the
-/// reason why they cannot be read. Spilled segments stay readable until the next request.
+/// The response to a request for rows of a streamed snapshot: consecutive segments, each with the
+/// position of its first row, or an error message. Spilled segments stay readable until the next
+/// request.
 pub type StreamedRows = Result<Vec<(u64, Segment)>, String>;
 
 /// A catalog read that can be batched with those of other sessions.
@@ -336,7 +340,8 @@ pub enum Notice {
         /// The time of the next refresh.
         frontier: Frontier,
     },
-    /// Everything is committed and the objects can never change, so only their names are watched.
+    /// Everything is committed and the objects can never change. The session now only watches for
+    /// other objects to take their names.
     #[doc(hidden)]
     AwaitingReplacement,
     /// Some duplicated keys got no dead letter, because the limit on such dead letters was reached.
@@ -355,7 +360,7 @@ pub enum Notice {
         /// The difference from the checkpoint.
         change: Change,
     },
-    /// The history since the last commit is gone, and the policy says how to continue.
+    /// The history since the last commit is gone, and the session continues as `policy` specifies.
     HistoryLost {
         /// The name of the Materialize object.
         object: String,
@@ -381,8 +386,8 @@ pub enum Notice {
     /// A resync or snapshot has closed a gap in the delivered changes. Internal.
     #[doc(hidden)]
     GapClosed(Gap),
-    /// The most recent gap that was recorded in the checkpoint before this worker claimed it.
-    /// Internal.
+    /// The most recent delivery gap from before this worker took over, as recorded in the
+    /// checkpoint. Internal.
     #[doc(hidden)]
     EarlierGap(Gap),
     /// The ledger is missing, unavailable or out of step with the target. Internal.
@@ -401,7 +406,8 @@ pub enum Notice {
     /// in the queue. Internal.
     #[doc(hidden)]
     QueueSkipped,
-    /// A read has exceeded its lease and no longer counts against the memory budget. Internal.
+    /// A read has kept its memory reservation beyond the time limit, and no longer counts against
+    /// the memory budget. Internal.
     #[doc(hidden)]
     ReservationExpired,
     /// How long the sink could be stopped and still resume from its last commit.
@@ -467,7 +473,7 @@ pub enum Notice {
         wait: Duration,
         /// The number of consecutive failures so far.
         failures: u32,
-        /// Whether a sink call failed before this worker's first commit, in which case the same
+        /// Whether the error is from a sink call before this worker's first commit. If so, the same
         /// batch may also have failed for an earlier worker.
         is_first: bool,
     },
@@ -476,8 +482,8 @@ pub enum Notice {
         /// The error that the maintenance call returned.
         error: SessionError,
     },
-    /// The sink did not respond before the shutdown deadline, so the session stops without its
-    /// result.
+    /// The sink did not respond before the shutdown deadline, so the session stops without the
+    /// result of the pending sink call.
     NotAwaited,
     /// Another worker is writing to the target, so this worker waits as a standby.
     StandingBy {
@@ -489,7 +495,7 @@ pub enum Notice {
     /// An operator command, such as `resnapshot`, has claimed the sink. The worker resumes when the
     /// command has finished.
     TakenByCommand {
-        /// The epoch of the command.
+        /// The epoch that the operator command has claimed.
         epoch: u64,
     },
     /// A volatile target has lost commits. The worker continues from the target's current
@@ -506,13 +512,14 @@ pub enum Notice {
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadPlan {
-    /// A resync reads only the `differing` hash buckets that do not match the ledger, which contain
-    /// `rows` rows.
+    /// A resync reads only the hash buckets in which the view differs from the ledger. `differing`
+    /// is the number of those buckets, and `rows` is the number of rows in them.
     Buckets { differing: usize, rows: u64 },
     /// A resync reads all rows, for the given reason.
     Whole(String),
     /// The view is split into this many slices by key range.
     Ranges(u64),
-    /// The view is split by key hash although its key allows ranges, for the given reason.
+    /// The view is split by key hash, although its key would allow splitting by range. Contains the
+    /// reason.
     Hash(String),
 }

@@ -172,8 +172,8 @@ impl SessionConfig {
         }
     }
 
-    /// Returns the number of connections to Materialize: one for each view, plus the side
-    /// connection for holds and catalog polls.
+    /// Returns the number of connections to Materialize: one for each view, plus one for history
+    /// holds and catalog polls.
     pub fn connections(&self) -> usize {
         self.views.len() + 1
     }

@@ -31,8 +31,8 @@ enum State {
     Fetching {
         since: Now,
         has_rows: bool,
-        /// Whether this FETCH has no timeout, so that an empty response proves that the stream has
-        /// ended.
+        /// Whether this FETCH has no timeout. An empty response to such a FETCH proves that the
+        /// stream has ended.
         proves_end: bool,
     },
     Ended,
@@ -261,8 +261,8 @@ impl Connection {
                     self.state = State::Ended;
                     return Ok(Step::Ended);
                 }
-                // An empty FETCH returns at once if the stream has ended, and at its timeout if the
-                // stream is only quiet.
+                // A FETCH without rows returns immediately if the stream has ended. If the stream
+                // is merely idle, the FETCH returns at its timeout.
                 let is_early = now.saturating_sub(since) < FETCH_TIMEOUT / 2;
                 self.fetch(now, !has_rows && is_early, out);
                 Ok(if has_rows || is_early {

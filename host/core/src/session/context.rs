@@ -5,7 +5,7 @@
 pub enum PriorRun {
     /// The earlier worker read the same objects, so a missing object is not a typo.
     ReadObjects,
-    /// The earlier worker connected from this process, so a failure to connect is retried.
+    /// The earlier worker connected from this process, so a failure to connect is worth retrying.
     Connected,
     /// The earlier worker stored a checkpoint and this restart is automatic, so a missing
     /// checkpoint means that the sink was retired.

@@ -1,6 +1,7 @@
-//! Handles the end of the stream, and a committed frontier that lies in the future. A view with a
-//! refresh schedule commits up to its next refresh, and a constant view up to the end of time. An
-//! object that replaces such a view is behind that frontier, so the frontier has to be rewound.
+//! Handles the end of the stream, and rewinds a committed frontier that lies in the future. A view
+//! with a refresh schedule commits up to its next refresh, and a constant view commits up to the
+//! maximum timestamp. If another object replaces such a view, the new object has not reached the
+//! committed frontier, so the frontier must move back.
 
 use super::command::Outcome;
 use super::{Session, SessionError};
@@ -23,7 +24,8 @@ impl Session {
         self.end(Outcome::Finished);
     }
 
-    /// Returns whether the session has work left although its checkpoint has reached the end.
+    /// Returns whether the session has work left although its committed frontier has reached the
+    /// end of the subscription.
     pub(super) fn continues_after_end(
         &self,
         found: Option<&Checkpoint>,
@@ -39,10 +41,10 @@ impl Session {
         Ok(false)
     }
 
-    /// Moves the frontier of the checkpoint that is about to be claimed back to the present, if the
-    /// objects that will be read are behind it. Every view is then reloaded, because a view that
-    /// resumed from the earlier frontier would repeat changes. The claim stores the new frontier
-    /// and the pending reloads atomically.
+    /// Moves the frontier in `found` back to a recent timestamp if the objects to be read have not
+    /// reached that frontier. Every view is then reloaded, because resuming from the earlier
+    /// frontier would repeat changes. Call this before claiming `found`: the claim stores the new
+    /// frontier and the pending reloads atomically.
     pub(super) fn rewind_if_ahead(&mut self, found: &mut Checkpoint) {
         let Some(frontier) = found
             .frontier
@@ -71,10 +73,12 @@ impl Session {
             }
         }
         if !sends_events {
-            // Rows and ledger entries may have future timestamps, which would win over a resync.
+            // Discard the ledger to rule out a resync. Existing rows and ledger entries may have
+            // future timestamps, and would win over the resynced rows.
             self.writer.discard_ledger();
         }
-        // Ledger entries at or after the frontier would count as being in flight.
+        // Keep the new frontier above the ledger's latest timestamp. Ledger entries at or after the
+        // frontier would be treated as uncommitted.
         let after_ledger = latest.map_or(1, |latest| latest.saturating_add(1));
         found.frontier = Some(self.reader.present().max(after_ledger).min(frontier));
         self.stored = found.frontier;

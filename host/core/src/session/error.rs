@@ -117,13 +117,13 @@ pub enum SessionError {
     /// are gone.
     #[doc(hidden)]
     AwaitingUniqueKeys(String),
-    /// A query did not find the rows of a key that the subscriptions reported as duplicated.
+    /// A key was reported as duplicated, but the query for its rows did not find them.
     #[doc(hidden)]
     DuplicateNotFound(String),
     /// The named object was refreshed while its snapshot started, so the snapshot must restart.
     Refreshed(String),
-    /// Duplicate keys left a streamed snapshot with fewer rows than were announced to the sink. The
-    /// snapshot restarts and counts its rows first.
+    /// A streamed snapshot has fewer rows than were announced to the sink, because some keys were
+    /// duplicated. The snapshot restarts, and this time its rows are counted first.
     Recount(String),
     /// An event sink has missed changes, and has no valid ledger from which to compute them.
     #[doc(hidden)]
@@ -141,14 +141,14 @@ pub enum SessionError {
     CheckpointMissing,
     /// The ledger at the given location belongs to another sink.
     ForeignState(String),
-    /// A command-line flag would redirect changes that the configured receiver has not yet received
-    /// to a different receiver.
+    /// A command-line flag overrides the receiver for which the checkpoint was written. The
+    /// original receiver would then miss changes.
     #[doc(hidden)]
     ReceiverOverridden(String),
     /// The store of dead letters cannot be used, and a retry would not help.
     #[doc(hidden)]
     DeadLetterStore(String),
-    /// A first snapshot could delete the rows of other writers.
+    /// A snapshot could delete rows that other writers have stored in the target.
     #[doc(hidden)]
     OtherRows(Box<crate::message::Message>),
     /// The driver sent an event that is invalid in the session's current state.
@@ -244,7 +244,8 @@ impl SessionError {
         }
     }
 
-    /// Converts the error that the sink call named `call` returned.
+    /// Converts a [`SinkError`] into a session error. `call` is the name of the sink call that
+    /// failed.
     pub fn of_sink(call: &'static str, error: SinkError) -> Self {
         let failed = |failure| FailedCall { call, failure };
         match error {

@@ -14,8 +14,9 @@ use crate::spelling;
 use crate::types::Frontier;
 
 impl Session {
-    /// Handles the result of a catalog lookup. If the sink is not open yet, sets the views to open
-    /// it with. An open sink continues if its views are unchanged, and is otherwise reopened.
+    /// Updates the sink's views after a catalog lookup. If the sink is not open yet, stores the
+    /// views for opening it. If the sink is open and its views have changed, arranges for it to be
+    /// reopened.
     pub(super) fn identify(&mut self) -> Result<(), CatalogError> {
         let configured = self.configured_views()?;
         let Some(views) = self.writer.views().filter(|_| !self.writer.is_unopened()) else {
@@ -42,7 +43,8 @@ impl Session {
             Ok(current) if current.iter().map(|current| &current.view).eq(views.iter()) => {
                 self.apply(&previous, &current);
                 self.writer.identify(current);
-                // Only a claim may move the frontier back.
+                // The frontier may move back only when an epoch is claimed, so a rewind requires
+                // reopening the sink.
                 let from = self.reader.backlog.lower.max(self.writer.committed());
                 self.reopens_to_rewind = from.is_some_and(|from| {
                     self.rewound_to != Some(from) && self.reader.must_rewind(from)
@@ -96,9 +98,9 @@ impl Session {
             .annotations()
             .binding
             .and_then(|binding| binding.release);
-        // A checkpoint without a server release only suggests that keys may be formatted
-        // differently. A leased sink is exempt from the resulting snapshot, because it may be
-        // unable to clear its target and would then stop.
+        // If the checkpoint records no Materialize release, the server may or may not format keys
+        // differently now, which normally forces a snapshot. Exempt a leased sink from this
+        // precaution: it may be unable to clear its target, and would then stop.
         let component = &self.spec.settings.schema.settings.component;
         let is_exempt = recorded.is_none() && component.iter().any(|component| component.leased);
         let release = Origin::of(self.reader.objects()).release;
@@ -188,11 +190,13 @@ impl Session {
         let is_expected =
             self.reader.context.prior == Some(PriorRun::Checkpointed) && !self.writer.has_epoch();
         if found.is_none() && (is_expected || self.writer.is_watching()) {
-            // The checkpoint was removed to retire the sink. A new snapshot would revive it.
+            // The sink had a checkpoint earlier, so someone has removed it to retire the sink.
+            // Fail, because a new snapshot would revive the sink.
             return Err(SessionError::CheckpointLost);
         }
-        // Keep the pending gaps during a rewind, because the checkpoint does not record the gap
-        // that caused the rewind.
+        // Forget the pending snapshots and resyncs, unless the sink was reopened to move the
+        // committed frontier back (a rewind). The checkpoint does not record the gap that caused a
+        // rewind.
         if !self.reopens_to_rewind {
             self.reader.expired = Default::default();
         }
@@ -212,8 +216,8 @@ impl Session {
                     }));
             }
             if self.writer.identify(current) {
-                // The sink was opened with new columns that the policy leaves out, so it is opened
-                // again.
+                // The sink was opened with new columns that the schema policy excludes. Reopen it
+                // without those columns.
                 self.writer.open(&mut self.commands);
                 return Ok(());
             }
@@ -250,9 +254,9 @@ impl Session {
         self.writer.claim(found, snapshots, &mut self.commands)
     }
 
-    /// Starts a fresh catalog lookup if `from` appears to need a rewind, and returns whether it
-    /// did. After a slow start, the last lookup can be older than the checkpoint, which then only
-    /// seems to be ahead of the objects.
+    /// Starts a fresh catalog lookup if the committed frontier `from` appears to need a rewind, and
+    /// returns whether a lookup was started. After a slow start, the last lookup can be older than
+    /// the checkpoint, so `from` may only seem to be ahead of the objects.
     fn refresh_lookup_before_rewind(&mut self, from: Frontier) -> bool {
         let mut objects = self.reader.objects().iter();
         let needs_lookup = objects.any(|found| found.object.check_reached(from).is_err())
@@ -277,7 +281,8 @@ impl Session {
                 self.ahead_frontier = None;
                 Ok(true)
             }
-            // If the frontier differs from the last check, another worker is still committing.
+            // The objects are behind `from`. If `from` has changed since the last check, another
+            // worker is still committing, so repeat the catalog lookup.
             Err(_) if self.ahead_frontier.replace(from) != Some(from) => {
                 self.reader.look_up_again(&mut self.commands);
                 Ok(false)

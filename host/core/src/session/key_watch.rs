@@ -48,15 +48,15 @@ use duplicates::{Duplicates, Overflow};
 use lookup::{KeyRequest, Lookup};
 use row::{KeyColumns, KeyId, OwnedRow, values};
 
-/// The column positions in both the view's subscription and the duplicates subscription. The data
-/// columns start at [`DATA`].
+/// The position of the timestamp column. This and the following positions apply to both the view's
+/// subscription and the duplicates subscription. The data columns start at [`DATA`].
 const TIMESTAMP: usize = 0;
 const PROGRESSED: usize = 1;
 const CHANGE: usize = 2;
 const DATA: usize = 3;
 
-/// The lookup connection is closed once the frontier has advanced this many milliseconds since the
-/// last lookup.
+/// The idle timeout of the connection that looks up the rows of duplicated keys. It is measured in
+/// milliseconds of frontier progress since the last lookup.
 const LOOKUP_IDLE_MS: u64 = 10_000;
 
 /// What the sink gets while a key has several rows.
@@ -65,8 +65,8 @@ pub(super) enum WatchMode {
     Delete,
     /// The sink gets no changes for the key, and keeps the row that it has.
     Withhold,
-    /// The sink gets the key's first row (in text order) at every change that may have removed the
-    /// row that the target has.
+    /// Whenever a change may have removed the key's row in the target, the sink gets the key's
+    /// first row (in text order) as a replacement.
     Replace,
     /// The sink gets the changes of the key's first row (in text order). Used with the diff
     /// envelope.
@@ -82,7 +82,8 @@ impl WatchMode {
 
 pub(super) enum Output {
     Row(OwnedRow, Role),
-    /// A withheld row whose substitute inherits its ordinal. The caller must pass the ordinal to
+    /// A row that is withheld from the sink, and that a substitute row will replace later. The
+    /// substitute inherits this row's ordinal, which the caller must pass to
     /// [`KeyWatch::set_ordinal`].
     Replaced(OwnedRow),
     /// A duplicated key that needs a dead letter, but has no `key_violation` row in the stream.
@@ -95,7 +96,7 @@ pub(super) struct WatchPlan<'a> {
     pub(super) view: &'a View,
     pub(super) mode: WatchMode,
     pub(super) as_of: Timestamp,
-    /// The index of the first of the watch's two consecutive connections.
+    /// The index of the watch's first connection. Its second connection has the next index.
     pub(super) connection: usize,
     pub(super) memory_bytes: usize,
 }
@@ -116,8 +117,8 @@ pub(super) struct KeyWatch {
     /// The keys that were upserted at the current timestamp. Tracked only if distinct keys can
     /// print as the same text.
     puts: Option<HashSet<KeyId>>,
-    /// For each data column of the stream, its position in the object. Empty until a lookup needs
-    /// it.
+    /// Maps each data column of the view's stream to its position among the catalog object's
+    /// columns. Empty until a row lookup needs the mapping.
     sources: Vec<Option<usize>>,
     queue: VecDeque<(Timestamp, OwnedRow)>,
     ready: VecDeque<Output>,
@@ -195,7 +196,8 @@ impl KeyWatch {
         self.is_deferred = true;
     }
 
-    /// Returns true once, when the deferred stream may start.
+    /// Returns whether a subscription that was delayed by [`Self::defer`] may start now. Returns
+    /// true at most once.
     pub(super) fn take_deferred(&mut self) -> bool {
         let may_start =
             self.duplicates.frontier > self.as_of && std::mem::take(&mut self.is_deferred);
@@ -223,8 +225,8 @@ impl KeyWatch {
         (self.mode != WatchMode::Delete).then(|| DuplicateKeys(Arc::new(keys.collect())))
     }
 
-    /// Returns the keys with dead letters that have become unique since the last call, each with
-    /// the timestamp at which it did.
+    /// Returns the keys that have dead letters and have become unique since the last call. Each key
+    /// maps to the timestamp at which it became unique.
     pub(super) fn take_resolved(&mut self) -> BTreeMap<Key, Timestamp> {
         let keys = std::mem::take(&mut self.duplicates.resolved).into_iter();
         keys.map(|(key, time)| (decoded(&self.view, key), time))
@@ -300,8 +302,8 @@ impl KeyWatch {
         accepted.map_err(|Overflow| self.overflow())
     }
 
-    /// Checks a row of the view's stream, and returns true if the caller can use it unchanged.
-    /// Otherwise queues the row, and [`Self::pop`] returns it later.
+    /// Checks a row of the view's stream, and returns true if the caller can use the row unchanged.
+    /// Otherwise the row is queued, and [`Self::pop`] returns it later.
     pub(super) fn passes(&mut self, row: &(impl Fields + ?Sized)) -> Result<bool, SessionError> {
         let time = self.time_of(row, &self.stream_key)?;
         let is_clean = time < self.duplicates.frontier
@@ -360,7 +362,8 @@ impl KeyWatch {
         })
     }
 
-    /// Sets the ordinal for the substitute of the last [`Output::Replaced`] row.
+    /// Sets the ordinal of the substitute row that will replace the most recent
+    /// [`Output::Replaced`] row.
     pub(super) fn set_ordinal(&mut self, ordinal: u32) {
         if let Some(request) = self.lookup.last_mut() {
             request.ordinal = Some(ordinal);

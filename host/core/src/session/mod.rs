@@ -81,8 +81,8 @@ pub struct Session {
     commands: VecDeque<Command>,
     /// The number of dead letters that are not durable yet.
     pending_dead_letters: usize,
-    /// Whether storing a dead letter has failed. No write may follow, because it could commit past
-    /// the lost row.
+    /// Whether storing a dead letter has failed. No write may follow, because it could commit a
+    /// frontier past the row that the dead letter should have preserved.
     has_lost_dead_letter: bool,
     /// The object changes that were already reported, by catalog id, so that a later lookup does
     /// not report them again.
@@ -97,18 +97,21 @@ pub struct Session {
     /// The stored frontier that last appeared to need a rewind. The rewind happens only if the
     /// frontier is unchanged after a fresh catalog lookup.
     rewinds_from: Option<Frontier>,
-    /// The generation and catalog ids of the last checkpoint that caused a fresh catalog lookup. If
-    /// the same checkpoint is read again, the lookup is known to be newer than it.
+    /// The generation and catalog ids of the last checkpoint that triggered a fresh catalog lookup.
+    /// Reading the same checkpoint again proves that the latest lookup is newer than the
+    /// checkpoint.
     read_before_lookup: Option<(u64, Vec<String>)>,
-    /// A committed frontier that was found to be ahead of the objects. Finding the same frontier
-    /// ahead again after a fresh lookup is an error.
+    /// The committed frontier that was ahead of the objects' frontiers at the last check. If the
+    /// same frontier is still ahead after a fresh catalog lookup, the session fails.
     ahead_frontier: Option<Frontier>,
-    /// The frontier in the checkpoint that was last read, which a standby would resume from.
+    /// The frontier of the most recently read checkpoint. A standby worker would resume from this
+    /// frontier.
     stored: Option<Frontier>,
     /// The timestamp from which the driver's holds keep the objects' history readable.
     held_from: Option<Timestamp>,
     has_flushed_progress: bool,
-    /// Whether a run-once session waits for its hold. See [`Self::finish_within_hold`].
+    /// Whether a run-once session delays its end until its history hold covers the committed
+    /// frontier. See [`Self::finish_within_hold`].
     finishes_within_hold: bool,
     /// The schedule for commits without rows, if [`Self::spread_idle_commits`] was called.
     idle_slots: Option<schedule::IdleSlots>,
@@ -435,7 +438,8 @@ impl Session {
         if let Some(outcome) = &self.ending {
             let is_late = self.ends_by.is_some_and(|by| by <= self.now);
             if self.awaits_sink() && is_late {
-                // The next start learns the write's outcome from the checkpoint, as after a crash.
+                // Stop without waiting for the write in flight. The next run learns the write's
+                // outcome from the checkpoint, as it would after a crash.
                 self.commands.push_back(Command::Tell(Notice::NotAwaited));
             }
             if !self.awaits_sink() || is_late {
@@ -480,13 +484,13 @@ impl Session {
     }
 
     fn has_claimed(&self) -> bool {
-        // Nothing is read before the epoch is claimed, so a reader that has read something proves
-        // the claim.
+        // Reading starts only after the epoch is claimed, so any read implies a successful claim.
         self.writer.is_ready() || self.reader.backlog.has_read()
     }
 
     fn begin(&mut self) -> Result<(), SessionError> {
-        // The writer keeps its batch until it is committed, so reading continues after that batch.
+        // Resume after the last batch that was handed to the writer, even if that batch is not
+        // committed yet. The writer keeps the batch until it commits.
         let forgets = planted::is(Planted::HandedOverForgotten);
         let lower = self.reader.backlog.lower.filter(|_| !forgets);
         let from = lower.max(self.writer.committed());

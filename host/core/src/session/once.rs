@@ -36,8 +36,9 @@ impl Session {
         if !is_settled {
             return;
         }
-        // Commit once more to store the frontier of a scheduled view's next refresh, so that the
-        // next run can resume from there.
+        // If the read frontier has advanced without rows, commit one last time. For a scheduled
+        // view, this stores the time of the next refresh, so that the next run can resume from
+        // there.
         if self.reader.closed() > self.writer.committed()
             && !self.reader.backlog.has_closed_rows()
             && !std::mem::replace(&mut self.has_flushed_progress, true)

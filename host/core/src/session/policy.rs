@@ -15,8 +15,9 @@ use crate::types::Guarantee;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SourcePolicy {
-    /// Enables [holds](crate::hold) for objects with short retention, up to this age. The driver
-    /// must execute [`Command::HoldHistory`](super::Command::HoldHistory).
+    /// The maximum age of the history that [holds](crate::hold) keep for objects with short
+    /// retention, or `None` to disable holds. If set, the driver must execute
+    /// [`Command::HoldHistory`](super::Command::HoldHistory).
     pub hold_limit: Option<Duration>,
     /// Whether an object under a hold gets a new snapshot when its history is lost, regardless of
     /// [`SessionConfig::on_history_loss`].
@@ -29,15 +30,16 @@ pub struct SourcePolicy {
     /// How to handle a key that Materialize has not proved unique.
     pub key_check: KeyCheck,
     /// Whether the sink receives a key violation as a delete with count 2, even in snapshots. The
-    /// marker lets the sink keep a row that other data depends on.
+    /// count distinguishes a violation from a real delete, so that the sink can keep a row that
+    /// other data depends on.
     pub marks_violations: bool,
     /// Whether the target can lose commits together with their checkpoint, as a cache does. The
     /// worker then continues from whatever the target holds instead of stopping.
     pub is_target_volatile: bool,
     /// What to do when evaluating a view produces an error.
     pub on_view_error: OnViewError,
-    /// Whether the driver reads the catalog, for several sessions at once. It must execute
-    /// [`Command::Catalog`](super::Command::Catalog).
+    /// Whether the driver reads the catalog on behalf of several sessions at once. If so, the
+    /// driver must execute [`Command::Catalog`](super::Command::Catalog).
     pub shares_catalog: bool,
     /// The size in bytes above which a snapshot is streamed, that is, written while it is read. If
     /// set, snapshots near the server's result limit or the spill limit are streamed too. The
@@ -55,7 +57,7 @@ pub struct SourcePolicy {
     /// Whether the driver [pairs](crate::pairing) the rows of the diff envelope. Internal.
     #[doc(hidden)]
     pub pairs_rows: bool,
-    /// Bounds the size of reads. The driver must execute
+    /// The memory budget that bounds the size of reads. If set, the driver must execute
     /// [`Command::Reserve`](super::Command::Reserve). Internal.
     #[doc(hidden)]
     pub memory_budget: Option<MemoryBudget>,

@@ -41,19 +41,21 @@ impl Session {
         self.writer.is_busy()
     }
 
-    /// Returns whether the pending `Command::OpenSink` ends the session if it finds no checkpoint.
+    /// Returns whether the pending `Command::OpenSink` expects an existing checkpoint. If so, a
+    /// missing checkpoint ends the session.
     pub fn polls_checkpoint(&self) -> bool {
         self.writer.polls_checkpoint()
     }
 
-    /// Returns whether the session will wait again if the pending `Command::OpenSink` finds that an
-    /// operator command holds the sink.
+    /// Returns whether the session would keep waiting if the pending `Command::OpenSink` found the
+    /// sink claimed by an operator's CLI command.
     pub fn waits_for_command(&self) -> bool {
         self.writer.waits_for_command(self.now)
     }
 
-    /// Returns the read frontier if the target has every change before it. Empty buffers alone do
-    /// not prove delivery, because a write that fails permanently drops its rows.
+    /// Returns the read frontier if every change below it has reached the target, and `None`
+    /// otherwise. Empty buffers alone do not prove delivery, because a permanently failed write
+    /// drops its rows.
     pub fn delivered_frontier(&self) -> Option<Frontier> {
         let is_delivered = self.ending.is_none()
             && self.writer.has_delivered_all()
@@ -97,9 +99,9 @@ impl Session {
         self.reader.release = release.or(self.reader.release);
     }
 
-    /// Returns the Materialize origin that the sink is being opened for. If the sink is reopened
-    /// during a write, this is the origin that was claimed, and not that of the latest lookup.
-    /// Internal.
+    /// Returns the Materialize environment and objects for which the sink is being opened. When the
+    /// sink is opened for a claim, they come from the latest catalog lookup. When it is reopened
+    /// during a write, they are the ones recorded at the last claim. Internal.
     #[doc(hidden)]
     pub fn origin(&self) -> Origin {
         if self.writer.is_opening_to_claim() {

@@ -69,8 +69,8 @@ enum Phase {
         until: Now,
     },
     Ended,
-    /// All changes are committed. New changes can come only from another object that takes a view's
-    /// name.
+    /// All changes are committed. New changes can arrive only if a view is replaced by another
+    /// object with the same name.
     AwaitingReplacement,
     Stopped,
 }
@@ -82,7 +82,7 @@ struct Plan {
     from: Option<Frontier>,
     /// The views that need a snapshot.
     snapshots: BTreeSet<usize>,
-    /// The views that skip their lost history and continue from the present.
+    /// The views that skip their lost history and continue from the current time.
     skips: BTreeSet<usize>,
     /// The timestamp of the snapshots, if it is already chosen.
     read_at: Option<Timestamp>,
@@ -207,16 +207,17 @@ impl Reader {
         self.objects.iter().all(ResolvedObject::is_scheduled)
     }
 
-    /// Returns how long to retry an unavailable target in order to keep the history holds alive.
-    /// Zero if that does not apply.
+    /// Returns how long to keep retrying an unavailable target, since stopping would release the
+    /// history holds. Returns zero if there are no holds, if such retries are disabled, or in a
+    /// run-once session.
     pub(super) fn outage_limit(&self) -> Duration {
         let applies =
             self.lookups.is_holding && self.spec.retries_while_held() && !self.context.is_once;
         self.spec.hold_limit.filter(|_| applies).unwrap_or_default()
     }
 
-    /// Returns how long to retry a target that asks for a later retry, with or without history
-    /// holds.
+    /// Returns how long to keep retrying a throttled target, that is, a target that responds with a
+    /// retry-after delay. The limit applies with or without history holds.
     pub(super) fn throttle_limit(&self) -> Duration {
         if self.context.is_once {
             Duration::ZERO
@@ -272,8 +273,8 @@ impl Reader {
         self.rebuild.held = None;
     }
 
-    /// Returns a recovery forecast that assumes a valid ledger, since only the writer knows the
-    /// ledger's status.
+    /// Returns a forecast of how the views would recover. The forecast assumes a valid ledger,
+    /// because only the writer knows the ledger's status.
     pub(super) fn forecast(&self) -> Forecast<'_> {
         Forecast::new(&self.spec, &self.config, &self.objects)
     }
@@ -313,7 +314,7 @@ impl Reader {
     }
 
     fn has_room(&self, view: usize) -> bool {
-        // A streamed snapshot uses half of the spill quota.
+        // While a snapshot is being streamed, half of the spill quota is reserved for it.
         let shares = 1 + u64::from(self.loads.current.is_some());
         self.backlog.spilled_bytes_of(view) * shares < self.config.spill_quota()
     }
@@ -323,8 +324,8 @@ impl Reader {
         (0..self.streams.len()).any(|view| !self.has_room(view))
     }
 
-    /// Returns whether a view that holds back the common frontier has used up its spill quota. No
-    /// commit can free space then, because changes that must commit together exceed the quota.
+    /// Returns whether a view with the lowest frontier has used up its spill quota. No commit can
+    /// free space then, because the changes that must commit together exceed the quota.
     pub(super) fn is_stuck(&self) -> bool {
         let joint = self.closed();
         let holds_back = |held: &Held| held.closed() == joint;
@@ -334,8 +335,8 @@ impl Reader {
             .any(|(view, _)| !self.has_room(view))
     }
 
-    /// Removes the next batch from the backlog. Returns it with its lower frontier and the details
-    /// of any views that it reloads.
+    /// Removes the next batch from the backlog. Returns the batch, its lower frontier, and a
+    /// description of the views that it contains in full.
     pub(super) fn take(
         &mut self,
         max_bytes: usize,
@@ -369,8 +370,8 @@ impl Reader {
         Some((taken, lower, reload))
     }
 
-    /// Frees the spill files and the streamed snapshot behind segments that were committed or
-    /// abandoned.
+    /// Frees the storage of committed or abandoned `segments`: their spill files, and the streamed
+    /// snapshot if one of the segments represents it.
     pub(super) fn release(&mut self, segments: &[Segment], out: &mut VecDeque<Command>) {
         if segments.iter().any(|segment| segment.id == STREAMED) {
             if !self.is_load_lost() {

@@ -18,8 +18,8 @@ impl Session {
         forecast.decide(cause, from)
     }
 
-    /// Returns whether reading may begin, which requires that the stored checkpoint records all
-    /// pending snapshots and resyncs. If it does not, starts the write that records them.
+    /// Returns whether reading may begin. Reading must wait until the stored checkpoint records all
+    /// pending snapshots and resyncs, so this method starts a checkpoint write if any are missing.
     pub(super) fn recover(&mut self, from: Frontier) -> Result<bool, SessionError> {
         self.resync_added_columns(from);
         let mut skips = self.reader.expired.has_skips();
@@ -58,9 +58,10 @@ impl Session {
             self.commands.push_back(Command::Tell(notice));
         }
         let (config, out) = (&self.config, &mut self.commands);
-        // A skip invalidates the ledger only under the diff envelope. Row digests still describe
-        // what was delivered, but row counts do not: later changes retract rows that were never
-        // added, and the changes in flight are never repeated.
+        // Skipping lost history invalidates the ledger only under the diff envelope. The upsert
+        // envelope's row digests still describe what was delivered. The diff envelope's row counts
+        // become wrong: later changes retract rows that were never added, and the changes in flight
+        // are never repeated.
         if skips && config.envelope == Envelope::Diff && self.writer.discard_ledger() {
             return self.writer.heartbeat(out).map(|()| false);
         }
@@ -79,10 +80,10 @@ impl Session {
         }
     }
 
-    /// Schedules a resync to deliver the values that were written to added columns while a
-    /// subscription still had the old columns. The resync precedes all other changes, which would
-    /// otherwise retract rows in a form that was never delivered. The ledger keeps reporting the
-    /// added columns until the resync commits.
+    /// Schedules a resync of the views that have gained columns. A subscription that still had the
+    /// old columns has missed the values of the new ones. The resync must precede all other
+    /// changes, which would otherwise retract rows in a form that was never delivered. The ledger
+    /// keeps reporting the added columns until the resync commits.
     fn resync_added_columns(&mut self, from: Frontier) {
         let earliest = first_resync_time(from, self.writer.ledger_latest());
         // Wait for the writer to be idle, because a write in flight may already be this resync.

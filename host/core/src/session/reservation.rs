@@ -11,15 +11,16 @@ use std::time::Duration;
 use super::{Command, Notice, Now};
 use crate::budget::{self, Demand};
 
-/// The base time that a read may keep its reservation, to which the estimated time to compute and
-/// transfer the result is added. The lease stops a stalled cluster or target from blocking other
-/// sinks.
+/// The fixed part of a lease, which is how long a read may keep its reservation. The estimated time
+/// to compute and transfer the result is added to this. Leases stop a stalled cluster or target
+/// from blocking other sinks.
 const MIN_LEASE: Duration = Duration::from_secs(60);
 
-/// The slowest transfer that a lease allows for.
+/// The transfer rate that is assumed when computing how long a read may keep its reservation.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// A lease allows this many times the duration of the size query for computing the result.
+/// The time that a lease allows for computing a read's result, as a multiple of the size query's
+/// duration.
 const SCANS_PER_LEASE: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

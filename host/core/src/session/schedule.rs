@@ -13,19 +13,20 @@ const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
 /// How often Materialize advances frontiers, for all subscriptions at the same moment.
 const SOURCE_TICK: Duration = Duration::from_secs(1);
 
-/// The times at which a sink may start a commit that only advances its frontier: once in each
-/// period, at a random phase.
+/// The schedule for idle commits, which only advance the frontier. It has one slot per `period`, at
+/// a random `phase`.
 #[derive(Debug)]
 pub(super) struct IdleSlots {
     period: Duration,
     phase: Duration,
-    /// When the read frontier first moved past the last batch; `None` if it has not.
+    /// When the read frontier first advanced past the last batch's upper frontier, or `None` if it
+    /// has not advanced yet.
     advanced_at: Option<Now>,
 }
 
 impl IdleSlots {
-    /// Returns the last slot at or before `due`, or the first slot after the source advanced if
-    /// that is later.
+    /// Returns when to start an idle commit that is due at `due`. This is the later of two slots:
+    /// the last slot at or before `due`, and the first slot after the read frontier advanced.
     fn slot(&self, due: Now, now: Now) -> Now {
         let after = due
             .saturating_sub(self.period)
@@ -98,8 +99,8 @@ impl Session {
         // full.
         let is_last = self.reader.is_ended() || self.reader.goal.is_some_and(|goal| goal <= closed);
         let at_once = has_snapshot || is_last || self.reader.is_full();
-        // Commit promptly once the history hold would cover the new frontier. Until that commit, a
-        // reconnect would need a snapshot.
+        // Commit promptly if that moves the committed frontier into the history that the hold
+        // protects. Until then, a reconnect would need a snapshot.
         let reaches_hold =
             self.held_from
                 .zip(self.reader.backlog.lower)
@@ -121,7 +122,8 @@ impl Session {
         Some(self.writer.last_commit().saturating_add(interval))
     }
 
-    /// Returns when newly arrived rows may be added to a deferred batch, and the most bytes to add.
+    /// Returns when newly arrived rows may be added to a batch that the sink has deferred, and the
+    /// maximum number of bytes to add.
     fn next_extension(&self) -> Option<(Now, usize)> {
         let extension = self.writer.next_extension(self.reader.backlog.lower?)?;
         let is_ordinary = !self.must_reopen

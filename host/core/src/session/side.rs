@@ -19,7 +19,8 @@ enum State {
     Holding,
     PollingFrontiers {
         ids: Vec<String>,
-        /// The connection was left open by the last poll, and may have broken since.
+        /// Whether this poll reuses the previous poll's connection, which may have broken since
+        /// then.
         is_reused: bool,
     },
     PollingNames(BTreeMap<String, Frontiers>),
@@ -76,7 +77,8 @@ impl Side {
         self.state = State::OpeningHold;
     }
 
-    /// Like [`Self::hold`], but never falls back to a timestamp before the present.
+    /// Like [`Self::hold`], but uses strict serializable isolation, so that the held timestamp is
+    /// never in the past.
     pub(super) fn hold_present(&mut self, objects: &[ResolvedObject], out: &mut VecDeque<Command>) {
         self.isolation = Isolation::StrictSerializable;
         self.hold(objects, out);

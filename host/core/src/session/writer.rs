@@ -43,13 +43,14 @@ struct InFlight {
     give_up: Option<SessionError>,
     /// The failure that the sink reported, if the outcome of the last attempt is unknown.
     unknown: Option<Failure>,
-    /// The ledger tag in the next checkpoint.
+    /// The ledger tag that this write stores in the checkpoint.
     tag: Option<String>,
     plan: Option<Plan>,
     /// The numbers of rows and bytes that the sink actually received, after the ledger prepared the
     /// batch.
     prepared: Option<(u64, u64)>,
-    /// The gap that this write closes, if it is a resync or a recovery snapshot.
+    /// The gap (a period of missed changes) that this write repairs, if the write is a resync or a
+    /// recovery snapshot.
     gap: Option<Gap>,
     deferral: Option<Deferral>,
     /// Whether an earlier attempt ended with an unknown outcome, and so could still be applied.
@@ -61,10 +62,10 @@ struct InFlight {
 enum Purpose {
     /// An empty write that stores this worker's new epoch.
     Claim,
-    /// An empty write that stores the generation of the snapshot that follows.
+    /// An empty write that stores the generation number of an upcoming snapshot.
     Generation,
-    /// An empty write that updates the checkpoint's annotations, detects a takeover by a command or
-    /// another worker, and shows a standby that this worker is alive.
+    /// An empty write that updates the checkpoint's annotations. It also detects a takeover by
+    /// another worker or an operator's CLI command, and shows a standby that this worker is alive.
     Heartbeat,
     Batch,
     /// An empty write that advances the frontier past a skipped batch.
@@ -111,11 +112,11 @@ pub(super) enum Outcome {
         /// The views whose snapshots were in the abandoned write.
         snapshot_of: Vec<u32>,
     },
-    /// An operator command has claimed the sink, a write was abandoned, or the target has lost
-    /// data. The session must restart from the catalog lookup.
+    /// The session must restart from the catalog lookup. Either an operator's CLI command has
+    /// claimed the sink, a write was abandoned, or the target has lost data.
     Taken,
-    /// An operator command has written rows, and has released the sink without changing the
-    /// committed state.
+    /// An operator's CLI command has written rows and released the sink, but has not changed the
+    /// state that this worker committed.
     Returned,
     Failed(SessionError),
 }
@@ -130,14 +131,16 @@ pub(super) struct Writer {
     views: Option<Arc<[View]>>,
     /// The identity of each view, in the same order as `views`.
     identities: Vec<ViewIdentity>,
-    /// The previous identity of each view whose rows in the target have yet to be replaced by a
-    /// snapshot. The value is `None` for a newly added view.
+    /// The previous identity of each view that awaits a snapshot to replace its rows in the target.
+    /// The value is `None` for a newly added view.
     former: BTreeMap<u32, Option<ViewIdentity>>,
-    /// The views whose snapshot may have begun. The checkpoint keeps them marked as needing a
-    /// snapshot, because a sink that replaces rows in place is inconsistent until it completes.
+    /// The views whose snapshot may have begun. The checkpoint marks them as needing a snapshot
+    /// until the snapshot commits, because a sink that replaces rows in place is inconsistent in
+    /// the meantime.
     announced: BTreeSet<usize>,
     annotations: Annotations,
-    /// The Materialize origin that was current when this worker claimed the sink.
+    /// The Materialize environment and objects that the views resolved to when this worker claimed
+    /// the sink.
     pub(super) origin: Origin,
     pub(super) claim: Option<Claim>,
     ledger: LedgerState,
@@ -145,16 +148,18 @@ pub(super) struct Writer {
     generation: u64,
     /// Whether the generation was raised for a snapshot that is not committed yet.
     has_raised_generation: bool,
-    /// The checkpoint text that the target is known to hold, which the next write compares against.
+    /// The checkpoint text that the target is known to hold. The next write uses it as the expected
+    /// value of its compare-and-set.
     expected: Option<String>,
-    /// While this worker stands by: the checkpoint text of the other worker or command, and when
-    /// that text was first seen.
+    /// The checkpoint text that this worker is watching as a standby, and when it first saw that
+    /// text. The text was written by another worker or an operator's CLI command.
     watched: Option<(String, Now)>,
     committed: Option<Frontier>,
     last_commit: Now,
     /// Whether this worker has committed a batch.
     has_committed: bool,
-    /// Whether the next claim follows an abandoned write, and so must not displace a successor.
+    /// Whether this worker has abandoned a write and must claim the sink again. That claim must not
+    /// displace another worker that has taken over in the meantime.
     has_abandoned: bool,
     /// Whether an operator command has claimed the sink since this worker's last claim.
     follows_command: bool,
@@ -163,8 +168,8 @@ pub(super) struct Writer {
     done_segments: Vec<Segment>,
     /// How long after a commit an unavailable target is retried, even beyond the retry budget.
     pub(super) outage_limit: Duration,
-    /// How long after a commit a target that asks for a later retry is retried, even beyond the
-    /// retry budget.
+    /// How long after a commit a throttled target is retried, even beyond the retry budget. A
+    /// target is throttled if it responds with a retry-after delay.
     pub(super) throttle_limit: Duration,
     spec: Arc<SinkSpec>,
     config: Arc<SessionConfig>,
@@ -371,7 +376,8 @@ impl Writer {
         };
         match then {
             NextCall::Open(pending) => self.reopen(pending, out),
-            // Reopening the sink reads the checkpoint that the other worker has written.
+            // To retry a claim, reopen the sink, which reads the checkpoint that a competing worker
+            // has written.
             NextCall::Claim => self.reopen(None, out),
             NextCall::Write(in_flight) | NextCall::Deferred(in_flight) => {
                 return self.send_again(in_flight, out);

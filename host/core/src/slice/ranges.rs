@@ -23,8 +23,8 @@ use crate::statements;
 use crate::text::parse_unsigned;
 use crate::types::{ColumnType, Envelope, Guarantee, Timestamp, View};
 
-/// The minimum number of slices for using ranges. With fewer, the saving cannot pay for the extra
-/// scan that takes the sample.
+/// The minimum number of slices at which a snapshot is divided by ranges. With fewer slices, ranges
+/// save less than the extra scan that samples their bounds.
 const MIN_SLICES: u64 = 4;
 
 /// The minimum number of rows per slice for using ranges. With fewer, a single row could make a
@@ -44,8 +44,9 @@ const MAX_BOUND_BYTES: usize = 4096;
 #[derive(Clone, Debug)]
 pub(super) struct RangeColumn {
     name: String,
-    /// Whether bounds can be written as unquoted integers. For other numeric types, the server
-    /// might then cast the column, which could prevent filter pushdown.
+    /// Whether range bounds can be written as unquoted integers. Bounds of other numeric types are
+    /// quoted, because an unquoted literal might make the server cast the column, which could
+    /// prevent filter pushdown.
     is_integer: bool,
 }
 
@@ -55,7 +56,8 @@ impl RangeColumn {
     pub(super) fn of(object: &Object, view: &View, config: &SessionConfig) -> Option<Self> {
         use ColumnType as T;
         let (column, sql_type) = object.columns.first()?;
-        // These types have equal values with different text forms, or lack ordered statistics.
+        // These types are unsuitable for ranges: either equal values can have different text forms,
+        // or the server keeps no ordered statistics for them.
         let is_unordered = sql_type == "character"
             || matches!(
                 column.ty,
@@ -107,7 +109,8 @@ impl Ranges {
         &self.column.name
     }
 
-    /// Returns the initial number of slices, before any is split after a refusal.
+    /// Returns the initial number of slices. A slice may be split later if the server refuses it as
+    /// too large.
     pub fn slice_count(&self) -> u64 {
         (0..self.spans.len())
             .map(|at| u64::from(self.parts(at)))
@@ -156,8 +159,8 @@ impl Ranges {
         statements::in_range(&self.column.name, bound(at), bound(at + 1))
     }
 
-    /// Adds the sampled rows of the next distinct value, and starts a new range if the last one is
-    /// full.
+    /// Adds `group`, the sampled rows that share the next distinct value. Starts a new range with
+    /// them if the last range is full.
     fn push(&mut self, group: Span) {
         let at = group.lower.as_ref().map_or(0, |_| self.spans.len() - 1);
         // The wire protocol cannot carry NUL in a statement.
@@ -188,7 +191,8 @@ pub struct RangePlanner {
     step: u64,
     hash_slices: u64,
     ranges: Ranges,
-    /// The sampled rows that have the most recently read value, and are not yet in a range.
+    /// The sampled rows that share the most recently read value. They have not been added to a
+    /// range yet.
     group: Span,
     /// The indexes of the ranges that remain to be probed with EXPLAIN, with the current range
     /// last. Empty while the sample is read.

@@ -19,18 +19,21 @@ use crate::types::{Column, ColumnType, Envelope, View};
 /// The length prefix that marks a NULL value.
 const NULL: u32 = u32::MAX;
 
-/// The member of a page's first row in which a sink lists the normalizations of each column.
+/// The name of the JSON member in which a sink lists each column's normalizations. It appears in
+/// the first row of a page.
 const NORMALIZE: &str = "mz:normalize";
 
-/// The member of a page's first row that is `"absent"` if the sink deletes a key's older row when
-/// it rejects the new row.
+/// The name of the JSON member that declares what happens to a key's older row when the sink
+/// rejects a new row. The value `"absent"` in a page's first row means that the sink deletes the
+/// older row.
 const REJECTED: &str = "mz:rejected";
 
-/// The member that lists a target row's fields that are not columns of the view. It must be the
-/// row's first member.
+/// The name of the JSON member that lists a target row's extra fields, which are not columns of the
+/// view. It must be the row's first member.
 const EXTRA: &str = "mz:extra";
 
-/// The member of a page's first row that is `true` if other data depends on the target's rows.
+/// The name of the JSON member that is `true` if other data depends on the target's rows. It
+/// appears in the first row of a page.
 const REFERENCED: &str = "mz:referenced";
 
 /// A row encoded for comparison. Each value is in text form, after a 4-byte length prefix.
@@ -58,16 +61,16 @@ pub struct Form {
     normalizations: BTreeMap<String, Vec<Normalization>>,
     expiry: Option<Expiry>,
     is_referenced: bool,
-    /// The type of each entry of `columns` that is read back as typed JSON, or `None` for text
-    /// form.
+    /// For each entry of `columns`, its type if the sink reads it back as typed JSON, or `None` if
+    /// the sink reads it back in text form.
     types: Vec<Option<Type>>,
     /// Whether the sink deletes the older row of a key when it rejects the new one.
     pub(super) deletes_rejected: bool,
 }
 
 impl Form {
-    /// Creates the form for a view, given a page of its target's rows. A column that no row of the
-    /// page has is not compared, unless the page is empty.
+    /// Creates the form for a view, given a page of its target's rows. Only columns that appear in
+    /// the page are compared. If the page is empty, all columns are compared.
     ///
     /// # Errors
     /// Returns an error if `page` is not a JSON array of rows, or if the rows lack a key column.
@@ -152,8 +155,8 @@ impl Form {
         self
     }
 
-    /// Returns whether some rows were not compared, because the target kept them when a change was
-    /// rejected.
+    /// Returns whether the comparison skipped some outdated target rows. The target keeps such a
+    /// row when a newer change to its key is rejected.
     #[doc(hidden)]
     pub fn has_older_rows(&self) -> bool {
         self.notes.has_older_rows

@@ -16,8 +16,8 @@ use serde_json::Value;
 /// verbatim.
 const MAX_DEPTH: usize = 64;
 
-/// The geometry types in the order of their WKB codes, starting at 1. Each name is paired with the
-/// code of the type that its untagged parts have in WKT, or 0 if there is no such type.
+/// The geometry type names, in the order of their WKB codes, starting at 1. The number is the type
+/// code that WKT implies for a part without a type name, or 0 if none is implied.
 const TYPES: [(&str, u32); 17] = [
     ("point", 0),
     ("linestring", 0),
@@ -46,7 +46,8 @@ const TRIANGLE: u32 = 17;
 /// X, Y, Z and M.
 type Position = [f64; 4];
 
-/// A point, line or arc has positions, and any other type has parts.
+/// A parsed geometry. Points, lines and arcs consist of positions, and all other types consist of
+/// nested geometries.
 struct Geometry {
     code: u32,
     name: &'static str,
@@ -67,7 +68,8 @@ impl Geometry {
         })
     }
 
-    /// Returns an empty geometry of the type with the longest name that is a prefix of `word`.
+    /// Returns an empty geometry of the type whose name `word` starts with. If several names match,
+    /// the longest wins.
     fn named(word: &str) -> Option<Self> {
         let types = (1..)
             .zip(TYPES)
@@ -134,7 +136,8 @@ fn position(ordinates: &[f64], lacks_z: bool) -> Option<Position> {
 fn position_text(mut position: Position, on_sphere: bool) -> String {
     if on_sphere {
         let [longitude, latitude, ..] = &mut position;
-        // Round to nine decimals, because the target wraps with different floating-point errors.
+        // Round to nine decimals, because the target's own wrapping of coordinates has different
+        // floating-point errors.
         let round = |degrees: f64| (degrees * 1e9).round() / 1e9;
         let from_south_pole = (*latitude + 90.0).rem_euclid(360.0);
         *latitude = round(from_south_pole.min(360.0 - from_south_pole) - 90.0);

@@ -1,11 +1,12 @@
 //! The findings of a comparison other than differences.
 
-/// Additional results of a comparison, for which the released result types cannot gain fields.
+/// Additional results of a comparison. They are a separate type, because adding fields to the
+/// published result types would break the API.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Notes {
-    /// Whether some rows were not compared, because the target kept them when a change was
-    /// rejected.
+    /// Whether the comparison skipped some outdated target rows. The target keeps such a row when a
+    /// newer change to its key is rejected.
     pub has_older_rows: bool,
     /// The number of rows that other writers have in a shared target.
     pub other_rows: u64,

@@ -36,8 +36,9 @@ struct Rejected {
 }
 
 impl Rejections {
-    /// A category that explains a missing row, whatever its values. A caller assigns it to the dead
-    /// letter of a key violation if it knows that the key has not been written since.
+    /// A dead-letter category that explains a missing target row, whatever the row's values.
+    /// Callers assign it to a key violation if they know that the key has not been written since
+    /// the violation.
     pub const AWAITS_REPLAY: &str = "mz:awaits-replay";
 
     /// Collects the dead letters of the view that `form` describes.
@@ -54,8 +55,8 @@ impl Rejections {
                     rejected.keeps_older_row |=
                         !form.deletes_rejected || is_host_category(&entry.category);
                 }
-            // The dead letter of a key violation is also a delete, but the sink did receive that
-            // delete, so it explains no extra row.
+            // Skip key violations. Their dead letters are stored as deletes, but the sink did
+            // receive those deletes, so they cannot explain an extra row in the target.
             } else if entry.category != "key-violation"
                 && let Some(key) = form.key_of(texts)
             {
@@ -72,8 +73,8 @@ impl Rejections {
         }
     }
 
-    /// Returns whether a comparison accepted a target row without checking its values, because the
-    /// target kept that row when a change was rejected.
+    /// Returns whether a comparison accepted an outdated target row without checking its values.
+    /// The target keeps such a row when a newer change to its key is rejected.
     pub fn has_older_rows(&self) -> bool {
         self.has_older_rows.load(Relaxed)
     }
@@ -102,8 +103,8 @@ impl Rejections {
     }
 }
 
-/// Returns whether the host rejected the row, for example by skipping a batch. In that case the
-/// sink has not deleted the key's older row.
+/// Returns whether `category` means that the host, not the sink, rejected a row, for example by
+/// skipping a batch. In that case the sink has not deleted the key's older row.
 fn is_host_category(category: &str) -> bool {
     let prefixes = ["sink-", "mz-", "mz:"];
     category == KEY_VIOLATION || prefixes.iter().any(|prefix| category.starts_with(prefix))

@@ -221,8 +221,9 @@ fn row(key: u8, value: u8) -> Row {
 
 const KEYS: u8 = 4;
 
-/// A test case: the view's rows before the pass, its changes during the pass, and for each key the
-/// number of changes that the target had applied when that key was read.
+/// A test case for one read of the target. The fields are the view's initial rows, the view's
+/// changes during the read, and for each key how many changes the target had applied when the key
+/// was read.
 type Pass = (
     BTreeMap<u8, u8>,
     Vec<(u8, Option<u8>)>,

@@ -56,8 +56,8 @@ impl Acknowledged {
     /// that are already settled. The row counts in `segments` must be those that the sink sees.
     pub(super) fn begin(&self, write: &Write, segments: &[Segment]) {
         let (mut state, segments) = (self.state(), identify(segments));
-        // Snapshots are not tracked because they are never skipped, and netted batches because
-        // netting changes the row positions.
+        // Two kinds of batch are not tracked. Snapshots are never skipped, so they need no
+        // tracking. In a netted batch, netting changes the row positions.
         if write.net || !write.info.snapshot_of.is_empty() {
             *state = State::default();
         } else if state.segments != segments {

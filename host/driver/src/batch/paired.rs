@@ -17,8 +17,8 @@ use crate::ledger::is_spooled;
 const MAX_PART_BYTES: usize = 64 << 20;
 
 impl Prepare {
-    /// Returns a copy that reads rows unpaired, as Materialize sent them and the ledger records
-    /// them.
+    /// Returns a copy of `self` with pairing disabled. It reads rows as Materialize sent them,
+    /// which is also how the ledger records them.
     pub(crate) fn unpaired(&self) -> Self {
         if !self.pairs_rows {
             return self.clone();

@@ -24,9 +24,9 @@ impl BatchReader {
         Ok(self)
     }
 
-    /// Reorders the batch so that deletes precede puts, and a put wins if both address the same
-    /// record. That happens if a row moves between two views in one collection, or if the target
-    /// normalises keys.
+    /// Reorders the batch so that deletes precede puts. A put then wins over a delete of the same
+    /// target record. Such a collision occurs if a row moves between two views in one collection,
+    /// or if the target normalises keys.
     fn move_deletes_first(
         &mut self,
         deliverable: impl Fn(&Chunk) -> Vec<bool>,

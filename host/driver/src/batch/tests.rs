@@ -160,7 +160,7 @@ fn rows_before_a_part_that_cannot_be_read_arrive_and_then_the_error() {
 #[test]
 fn netting_leaves_a_large_batch_on_the_disk() {
     let spill = Spill::new(Arc::new(SpillFiles::open(std::env::temp_dir()).unwrap()));
-    // A small timestamp, followed by a large one that overwrites one of its keys.
+    // Timestamp 4 has two rows. Timestamp 5 has many rows, and overwrites key 150.
     let segments = [(4, 150..152), (5, 0..100), (5, 100..151)];
     let segments = segments.into_iter().zip(0..).map(|((time, ids), id)| {
         let rows = ids.clone().count();

@@ -116,7 +116,8 @@ impl Appender {
         let is_compacted = self.file.try_lock().is_ok()
             && file::is_at(&self.file, &self.path)
             && self.compact().is_ok();
-        // Downgrading the lock is not atomic, so a command may have replaced the file in between.
+        // Return to a shared lock. The downgrade is not atomic, so an operator's command may
+        // replace the file in between.
         file::share(&self.file, &self.path).map_err(io::Error::other)?;
         if is_compacted || !file::is_at(&self.file, &self.path) {
             *self = Self::open(&self.path).map_err(io::Error::other)?;

@@ -97,8 +97,9 @@ pub(super) fn open_to_append(path: &Path) -> Result<File, LetterFileError> {
     }
 }
 
-/// Takes a shared lock, replacing any lock that is held. Retries for half a second, because another
-/// worker holds the exclusive lock only briefly, whereas an operator's command holds it for longer.
+/// Takes a shared lock on `file`, replacing any lock already held through it. Retries for half a
+/// second. That outlasts another worker's brief exclusive lock, but an operator's command holds its
+/// lock for longer.
 pub(super) fn share(file: &File, path: &Path) -> Result<(), LetterFileError> {
     const MAX_ATTEMPTS: u32 = 50;
     const WAIT: Duration = Duration::from_millis(10);

@@ -63,8 +63,9 @@ impl<S: Source> HoldTask<S> {
         }
     }
 
-    /// Schedules an immediate ping and retry for each new request. A session repeats its request
-    /// after a reconnect, which suggests that the holds' connections were lost too.
+    /// Schedules an immediate ping and retry if a lease has a new request. The ping is needed
+    /// because a session repeats its request after reconnecting, and the holds may have lost their
+    /// connections at the same time.
     fn accept_requests(&mut self) {
         for lease in self.registry.leases().values_mut() {
             if std::mem::take(&mut lease.is_new) {

@@ -63,8 +63,8 @@ impl<S: Source> Opener<S> {
             .collect()
     }
 
-    /// Opens a hold. Returns `None` after quarantining an object, so that another attempt may
-    /// succeed.
+    /// Opens a hold on `targets`. If an object cannot be read, quarantines it and returns `None`,
+    /// so that the caller can retry without that object.
     pub(super) async fn open(
         &mut self,
         targets: &[HoldTarget],

@@ -14,8 +14,8 @@ use super::{Error, Ledger};
 const CHANGED: Error = Error::Outdated("the ledger has changed since its digests were compared");
 
 impl Ledger {
-    /// Computes the per-bucket checksums of a view's ledger entries. The error says why they cannot
-    /// be compared with checksums from Materialize.
+    /// Computes the per-bucket checksums of a view's ledger entries. On failure, returns the reason
+    /// why the ledger cannot be compared with Materialize by checksum.
     pub(crate) async fn sums(&mut self, request: &SumRequest) -> Result<BucketSums, String> {
         self.try_sums(request)
             .await
@@ -46,8 +46,8 @@ impl Ledger {
             .filter(|_| self.compares_keys_by_meaning());
         let mut scan = Scan::open(&mut self.log, &runs, None).await?;
         while scan.advance(&mut self.log).await? {
-            // Materialize may print this key differently since an upgrade, which would change its
-            // bucket.
+            // Fail if the key is stored in an old text form. An upgraded Materialize may print the
+            // key differently, which would put it in another bucket.
             if let Some(respeller) = &respeller
                 && respeller.spelling(&scan.key)? == Some(Spelling::Old)
             {
@@ -61,8 +61,9 @@ impl Ledger {
 }
 
 impl ViewRows<'_> {
-    /// Stages the entries of the selected buckets as a table. Fails unless the checksum of all
-    /// other buckets still matches the one from Materialize.
+    /// Stages a table with only the entries of `table` that are in the selected buckets. Fails if
+    /// the combined checksum of the unselected buckets no longer matches Materialize's checksum,
+    /// `selection.rest`.
     pub(super) async fn select(
         &mut self,
         table: &Table,

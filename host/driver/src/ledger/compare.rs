@@ -102,9 +102,10 @@ impl ViewRows<'_> {
         marks.finish(self.log).await
     }
 
-    /// Resyncs a view with the upsert envelope: spools the rows of a snapshot at `time` that differ
-    /// from `table`, and a delete for each key that the snapshot lacks. Returns the entries of
-    /// these changes and, if the table's layout is outdated, the entries of all rows.
+    /// Resyncs a view with the upsert envelope, by comparing its snapshot at `time` with `table`.
+    /// Spools each row that differs, and a delete for each key that the snapshot lacks. Returns the
+    /// ledger entries for these changes. If the table's layout is outdated, also returns entries
+    /// for all rows.
     ///
     /// Unless `is_swapped`, added columns started as NULL, so any other value in them is a change.
     pub(super) async fn resync_by_key(
@@ -190,9 +191,9 @@ impl ViewRows<'_> {
         Ok((marks.finish(self.log).await?, all))
     }
 
-    /// Returns a codec for each layout and spelling with which `table` may have digested an
-    /// unchanged row. The list is empty if a column was removed or changed its text form, so every
-    /// row then differs.
+    /// Returns the codecs for checking whether a row still matches its digest in `table`: one for
+    /// each column layout and value spelling that `table` may have used. If a column was removed or
+    /// changed its text form, the list is empty and every row counts as changed.
     pub(super) fn codecs_of(&self, table: &Table, needs_all_columns: bool) -> Vec<RowCodec> {
         let layouts = table.layouts().filter(|layout| {
             self.layout.extends(layout)
@@ -204,7 +205,7 @@ impl ViewRows<'_> {
         codecs.flatten().collect()
     }
 
-    /// Returns the number of passes over `table` that keeps the fingerprints of each pass within
+    /// Returns how many passes over `table` are needed so that the fingerprints of one pass fit in
     /// memory.
     pub(super) fn passes(&self, table: &Table) -> u64 {
         let entries: u64 = table.runs.iter().map(|run| run.entries).sum();
@@ -229,8 +230,9 @@ impl ViewRows<'_> {
         Ok(Fingerprints::new(fingerprints))
     }
 
-    /// Spools a delete, and records it in `marks`, for each key that may be in the target, has no
-    /// entry in `marks` yet, and is not exempted by `deletes.is_kept`.
+    /// Spools a delete for each key of `deletes.table` that may still be in the target, and records
+    /// the delete in `marks`. Skips keys that already have an entry in `marks`, and keys for which
+    /// `deletes.is_kept` is true.
     async fn delete(
         &mut self,
         deletes: Deletes<'_>,
@@ -261,8 +263,7 @@ impl ViewRows<'_> {
                 .push_row(&scan.key, (deletes.time, *ordinal, -1), &mut open)
                 .is_err()
             {
-                // The key does not fit its narrowed type, a schema change that an operator has
-                // accepted.
+                // An operator has accepted a narrower column type, and this key does not fit it.
                 self.warn_of_unfit_key();
                 continue;
             }

@@ -1,6 +1,6 @@
-//! Compares a view with a ledger table that holds whole rows or has another layout. A sink that
-//! gets previous rows needs this, because its ledger is keyed by whole row but its receiver by the
-//! view's key.
+//! Compares a view with a ledger table that holds whole rows or has a different layout. This is
+//! needed for sinks that get previous rows: their ledger is keyed by the whole row, whereas their
+//! receiver uses the view's key.
 
 use std::ops::Range;
 
@@ -13,8 +13,8 @@ use super::compare::ViewRows;
 use super::scan::Scan;
 use super::spool::Spool;
 
-/// The length of the rank in a candidate's sort key: one byte for "retracted", and eight for the
-/// time.
+/// The length of the rank in the sort key of a deletion candidate (see `ViewRows::candidates`): one
+/// byte for "retracted", and eight for the timestamp.
 const RANK_BYTES: usize = 9;
 
 impl ViewRows<'_> {
@@ -65,9 +65,9 @@ impl ViewRows<'_> {
         Ok(runs)
     }
 
-    /// Spools a delete for each key that the receiver may have according to `old`, but that the
-    /// snapshot at `time` lacks. Rejected deletes in `dead_letters` are repeated, because `old`
-    /// counts them as delivered.
+    /// Spools a delete for each key that is missing from the snapshot at `time` but may still be at
+    /// the receiver, according to the ledger table `old`. Also repeats the rejected deletes in
+    /// `dead_letters`, because `old` counts them as delivered.
     ///
     /// Returns the runs that replace `old`: the snapshot's entries, and in-doubt entries for the
     /// deleted keys in case the snapshot is interrupted.
@@ -113,8 +113,8 @@ impl ViewRows<'_> {
             }
             let (row, whole_rows) = (&rest[RANK_BYTES..], self.layout.has_whole_rows());
             let change = (time, ordinal, if whole_rows { -diff } else { -1 });
-            // A row may not fit a narrowed column type that an operator has accepted. Fall back to
-            // its key.
+            // If an operator has accepted a narrower column type, the old row may no longer fit. In
+            // that case, send only its key.
             if codec.push_row(row, change, &mut open).is_err()
                 && key_codec.push_row(key, change, &mut open).is_err()
             {
@@ -122,8 +122,8 @@ impl ViewRows<'_> {
                 continue;
             }
             ordinal = ordinal.saturating_add(1);
-            // Record a +n and a -n entry: the row stays in doubt until the snapshot commits, and
-            // then they cancel out.
+            // Record one entry with `+diff` and one with `-diff`. They keep the row in doubt until
+            // the snapshot commits, and then cancel out.
             let counted =
                 [(diff, 0), (-diff, 1)].map(|(diff, ordinal)| State::Counted { diff, ordinal });
             let states = if whole_rows {

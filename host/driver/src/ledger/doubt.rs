@@ -1,4 +1,4 @@
-//! Records the rows that a command writes below the committed frontier.
+//! Records in the ledger the rows that an operator's command writes below the committed frontier.
 //!
 //! These rows have no timestamp that orders them among the worker's changes, so their keys stay *in
 //! doubt* (the ledger does not know what the target holds) until they change again or a resync
@@ -16,8 +16,8 @@ use super::log::Sorter;
 use super::{Error, Ledger};
 use crate::sink::Sink;
 
-/// How often a command tries to take over the ledger. A running worker keeps updating the ledger
-/// until it notices the command.
+/// How many times an operator's command tries to take over the ledger. Retries are needed because a
+/// running worker keeps updating the ledger until it notices the command.
 const ATTEMPTS: usize = 10;
 
 impl Ledger {

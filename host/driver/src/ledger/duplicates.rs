@@ -30,8 +30,8 @@ impl ViewRows<'_> {
         Ok(())
     }
 
-    /// Returns correcting entries that leave one delivered row per key. `runs` must include the
-    /// snapshot.
+    /// Returns ledger entries that correct the row counts, so that each key has only one delivered
+    /// row. `runs` must include the snapshot's entries.
     ///
     /// Several rows of a key may have been sent before the view was watched for duplicates.
     /// Retracting one would delete the key at the receiver. An outdated row is kept by preference,

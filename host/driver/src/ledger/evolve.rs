@@ -64,14 +64,14 @@ impl Ledger {
         let view = &write.views[index as usize];
         let layout = Layout::of(view, self.envelope);
         let is_whole = write.info.snapshot_of.contains(&index);
-        // After a swap, the checkpoint keeps the old columns until the next snapshot of the view.
-        // The layout can also shrink, if a worker looked the view up just before a column was
-        // added.
+        // Check whether the view's columns differ from the table's. Columns can also disappear, if
+        // a worker looked the view up just before a column was added. For a snapshot, the
+        // checkpoint must already have the new columns. That excludes a swap, after which the
+        // checkpoint keeps the old columns until the view's next snapshot.
         let is_narrowed = layout.has_whole_rows() && table.layout.adds_columns_to(&layout);
         let is_altered = (is_narrowed || layout.adds_columns_to(&table.layout))
             && (!is_whole || self.committed_layout(write, view).as_ref() == Some(&layout));
-        // If the ledger does not match the checkpoint, none of its changes is known to be
-        // committed.
+        // If the ledger does not match the checkpoint, treat all ledger entries as uncommitted.
         let committed = write.info.committed.filter(|_| plan.mode == Mode::Append);
         let (latest, committed) = (self.log.manifest.latest, committed.unwrap_or(0));
         let is_compared = plan.resync_of.contains(&index) || (is_whole && self.sends_events);
@@ -152,8 +152,9 @@ fn lacks_columns(table: Option<&Table>, layout: &Layout) -> bool {
 }
 
 impl ViewRows<'_> {
-    /// Reassigns each retraction that matches no delivered row to the same row with NULL in the
-    /// added columns, which is how that row was recorded.
+    /// Fixes the counts of rows that were delivered before columns were added. The ledger recorded
+    /// those rows with NULL in the new columns, so their retractions may match no entry. Moves each
+    /// unmatched retraction to the NULL-padded row.
     async fn match_retractions(&mut self, table: &mut Table) -> Result<(), Error> {
         let (mut narrow, mut padded, mut ordinal) = (Vec::new(), Vec::new(), 0_u32);
         while let Some(earlier) = table.earlier.pop() {

@@ -30,8 +30,8 @@ pub(super) struct Log {
     staged_bytes: u64,
     /// Whether the next update deletes the pages that the manifest does not list.
     collects: bool,
-    /// The views whose tables may be evicted to stay within the quota: those that were removed from
-    /// the sink and are not in the current batch.
+    /// The names of the views whose tables may be evicted to stay within the quota. These views
+    /// were removed from the sink, and are not in the current batch.
     pub(super) evictable: Vec<String>,
     /// Whether the pages of an evicted table are still stored.
     pub(super) has_evicted: bool,
@@ -116,8 +116,8 @@ impl Log {
         self.collects |= std::mem::take(&mut self.staged_bytes) > 0;
     }
 
-    /// Stores the manifest after `listed` bytes of staged runs were added to it. Other staged pages
-    /// are kept.
+    /// Stores the manifest. `listed` is the size in bytes of the staged runs that the caller has
+    /// added to the manifest. Other staged pages stay staged.
     pub(super) async fn publish(&mut self, listed: u64, is_durable: bool) -> Result<(), Error> {
         self.staged_bytes = self.staged_bytes.saturating_sub(listed);
         self.commit(is_durable).await

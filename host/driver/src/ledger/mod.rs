@@ -149,8 +149,9 @@ impl Ledger {
         self.log.stamp = Some(stamp);
     }
 
-    /// Writes this sink's stamp to a ledger that lacks it. `stored` must be this writer's own
-    /// checkpoint. Errors are ignored, because the next batch also writes the stamp.
+    /// Records this sink as the ledger's owner, if the ledger lacks that stamp. `stored` must be
+    /// the caller's own checkpoint. Errors are ignored, because the next batch also writes the
+    /// stamp.
     pub(crate) async fn restamp(&mut self, sink: &mut impl Sink, stored: &str) {
         if std::mem::take(&mut self.lacks_stamp) {
             let tag = ledger::tag(stored);
@@ -284,8 +285,8 @@ impl Ledger {
         let pending = self.pending.insert(pending);
         let (mut reader, prepared) = pending.batch(&prepare, write, plan)?;
         if self.envelope == Envelope::Diff && !plan.resync_of.is_empty() {
-            // The resync repeats the changes that were in flight, whose idempotency keys must not
-            // change.
+            // The resync repeats changes that were in flight. Take their origin from the previous
+            // checkpoint, so that their idempotency keys stay the same.
             reader.resync_origin.clone_from(&write.expected);
         }
         let teed = pending.teed.clone();
@@ -322,8 +323,8 @@ impl Ledger {
                     pending.replacements.insert(name, table);
                 }
             }
-            // The snapshot was not fully recorded. The ledger does not list this batch's tag, so it
-            // becomes invalid if the batch has committed.
+            // The snapshot was not fully recorded. If the batch has committed, the ledger is now
+            // invalid, because it does not list the batch's tag.
             (staged, _) => {
                 self.pending = None;
                 if let Err(error) = staged {
@@ -335,9 +336,9 @@ impl Ledger {
         Ok(written?)
     }
 
-    /// Fails if another worker has replaced the checkpoint. Must precede every batch with rows,
-    /// even one that is not recorded: a successor with its own ledger relies on no older worker
-    /// sending rows that were read after the successor's claim.
+    /// Fails if another worker has replaced the checkpoint. Call this before every batch with rows,
+    /// even if the ledger does not record the batch. A successor may have its own ledger, and
+    /// assumes that older workers send no rows that they read after it took over.
     pub(crate) async fn check_ownership(
         &mut self,
         sink: &mut impl Sink,
@@ -351,8 +352,8 @@ impl Ledger {
         check_checkpoint(sink, expected).await
     }
 
-    /// Takes over the ledger from any earlier worker. Fails unless this worker owns the checkpoint,
-    /// or if a newer worker updates the ledger concurrently.
+    /// Takes over the ledger from any earlier worker. Fails if this worker no longer owns the
+    /// checkpoint, or if a newer worker updates the ledger concurrently.
     async fn fence(
         &mut self,
         sink: &mut impl Sink,
@@ -385,8 +386,8 @@ impl Ledger {
     ) -> Result<Result<(), SinkError>, Report> {
         self.pending = None;
         let message = error.to_string();
-        // Sinks with a shared target and event sinks need their ledger to close the next gap in the
-        // history, so they fail instead of dropping it.
+        // An event sink, or a sink with a shared target, needs its ledger to recover when the
+        // view's history has a gap. Such a sink fails instead of dropping the ledger.
         let must_keep = self.shares_target || (self.sends_events && plan.mode == Mode::Append);
         let (clears, report) = match error {
             Error::Displaced => {
@@ -421,8 +422,9 @@ impl Ledger {
         Err(report)
     }
 
-    /// Empties the ledger, unless a successor has taken it over: pages that look lost may only have
-    /// been merged by the successor. Errors are ignored, because the original error then recurs.
+    /// Empties the ledger, unless a newer worker has taken it over. In that case, pages that seem
+    /// lost may just have been merged by that worker. Errors are ignored: if clearing fails, the
+    /// error that prompted it occurs again.
     async fn clear(&mut self, sink: &mut impl Sink, expected: Option<&str>) {
         let tag = expected.and_then(ledger::tag);
         if self.fence(sink, expected, tag.as_deref()).await.is_ok()

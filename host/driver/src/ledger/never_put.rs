@@ -1,4 +1,4 @@
-//! Tracks the keys for which a shared target has rejected every put. The target's record with that
+//! Tracks the keys for which a shared target has rejected every put. A target record with such a
 //! key belongs to another writer, so no delete is sent when the row leaves the view.
 
 use std::collections::HashSet;

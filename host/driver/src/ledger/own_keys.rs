@@ -1,5 +1,5 @@
-//! Limits the ledger of a leased sink to the keys that the sink has put to its current target,
-//! because every key in the ledger can lead to a delete.
+//! Limits the ledger of a leased sink to keys that the sink itself wrote to its current target. Any
+//! key in the ledger may later be deleted from the target.
 
 use std::collections::HashSet;
 
@@ -21,8 +21,8 @@ impl Ledger {
         self
     }
 
-    /// Removes from the tables the keys that this sink may not have written to its current target.
-    /// Returns whether any table was rewritten.
+    /// Removes keys from the ledger's tables if it is uncertain that this sink wrote them to its
+    /// current target. Returns whether any table was rewritten.
     pub(super) async fn retain_own_keys(
         &mut self,
         write: &Write,
@@ -70,9 +70,10 @@ impl Ledger {
         Ok(has_rewritten)
     }
 
-    /// Reduces `table` to the keys that the sink may have written, which a snapshot deletes unless
-    /// it contains them. They are marked as in doubt at time 0, so that the snapshot's entries win
-    /// even if the view's frontier has moved back.
+    /// Prepares `table` for a snapshot, by keeping only the keys that the sink may have written.
+    /// Those missing from the snapshot are later deleted from the target. Each key is marked as in
+    /// doubt at time 0, so that the snapshot's entries win even if the view's frontier has moved
+    /// back.
     async fn prepare_snapshot(&mut self, view: &View, table: &mut Table) -> Result<(), Error> {
         let runs = std::mem::take(&mut table.runs);
         if self.log.manifest.targets.get(&view.name) != self.leased_target.as_ref() {
@@ -146,8 +147,9 @@ impl Ledger {
     }
 }
 
-/// Whether a key may belong to another writer: it has a `Rejected` entry, as a repair records, and
-/// its last known change is not a put.
+/// Returns whether a key may belong to another writer, given its `stored` ledger entries. That is
+/// the case if the key has a `Rejected` entry (which repairs record), and its last known change is
+/// not a put.
 fn may_be_foreign(stored: &[(Version, bool)]) -> bool {
     // Ignore unconfirmed deletes, which can come from a resync that failed to delete the key.
     let changes = stored

@@ -40,8 +40,8 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// Builds the batch for the sink, with resynced snapshots replaced by their differences, and a
-    /// report of its size.
+    /// Builds the batch that the sink receives, and a report of the batch's size. For a resynced
+    /// view, the batch has only the differences from the ledger instead of the snapshot.
     pub(super) fn batch(
         &self,
         prepare: &Prepare,
@@ -156,8 +156,9 @@ impl Ledger {
         manifest.tables.retain(|name, _| removed.contains(name));
         manifest.tables.extend(tables);
         for (view, index) in write.views.iter().zip(0..) {
-            // A snapshot that is recorded during the write replaces its table only at the commit.
-            // Until then, the table still describes the previous target.
+            // Record which target each view's table describes. Skip views whose snapshot is
+            // recorded during the write (`teed`): until the commit replaces their tables, those
+            // still describe the previous target.
             if let Some(target) = self
                 .leased_target
                 .as_ref()
@@ -170,8 +171,8 @@ impl Ledger {
             .filter(|_| plan.mode == Mode::Append)
             .into_iter()
             .collect();
-        // Omit the new tag if entries are staged during the write, because they could be lost even
-        // though the batch commits.
+        // List this batch's tag only if all of its entries are already recorded. Entries that are
+        // staged during the write could be lost even though the batch commits.
         manifest
             .tags
             .extend(pending.teed.is_empty().then(|| plan.tag.clone()));
@@ -244,8 +245,8 @@ impl Ledger {
                 manifest.tags.clear();
                 Ok(())
             }
-            // Clear the ledger, but keep the tables of removed views if needed, because no snapshot
-            // can rebuild them.
+            // Clear the ledger. If snapshots must include deletes, keep the tables of views that
+            // were removed from the sink, because no snapshot can rebuild those tables.
             _ => {
                 let is_removed = |name: &str| write.views.iter().all(|view| view.name != name);
                 let keeps = |name: &str| keeps_removed && is_removed(name);
@@ -281,9 +282,9 @@ impl Ledger {
             .clone()
             .filter(|table| layout.has_key_of(&table.layout));
         if let Some(table) = &comparable {
-            // Keep the digest format of an earlier release unless this batch has all rows.
-            // Upgrading it in a resync also stages a copy of the table, so skip the upgrade if that
-            // could exceed the quota.
+            // A table may use the digest format of an earlier release. Upgrade the format only if
+            // this batch has a snapshot of the view. In a resync, the upgrade also stages a copy of
+            // the table, so skip it if the copy could exceed the quota.
             let bytes: u64 = table.runs.iter().map(|run| run.bytes).sum();
             let lacks_room = plan.resync_of.contains(&index) && !self.log.has_room(2 * bytes);
             if lacks_room || !write.info.snapshot_of.contains(&index) {
@@ -365,8 +366,8 @@ impl Ledger {
             };
             (table, marks)
         } else if !write.info.snapshot_of.contains(&index) {
-            // If the columns have changed, the old digests match no row, so a later resync resends
-            // those keys.
+            // Switch the table to the current layout. If the columns have changed, the old digests
+            // no longer match any row, so a later resync resends their keys.
             let mut table = comparable.ok_or(Corrupt)?;
             table.layout = layout;
             (table, rows.record().await?)
@@ -377,8 +378,8 @@ impl Ledger {
                 table.runs = comparable.runs;
                 marks = rows.record_with_deletes(&table, time, spool).await?;
             } else {
-                // If the ledger does not match the checkpoint, none of its changes is known to be
-                // committed.
+                // If the ledger does not match the checkpoint, treat all ledger entries as
+                // uncommitted.
                 let is_current = plan.mode == Mode::Append && !has_stale_doubts;
                 let committed = write.info.committed.filter(|_| is_current);
                 let mut letters = Vec::new();
@@ -431,8 +432,8 @@ impl Ledger {
             tables.insert(name, table);
         }
         let mut listed = 0;
-        // Mark rejected keys as in doubt. With the diff envelope, a dead letter counts as delivered
-        // instead, because its replay adds the row.
+        // With the upsert envelope, mark rejected keys as in doubt. With the diff envelope, a
+        // rejected row counts as delivered, because replaying its dead letter will add the row.
         if let Some(rejections) = self.rejections.take()
             && self.envelope == Envelope::Upsert
         {
@@ -454,8 +455,9 @@ impl Ledger {
         }
         self.log.manifest.tables = tables;
         self.log.manifest.tags = vec![pending.tag];
-        // New tables need a durable update: losing one would force a rebuild, whereas losing a
-        // confirmation only leaves keys in doubt.
+        // Use a durable update if the ledger may have new tables, because losing them would force a
+        // rebuild. Otherwise the update only confirms the batch, and losing it only leaves keys in
+        // doubt.
         if collects {
             self.log.publish_and_collect(true).await?;
         } else {

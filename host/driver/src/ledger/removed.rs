@@ -1,6 +1,6 @@
-//! Keeps the ledger tables of views that were removed from an event sink or a shared target. If a
-//! view is added again, as in a rollback, its snapshot can then delete the rows that it has lost
-//! meanwhile.
+//! Keeps the ledger table of a view that was removed from an event sink or a shared target. If the
+//! view is added again, as in a rollback, its snapshot can then delete the rows that left the view
+//! in the meantime.
 
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::ledger::{Layout, Table};
@@ -15,8 +15,8 @@ impl Ledger {
     pub(super) fn track_removed_views(&mut self, write: &Write) {
         let (sink_id, manifest) = (&self.sink_id, &mut self.log.manifest);
         let configured = |name: &str| write.views.iter().find(|view| view.name == name);
-        // Whole-row entries can be converted by putting NULL in an added column, so their deletes
-        // can still be sent.
+        // If a view has only gained columns, ledger entries that hold whole rows can be converted
+        // by filling the new columns with NULL. Deletes can then still be sent for those rows.
         let converts = self.pairs_rows || write.info.snapshot_of.is_empty();
         let envelope = self.envelope;
         let place = if self.shares_target {
@@ -28,8 +28,8 @@ impl Ledger {
             converts && Layout::of(view, envelope).adds_columns_to(&table.layout)
         };
         for (name, table) in &manifest.tables {
-            // A delete needs the view name and the key with which its row was sent, so none can be
-            // sent once either has changed.
+            // A delete must use the same view name and key columns as the row that was sent. Once
+            // either has changed, the old rows can no longer be deleted.
             let cause = match configured(name) {
                 None if manifest.removed.insert(name.clone()) => {
                     "the view was removed or renamed, so unless it is added again"
@@ -64,8 +64,8 @@ impl Ledger {
         self.log.evictable = evictable;
     }
 
-    /// Whether `view` is being added again after it was removed with unconfirmed changes. These may
-    /// never have been delivered, although the committed frontier has since passed them.
+    /// Whether `view` is being added again after it was removed with unconfirmed changes. Those
+    /// changes may never have been delivered, although they are now below the committed frontier.
     pub(super) fn was_removed_in_flight(&self, write: &Write, view: &str) -> bool {
         let manifest = &self.log.manifest;
         let is_added = |stored: &str| Checkpoint::origin(stored, view).is_none();

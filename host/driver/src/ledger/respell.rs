@@ -38,9 +38,9 @@ impl ViewRows<'_> {
         Ok(true)
     }
 
-    /// Whether `table` has keys in the old spelling while Materialize prints the new one. The
-    /// evidence is a new spelling in the table or the snapshot. Without any, no live row can be
-    /// affected.
+    /// Whether `table` has keys in the old spelling although Materialize now prints the new
+    /// spelling. Returns false if the new spelling occurs in neither `table` nor the snapshot,
+    /// because no live row can be affected then.
     async fn is_outdated(
         &mut self,
         table: &Table,

@@ -25,13 +25,14 @@ pub(super) struct Scan {
     pub(super) key: Vec<u8>,
     /// The current key's entries after [`reduce`]. May be empty.
     pub(super) versions: Vec<Version>,
-    /// The current key's entries as they are stored, each with whether its run is confirmed.
+    /// The current key's entries as they are stored. The flag is true if the entry's run is
+    /// confirmed.
     pub(super) stored: Vec<(Version, bool)>,
 }
 
 impl Scan {
-    /// Starts a scan of `runs`. Pass the `committed` frontier only if `runs` are a whole table,
-    /// because it lets [`reduce`] drop deletes and sum counts.
+    /// Starts a scan of `runs`. Pass the `committed` frontier only if `runs` are all the runs of a
+    /// table, because [`reduce`] then drops deletes and sums counts.
     pub(super) async fn open(
         log: &mut Log,
         runs: &[Run],
@@ -124,8 +125,8 @@ impl Log {
         Ok(merged)
     }
 
-    /// Merges runs until no table needs a merge. No other pages may be staged, because they would
-    /// be deleted.
+    /// Merges runs until no table needs a merge. Call this only when no pages are staged, because
+    /// it would delete them.
     pub(super) async fn compact(&mut self, committed: Frontier) -> Result<(), Error> {
         loop {
             // Skip removed views: changes that were in flight at the removal may be undelivered,

@@ -1,4 +1,5 @@
-//! Holds the rows that the ledger adds to a batch, so that every attempt gets the same ones.
+//! Stores the rows that the ledger adds to a batch, so that every attempt to write the batch gets
+//! the same rows.
 
 use std::sync::Arc;
 

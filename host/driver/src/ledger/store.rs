@@ -33,7 +33,8 @@ pub struct StoredManifest {
 /// One atomic change to a stored ledger.
 #[derive(Clone, Debug)]
 pub struct Update {
-    /// The version that must be stored; `None` if there must be no ledger.
+    /// The manifest version that the store must have for this update to apply. `None` if the ledger
+    /// must not exist yet.
     pub expected: Option<String>,
     /// The manifest that replaces the stored one.
     pub manifest: StoredManifest,
@@ -47,14 +48,15 @@ pub struct Update {
 
 /// Holds the ledger of one sink. Several workers may use it at the same time.
 pub trait LedgerStore: Send + 'static {
-    /// Reads the latest manifest, and creates nothing. A store that has several ledgers for the
-    /// sink selects the one that lists `tag`.
+    /// Reads the latest manifest, without creating a ledger. If the store has several ledgers for
+    /// the sink, it selects the ledger whose manifest lists `tag`.
     fn load<'a>(&'a mut self, tag: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>>;
 
     /// Reads the page with this id, or returns `None` if it does not exist.
     fn page(&mut self, id: u64) -> StoreFuture<'_, Option<Vec<u8>>>;
 
-    /// Applies an update. Returns false, and changes nothing, if another version is stored.
+    /// Applies `update`. Returns false, and changes nothing, if the stored version is not
+    /// `update.expected`.
     fn commit(&mut self, update: Update) -> StoreFuture<'_, bool>;
 
     /// Deletes the ledger, if there is one.

@@ -16,8 +16,8 @@ use super::Error;
 use super::log::Log;
 use crate::batch::BatchReader;
 
-/// The sink's pulls wait while this many sorted runs are queued for the ledger store
-/// (backpressure).
+/// The maximum number of sorted runs that are queued for the ledger store. At this limit, the sink
+/// waits for its next rows (backpressure).
 const MAX_BACKLOG: usize = 2;
 
 struct State {
@@ -105,7 +105,8 @@ impl Tee {
         state.position
     }
 
-    /// Stages runs until the recording has ended, and returns them by view.
+    /// Stages the recorded runs in `log` until [`Self::finish`] is called, and returns them by view
+    /// index.
     pub(super) async fn stage(&self, log: &mut Log) -> Result<BTreeMap<u32, Vec<Run>>, Error> {
         let mut staged = Ok(BTreeMap::<_, Vec<_>>::new());
         // Keep draining the backlog after an error, because a full backlog would block the sink.

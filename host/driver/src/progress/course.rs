@@ -54,7 +54,8 @@ pub(super) struct ProgressState {
     pub(super) failures: u32,
     /// When the first of the consecutive failures occurred.
     pub(super) failing_since: Option<Instant>,
-    /// When the watch for swapped views started failing. A commit does not reset this.
+    /// When the catalog subscription that detects swapped views started failing. A commit does not
+    /// reset this.
     pub(super) names_unchecked_since: Option<Instant>,
     /// Whether a worker was restarted after a failure, and has not recovered yet.
     pub(super) is_crash_looping: bool,
@@ -112,8 +113,8 @@ impl ProgressState {
         self.is_crash_looping = false;
     }
 
-    /// Clears the crash-loop and lost-history flags, once this worker is past what stopped the
-    /// previous one.
+    /// Clears the crash-loop and lost-history flags. Called once the current worker has recovered
+    /// from the previous worker's failure.
     pub(super) fn caught_up(&mut self) {
         self.is_crash_looping = false;
         self.is_history_lost = false;

@@ -1,5 +1,5 @@
-//! The recent events of a sink. A message names an error by its code only, which keeps the list
-//! small. The log has the details.
+//! Keeps a list of a sink's recent events. To keep the list small, events name an error only by its
+//! code, and leave the details to the log.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -13,7 +13,8 @@ use mz_sink_health::Activity;
 
 use super::{Progress, lock};
 
-/// With these limits, a sink's events take at most 5 KiB.
+/// The maximum number of events per sink. Together with `MAX_MESSAGE_BYTES`, it limits a sink's
+/// events to 5 KiB.
 const MAX_EVENTS: usize = 20;
 const MAX_MESSAGE_BYTES: usize = 160;
 
@@ -91,8 +92,8 @@ impl Progress {
         }
     }
 
-    /// Adds the event for a notice, if it has one. Must be called before the notice is applied,
-    /// because the event depends on the previous state.
+    /// Adds the event that corresponds to `notice`, if any. Must be called before the notice is
+    /// applied, because the event depends on the previous state.
     pub(super) fn record_notice(&self, notice: &Notice) {
         let rows = |rows: u64| counted(rows, "row", "rows");
         match notice {

@@ -5,8 +5,8 @@ use mz_sink_health::{FAILING, Observation, StuckReason, stuck};
 use super::{Progress, lock};
 
 impl Progress {
-    /// Returns why the sink is stuck, if it is. Unlike [`stuck`], the result is stable across
-    /// failed restarts, so that the timers of alerts are not reset.
+    /// Returns why the sink is stuck, or `None` if it is not. Unlike the result of [`stuck`], this
+    /// result does not change across failed restarts, so alert timers are not reset.
     #[doc(hidden)]
     pub fn stuck(&self, seen: &Observation) -> Option<StuckReason> {
         let state = lock(&self.state);

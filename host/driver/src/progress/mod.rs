@@ -51,7 +51,8 @@ pub struct Progress {
     bytes_committed: AtomicU64,
     committed: AtomicU64,
     read: AtomicU64,
-    /// The latest frontier up to which all changes were read and none was waiting to be written.
+    /// The latest frontier below which every change had been read and no change was waiting to be
+    /// written.
     drained: AtomicU64,
     memory: AtomicU64,
     spilled: AtomicU64,
@@ -67,8 +68,8 @@ pub struct Progress {
     hold_opened: AtomicU64,
     state: Mutex<ProgressState>,
     events: Mutex<EventLog>,
-    /// The rows pulled and the total rows of a streamed snapshot, and when its current attempt
-    /// began.
+    /// The progress of a streamed snapshot, as `(rows pulled, total rows, start of the current
+    /// attempt)`.
     loading: Mutex<Option<(u64, u64, Instant)>>,
     retries: Mutex<BTreeMap<&'static str, u64>>,
     dead_letters: Mutex<BTreeMap<String, u64>>,
@@ -109,7 +110,8 @@ pub struct Snapshot {
     pub since_commit: Option<Duration>,
     /// Whether so little history is retained that a longer outage would force a new snapshot.
     pub is_margin_low: bool,
-    /// The inputs of the health check. Its activity is the worker's, not the supervisor's.
+    /// The inputs of the health check. `seen.activity` is the activity of the worker, not of its
+    /// supervisor.
     pub seen: Observation,
 }
 
@@ -151,8 +153,8 @@ impl Progress {
         let committed = self.committed.load(Relaxed);
         let state = lock(&self.state);
         let (margin_ms, is_margin_low) = state.margin(committed, now);
-        // Report a negative margin once history is lost. The last measurement may predate the loss,
-        // and there is none while holds keep the history.
+        // Force the history margin to be negative once history is lost. The last measurement may
+        // predate the loss, and no margin is measured while holds keep the history.
         let margin_ms = if state.is_history_lost {
             Some(margin_ms.unwrap_or(-1).min(-1))
         } else {
@@ -195,9 +197,9 @@ impl Progress {
         }
     }
 
-    /// Returns the frontier below which the target has every change; 0 before the first commit.
-    /// While the views are idle, it runs ahead of the committed frontier, which then advances only
-    /// every `commit.idle_interval`.
+    /// Returns the frontier below which the target has every change, or 0 before the first commit.
+    /// It can be ahead of the committed frontier, because a sink with idle views commits only every
+    /// `commit.idle_interval`.
     pub fn current_frontier(&self) -> u64 {
         self.committed.load(Relaxed).max(self.drained.load(Relaxed))
     }
@@ -220,8 +222,9 @@ impl Progress {
         }
     }
 
-    /// Sets or clears the failure of the watch for swapped views, given as its start and its
-    /// message. Returns whether the watch was healthy before.
+    /// Records that the check for swapped views is failing, or that it works if `failure` is
+    /// `None`. `failure` holds the start time and the error message. Returns whether the check
+    /// worked before this call.
     pub(crate) fn set_names_unchecked(&self, failure: Option<(Instant, &Message)>) -> bool {
         let mut state = lock(&self.state);
         // Do not overwrite the error of a failing worker, which is more informative.
@@ -232,8 +235,8 @@ impl Progress {
         std::mem::replace(&mut state.names_unchecked_since, since).is_none()
     }
 
-    /// Returns the most recent gap in the history that was closed with a snapshot or a resync.
-    /// Internal.
+    /// Returns the most recent history gap from which the sink recovered with a snapshot or a
+    /// resync. Internal.
     #[doc(hidden)]
     pub fn last_gap(&self) -> Option<Gap> {
         lock(&self.state).last_gap.clone()
@@ -376,8 +379,8 @@ impl Progress {
                 lock(&self.state).committed(now);
             }
             Notice::AwaitingRefresh { frontier } => {
-                // The view is expected to be silent until its next refresh. Once that is overdue,
-                // the silence counts against its health.
+                // The view is expected to send nothing until its next refresh. Its silence counts
+                // against the sink's health only once the refresh is overdue.
                 let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
                 if clock < Duration::from_millis(*frontier) {
                     self.note(&self.last_news, now);

@@ -20,9 +20,10 @@ impl RestartGuard {
         lock(&self.0).has_checkpoint = has_checkpoint;
     }
 
-    /// Whether the starting worker must find a checkpoint, because a missing one means that the
-    /// sink was retired. A volatile target can also lose its checkpoint in an outage, so it must
-    /// have one only after a permanent error, which is how it reports a retirement.
+    /// Whether the starting worker must find a checkpoint. After an automatic restart, a checkpoint
+    /// that has disappeared means that the sink was retired. A volatile target can also lose its
+    /// checkpoint in an outage, but reports a retirement as a permanent error. Its checkpoint is
+    /// therefore required only after such an error.
     pub(crate) fn expects_checkpoint(&self, is_volatile: bool) -> bool {
         let mut state = lock(&self.0);
         let restart = state.follows_permanent_error.take();

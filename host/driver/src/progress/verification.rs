@@ -32,8 +32,8 @@ impl Progress {
         *lock(&self.verification.last) = last.map(Arc::new);
     }
 
-    /// Adopts a previous worker's comparison result, unless a result exists already or verification
-    /// is disabled.
+    /// Adopts a previous worker's comparison result. Does nothing if there is a result already, or
+    /// if verification is disabled.
     pub fn inherit_verification(&self, earlier: Verification) {
         let mut last = lock(&self.verification.last);
         if !self.verification.is_disabled.load(Relaxed) {
@@ -61,18 +61,21 @@ impl Progress {
         }
     }
 
-    /// Whether the worker owns the sink and follows its stream, without a snapshot or an error.
+    /// Whether the worker owns the sink and is streaming changes, with no snapshot in progress and
+    /// no current failure.
     pub fn is_running(&self) -> bool {
         let state = lock(&self.state);
         state.activity == Activity::Running && state.failures == 0
     }
 
-    /// Waits for the batch in flight, and delays the next one until the guard is dropped.
+    /// Waits until no batch is being written, and blocks further batches until the returned guard
+    /// is dropped.
     pub async fn between_batches(&self) -> RwLockWriteGuard<'_, ()> {
         self.verification.writes.write().await
     }
 
-    /// Waits for a repair in progress, and delays the next one until the guard is dropped.
+    /// Waits until no repair is running, and blocks further repairs until the returned guard is
+    /// dropped.
     pub async fn between_repairs(&self) -> RwLockReadGuard<'_, ()> {
         self.verification.writes.read().await
     }

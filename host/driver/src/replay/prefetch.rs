@@ -25,7 +25,7 @@ use crate::look_up;
 use crate::open::{Inspection, Opened};
 use crate::source::Source;
 
-/// An open subscription to the differing keys of one view.
+/// An open subscription to the keys of one view that need a repair.
 pub(super) struct Prefetch<'a, S: Source> {
     index: usize,
     object: ResolvedObject,
@@ -34,8 +34,9 @@ pub(super) struct Prefetch<'a, S: Source> {
 }
 
 impl<'a, S: Source> Prefetch<'a, S> {
-    /// Reads the rows of the first view that has `entries`, at the frontier that is committed now.
-    /// Errors are not reported, because they could quote a key.
+    /// Subscribes to the keys in `entries`, and reads their rows at the currently committed
+    /// frontier. Only the first view with entries is read. Returns `None` if prefetching is not
+    /// possible. Errors are not reported, because they could quote a key.
     pub(super) async fn start(
         source: &'a mut S,
         inspection: &Inspection,
@@ -72,8 +73,8 @@ impl<'a, S: Source> Prefetch<'a, S> {
         Some(prefetch)
     }
 
-    /// Returns the rows to write at the claimed frontier, and removes their keys from `entries`.
-    /// Returns `None` if the rows have to be read again.
+    /// Returns the prefetched rows as of the frontier at which the sink was claimed, and removes
+    /// their keys from `entries`. Returns `None` if the rows have to be read again.
     pub(super) async fn finish(
         mut self,
         opened: &Opened,

@@ -27,7 +27,7 @@ use crate::source::Source;
 use crate::verify::estimate;
 use crate::writer::Writer;
 
-/// How far the timestamp that [`present`] returns is ahead of the server's clock, in milliseconds.
+/// The lead over the server's clock that [`present`] adds to its timestamp, in milliseconds.
 const LEAD_MS: u64 = 2000;
 
 /// Reads pages of rows back from the target. `page` returns `None` if the sink does not support
@@ -89,8 +89,9 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         } else {
             CLOSED
         };
-        // A read at the present cannot be split to fit the budget, because no hold keeps its
-        // timestamp readable between the pieces.
+        // Ignore the memory budget when reading at the current time (`latest != CLOSED`). Such a
+        // read cannot be split into several subscriptions, because no hold keeps its timestamp
+        // readable between them.
         let budget = source.memory_budget().filter(|_| latest == CLOSED);
         let end = Some(frontier).filter(|end| *end != CLOSED);
         let scan_with = |config: &SessionConfig, as_of: Timestamp, slices: u64| {
@@ -128,8 +129,9 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             }
             replayed.push(replay.finish()?);
         } else {
-            // Cap the timestamp at the present. Not every target can store `u64::MAX`, and after an
-            // event from the future, a receiver would ignore later events.
+            // Cap the timestamp at the current time, for two reasons. Not every target can store
+            // `u64::MAX`. Also, a receiver that gets an event with a future timestamp would ignore
+            // the events that follow.
             let has_receiver = config.guarantee == Guarantee::AtLeastOnce;
             let upper = if frontier == CLOSED || has_receiver {
                 latest.min(frontier)
@@ -142,8 +144,9 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             let (sink_id, envelope) = (&config.sink_id, config.envelope);
             let new_replay =
                 |entries| ViewReplay::new(sink_id, index as u32, view, envelope, upper, entries);
-            // Do not try a filtered read at the present: its timestamp might not be readable any
-            // more for the fallback to a full read.
+            // Skip the filtered read when reading at the current time (`latest != CLOSED`). If it
+            // failed, the timestamp might no longer be readable for the fallback, which reads the
+            // whole view.
             if options.selects_keys && latest == CLOSED {
                 let relation = Relation::new(&found.object, view, config);
                 let replay = new_replay(entries.clone())?;
@@ -181,8 +184,8 @@ async fn count_slices(
     budget: Option<MemoryBudget>,
 ) -> u64 {
     match budget {
-        // Ignore a failed estimate: the subscription either works without it, or reports the same
-        // error.
+        // Ignore an error from the size estimate. The subscription will either work without an
+        // estimate, or report the same error.
         Some(_) => estimate(source, &found.object).await.unwrap_or_default().1,
         None => 0,
     }
@@ -199,8 +202,9 @@ async fn read_keys(
         return Ok(None);
     };
     let scan = Scan::new(relation, Start::SnapshotAt(as_of), end);
-    // Fall back to a full read on any error. The key of an extra row in the target may be an
-    // invalid SQL literal, and the error is not reported because it could quote that key.
+    // On any error, fall back to reading the whole view. For example, a key that was found only in
+    // the target may be an invalid SQL literal. The error is not reported, because it could quote
+    // that key.
     if read_view(source, scan, view, Envelope::Upsert, &mut replay)
         .await
         .is_err()
@@ -211,8 +215,9 @@ async fn read_keys(
     Ok(replay.has_exact_rows().then_some(replay))
 }
 
-/// Returns the configuration for reading current rows. With previous rows, a key violation switches
-/// it to the upsert envelope, because only that envelope finds the key's current row.
+/// Returns the configuration for reading the current rows of `entries`. If the sink gets previous
+/// rows and an entry is a key violation, the result uses the upsert envelope, because only that
+/// envelope yields a key's current row.
 pub(super) fn for_current_rows<'a>(
     config: &SessionConfig,
     options: ReplayOptions,
@@ -267,8 +272,8 @@ async fn read_view(
     Ok(())
 }
 
-/// Returns a timestamp slightly in the future, which is still readable for the next statement and
-/// soon complete.
+/// Returns a timestamp slightly ahead of the server's clock. The lead keeps the timestamp readable
+/// until the next statement, and is short enough that the timestamp is complete soon.
 async fn present(
     source: &mut impl Source,
     found: &ResolvedObject,
@@ -334,7 +339,7 @@ impl AcceptsRows for CountedReplay {
     }
 }
 
-/// Passes a snapshot, and the changes that follow, to a replay.
+/// Decodes a view's snapshot and subsequent changes, and passes the rows to `replay`.
 pub(super) struct CurrentRows<R> {
     pub(super) view: View,
     envelope: Envelope,

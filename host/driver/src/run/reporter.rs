@@ -43,8 +43,8 @@ impl Reporter {
     pub(super) fn show(&self, session: &Session, waiting: usize) {
         self.progress.set_loading(session.snapshot_progress());
         self.progress.set(
-            // Fall back to the checkpoint's frontier, which even a worker that cannot claim the
-            // sink has read.
+            // Fall back to the frontier in the stored checkpoint. A worker knows that frontier even
+            // if it cannot claim the sink.
             session.committed().or(session.resume_point().committed),
             session.read_frontier(),
             (session.memory_bytes() + waiting) as u64,

@@ -31,7 +31,7 @@ pub struct Services {
     pub ledger: Option<LedgerOptions>,
     /// The tenant's share of the memory budget.
     pub budget: BudgetShare,
-    /// Whether the run ends once it has caught up.
+    /// Whether the run ends as soon as the sink has caught up with Materialize.
     pub is_once: bool,
     /// Whether history stays held after the run has finished, until the lease is dropped.
     pub keeps_hold: bool,

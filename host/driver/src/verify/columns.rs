@@ -13,8 +13,8 @@ pub(super) struct ListedColumns {
     names: Vec<String>,
     /// Whether each column has occurred in a row of the target.
     is_listed: Vec<bool>,
-    /// Which columns each target row has, by key. Set only if the target may have other writers'
-    /// rows, whose columns must not count.
+    /// The columns that are present in each row of the target, by key. Set only if the target may
+    /// have other writers' rows, because the columns of those rows must be ignored.
     by_key: Option<Parts>,
 }
 

@@ -45,18 +45,18 @@ use view::{End, Reading, ViewRows};
 /// How often the checkpoint is polled while waiting for the worker's next commit.
 const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The longest wait for a worker to reach the time at which the view can be read.
+/// The longest wait for a worker to commit past the timestamp at which the view is read.
 const MAX_COMMIT_WAIT: Duration = Duration::from_secs(60);
 
 /// How much longer than the commit interval a running worker may take for its next commit.
 const COMMIT_MARGIN: Duration = Duration::from_secs(3);
 
-/// Views that take longer than this to measure count as too large for
+/// The timeout for measuring the size of the views. After a timeout, they count as exceeding
 /// [`VerifyLimits::max_view_bytes`].
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The size of the first page read from the target, which has the sink's declarations and usually
-/// shows all columns.
+/// The number of rows in the first page that is read from the target. This page carries the sink's
+/// declarations, and usually shows all columns.
 const FIRST_ROWS: u32 = 100;
 
 /// The options of a comparison between a target and its views.
@@ -87,7 +87,8 @@ pub struct VerifyLimits {
     /// The comparison fails with [`VerifyFailure::TooLarge`] if the views' total size exceeds this
     /// many bytes.
     pub max_view_bytes: Option<u64>,
-    /// The memory budget in which the comparison's snapshots queue together with those of workers.
+    /// The share of the memory budget for the comparison's snapshots. They wait in the same queue
+    /// as the snapshots of workers.
     pub budget: Option<BudgetShare>,
     /// Whether the returned differences contain hashes instead of row values.
     pub omits_values: bool,
@@ -219,7 +220,7 @@ async fn attempt<S: Source>(
         if options.view.as_ref().is_some_and(|name| *name != view.name) {
             continue;
         }
-        // Objects with their own timeline are not watched for duplicated keys.
+        // A worker does not detect duplicated keys in an object that has its own timeline.
         let has_own_timeline = opened.objects[index].object.has_own_timeline;
         let mut envelope = config.envelope;
         let mut left_out: Option<Vec<String>> = None;
@@ -244,8 +245,8 @@ async fn attempt<S: Source>(
             let pass = loop {
                 let is_stopped = limits.is_worker_stopped;
                 let pass = match compare(is_stopped, envelope).await {
-                    // Retry on the assumption that the worker is idle (or, if it was assumed idle,
-                    // running). A paused worker's hold keeps the committed frontier readable.
+                    // Retry with the opposite assumption about whether the worker is idle. If the
+                    // worker is paused, its history hold keeps the committed frontier readable.
                     Err(VerifyFailure::HistoryLost(_)) => compare(!is_stopped, envelope).await?,
                     result => result?,
                 };
@@ -286,8 +287,8 @@ struct Pass {
 }
 
 impl Pass {
-    /// Whether the pass compared the wrong columns: it skipped a column that the target returns, or
-    /// it found differences while comparing a column that the target never returns.
+    /// Whether this comparison used the wrong columns. Either it skipped a column that the target
+    /// returns, or it found differences and included a column that the target never returns.
     fn has_wrong_columns(&self) -> bool {
         let left_out = self.verified.form.left_out();
         self.absent.as_ref().is_some_and(|absent| {
@@ -364,8 +365,8 @@ async fn compare_view<S: Source>(
     let started = tokio::time::Instant::now();
     let mut timeout = interval.saturating_add(COMMIT_MARGIN).min(MAX_COMMIT_WAIT);
     if opened.found.frontier == Some(frontier) {
-        // No commit has happened since the sink was opened, so deduct the time that has already
-        // passed.
+        // Nothing has been committed since the sink was opened, so that time counts towards the
+        // wait for the next commit.
         timeout = timeout.saturating_sub(opened.at.elapsed());
     }
     if frontier <= starts_at && !timeout.is_zero() {
@@ -400,8 +401,8 @@ async fn compare_view<S: Source>(
             true => committed(sink, config).await?,
             false => {
                 if is_held {
-                    // `side` cannot query the catalog inside its hold transaction, so end the hold
-                    // once the stream has caught up or ended.
+                    // `side` cannot query the catalog while its transaction holds history. Roll the
+                    // transaction back once the view's stream has caught up or ended.
                     until.send_replace(End::Present);
                     let _ = has_caught_up.wait_for(|caught_up| *caught_up).await;
                     crate::look_up::run(side, "ROLLBACK").await?;
@@ -467,7 +468,8 @@ async fn compare_view<S: Source>(
         absent,
     };
     let is_repeated = left_out.is_none() && pass.has_wrong_columns();
-    // The target was compared with a later state of the view, so only a match is conclusive.
+    // If the view was read at a later time than the target's committed frontier, differences prove
+    // nothing. Only a match is conclusive then.
     if frontier <= starts_at && !counts.is_right() && !is_repeated {
         return Err(VerifyFailure::HistoryLost(frontier));
     }

@@ -1,5 +1,5 @@
-//! Detects views that a sink writes to one collection, where the rows of each look like extra rows
-//! of the others.
+//! Detects views that a sink writes to the same collection in its target. In such a collection, one
+//! view's rows look like extra rows of the other views.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher;
@@ -17,8 +17,8 @@ use crate::sink::ReadBack;
 use crate::source::Source;
 use crate::writer::Writer;
 
-/// Returns the names of the views that have a row in `extra` which the sink also lists for another
-/// view. Internal.
+/// Returns the names of the views that overlap with another view. A view overlaps if the sink also
+/// lists one of its `extra` rows under another view. Internal.
 ///
 /// # Errors
 /// Returns an error if the target cannot be read.

@@ -25,8 +25,8 @@ const OVERHEAD: u64 = 4;
 /// The bytes per row in the hash table of [`remove_equal`], including its free slots.
 const INDEX_ENTRY: u64 = 96;
 
-/// How many times an oversized part is split again. A part that is still too large then probably
-/// has a single key.
+/// The maximum number of times that an oversized part is split. A part that is still too large
+/// after that probably contains only one key.
 const MAX_DEPTH: u64 = 4;
 
 /// Decides which keys are sampled, and which part each key goes to. Both sides must share one
@@ -87,8 +87,8 @@ impl Write for PartFile {
 
 /// Tracks the rows that may be missing from the target because they have expired there.
 pub(super) struct Expired {
-    /// The target's clock at the end of the pass, in Unix milliseconds. 0 if its rows do not
-    /// expire.
+    /// The target's clock after the target was read, in Unix milliseconds. 0 if the target's rows
+    /// do not expire.
     pub(super) by_ms: u64,
     /// The number of missing rows that may have expired.
     pub(super) rows: AtomicU64,
@@ -212,9 +212,9 @@ enum Match<'a> {
     Undecided,
 }
 
-/// Counts and drops the keys that have one unchanged row in the view and exactly that row in the
-/// target. This fast path covers nearly all keys without allocating per row. The rows of all other
-/// keys go to `of_view` and `of_target`.
+/// Counts and drops the keys that trivially match: the view has one unchanged row, and the target
+/// has exactly that row. This fast path covers nearly all keys without allocating per row. The rows
+/// of all other keys go to `of_view` and `of_target`.
 fn remove_equal(
     (mut view, target): (PartFile, PartFile),
     end: Frontier,

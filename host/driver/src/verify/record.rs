@@ -12,12 +12,12 @@ const READ_BYTES: u64 = 64 << 10;
 pub(super) enum Kind {
     Change(Change, Timestamp),
     Found,
-    /// The row that changed at the `Timestamp` expires in the target at this Unix time in
-    /// milliseconds.
+    /// The expiry time of a row in the target, in Unix milliseconds, and the timestamp of the row's
+    /// change.
     Expires(u64, Timestamp),
 }
 
-/// A borrowed [`Row`] of either side.
+/// A borrowed [`Row`] of the view or the target.
 #[derive(Clone, Copy)]
 pub(super) struct Record<'a> {
     pub(super) key: &'a [u8],

@@ -15,8 +15,8 @@ use crate::disk::blocking;
 /// The number of rows requested per page.
 const ROWS: u32 = 5000;
 
-/// `(factor, slack)`: a target with more than `factor * view rows + slack` rows is assumed to page
-/// endlessly.
+/// The `(factor, slack)` that detects endless pagination. A read fails once the target has returned
+/// more than `factor * view rows + slack` rows.
 const MAX_EXCESS: (u64, u64) = (4, 1_000_000);
 
 /// Reads one page of the target, and retries transient errors.

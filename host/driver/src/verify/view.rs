@@ -28,7 +28,7 @@ use crate::source::{BlockEnd, RowBlock, Source};
 pub(super) struct Reading<'a, S: Source> {
     cursor: Cursor<'a, S>,
     rows: ViewRows<'a>,
-    /// Whether a transaction on the side connection keeps the snapshot's timestamp readable.
+    /// Whether a transaction on a second connection keeps the snapshot's timestamp readable.
     pub(super) is_held: bool,
     pub(super) estimated_rows: u64,
 }
@@ -62,8 +62,8 @@ pub(super) struct ViewRows<'a> {
 }
 
 impl<'a, S: Source> Reading<'a, S> {
-    /// Subscribes to the view just before the `committed` frontier or, if that is not possible, at
-    /// the present. `is_worker_idle` means that no worker is committing.
+    /// Subscribes to the view as of just before the `committed` frontier. If that is not possible,
+    /// subscribes at the current time. `is_worker_idle` means that no worker is committing.
     #[allow(
         clippy::too_many_arguments,
         reason = "they are those of its only caller"
@@ -80,8 +80,8 @@ impl<'a, S: Source> Reading<'a, S> {
     ) -> Result<Self, VerifyFailure> {
         // Reconnecting also ends any subscription left over from the previous view.
         connect(source, config.cluster.as_deref()).await?;
-        // Ignore a failed estimate: the subscription either works without it, or reports the same
-        // error.
+        // Ignore an error from the size estimate. The subscription will either work without an
+        // estimate, or report the same error.
         let (size, slices) = estimate(source, &found.object).await.unwrap_or_default();
         let relation = Relation::new(&found.object, rows.view, config);
         let is_sliced = slices > 1;
@@ -101,8 +101,8 @@ impl<'a, S: Source> Reading<'a, S> {
             budget,
             memory: memory_of(size.bytes / slices.max(1)),
         });
-        // Reading in time windows to fit the budget needs the history between the windows. A sliced
-        // read holds that history anyway.
+        // Staying within the memory budget splits the read into time windows, so the history must
+        // stay readable from one window to the next. A sliced read always holds that history.
         let has_history = is_sliced || found.resumable_for() >= config.commit_lag();
         let budget = source.memory_budget().filter(|_| has_history);
         let scan = |start| {
@@ -120,8 +120,8 @@ impl<'a, S: Source> Reading<'a, S> {
         // If the view has ended or awaits its next refresh, its present rows are also those at the
         // committed frontier.
         let is_ahead = committed == CLOSED || found.awaits_refresh_at(committed);
-        // Without enough retention, a running worker's hold would advance between two slices and
-        // release the committed frontier.
+        // Whether the committed frontier could become unreadable between two slices. This happens
+        // if retention is too short and a running worker advances its history hold.
         let is_fleeting =
             is_sliced && !is_worker_idle && found.resumable_for() < config.commit_lag();
         let reads_present = is_ahead || is_fleeting;
@@ -181,8 +181,9 @@ impl<'a, S: Source> Reading<'a, S> {
         loop {
             // Yield, because this task also requests the target's pages.
             tokio::task::yield_now().await;
-            // Look up the write frontier between two pieces on this connection, because a
-            // fast-changing view may need the side connection's hold until the end.
+            // Query the write frontier on this connection, between two of the scan's subscriptions.
+            // The second connection cannot do it, because it may have to hold the history of a
+            // fast-changing view until the read ends.
             if *end.borrow() == End::Present {
                 if let Some(table) = self.cursor.query_result.take() {
                     let written = write_frontier(found, &table)?;
@@ -292,8 +293,8 @@ impl Consumer for ViewRows<'_> {
     }
 }
 
-/// Returns the start of a snapshot at the present. If `is_sliced`, opens a transaction on `side`
-/// that keeps the timestamp readable for all slices.
+/// Returns the `Start` for a snapshot at the current time. If `is_sliced`, opens a transaction on
+/// `side` that keeps the timestamp readable for all slices.
 async fn present(
     side: &mut impl Source,
     found: &ResolvedObject,

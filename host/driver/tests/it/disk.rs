@@ -191,7 +191,7 @@ async fn reading_continues_while_a_sink_waits_for_spilled_rows() {
     until("the later row is read", || {
         world.progress.snapshot().read == 300
     });
-    // The sink still waits for the rows at 150.
+    // The sink is still waiting to read the spilled rows of timestamp 150.
     assert!(!world.has_frontier("200") && !world.has_frontier("300"));
     spill.reading.open();
     until("all is committed", || world.has_frontier("300"));
@@ -271,7 +271,8 @@ async fn rows_queued_for_a_slow_disk_stay_within_the_memory_limit() {
     running.stop().await;
 }
 
-/// A sink whose spilled rows count against `total`. It cannot read them until `reading` is opened.
+/// Returns a test world and its spill store, which counts against `total`. Reads of spilled rows
+/// block until the store's `reading` gate is opened.
 fn sharing(total: &'static SpillTotal) -> (World, Arc<SlowSpill>) {
     let spill = SlowSpill::within(total);
     spill.writing.open();

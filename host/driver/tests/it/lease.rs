@@ -22,7 +22,8 @@ struct State {
     loses_commit: bool,
 }
 
-/// The store and the sink of one worker. The sink sends ten rows a second, one per request.
+/// A fake that acts as both the checkpoint store and the sink of one worker. The sink sends ten
+/// rows a second, one per request.
 #[derive(Clone, Default)]
 struct Fake {
     worker: u64,

@@ -1,5 +1,6 @@
-//! Tests the credentials of a leased sink by calling its `list`, because the `open` of a sink in
-//! the SDKs' short form sends no request.
+//! Tests the credentials of a leased sink by calling its `list` function. Opening the sink is not
+//! enough, because `open` sends no request if the sink uses an SDK's simplified interface (the
+//! "short form").
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::check::{self, Finding};

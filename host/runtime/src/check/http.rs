@@ -59,8 +59,8 @@ pub(super) async fn check(
 }
 
 /// Returns the servers to connect to, each with the severity of a failed connection. `is_shared`
-/// means that the grants are a tenant's: all its sinks share them, so a grant does not prove that
-/// this sink needs the server.
+/// means that all sinks of a tenant share the grants. A grant then does not prove that this sink
+/// needs the server.
 fn needed(
     declared: &[(Option<String>, Level)],
     settings: &Value,
@@ -88,8 +88,8 @@ fn needed(
     if knows_target || !needed.is_empty() {
         return needed;
     }
-    // If the `url` setting names a server here, that server is not granted. Return it anyway, so
-    // that the handshake reports the denial.
+    // At this point, any server in the `url` setting has no grant. Return it anyway, so that the
+    // connection attempt reports the denial.
     if let Some(url) = settings["url"].as_str().and_then(server) {
         return vec![(url, Level::Error)];
     }

@@ -47,8 +47,8 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
             Level::Warning,
             "rejected rows are only reported in the log; set dead_letter.path to store them",
         ),
-        // The default file's name depends on the identity that the sink gets at its first claim, so
-        // only the folder can be checked.
+        // The name of the default dead-letter file is not known until the sink is first claimed and
+        // gets its identity, so only the folder can be checked.
         Some(path) if config.has_default_dead_letters() && !path.exists() => {
             folder("dead-letters", path.parent().unwrap_or(path))
         }

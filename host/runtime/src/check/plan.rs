@@ -25,7 +25,7 @@ const CHECK: &str = "snapshot";
 /// time is enough for most objects.
 const SIZE_QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A snapshot that scans its object more often than this gets a warning.
+/// The number of scans of an object above which its snapshot gets a warning.
 const MANY_SCANS: u64 = 64;
 
 /// Reports how the snapshot of `object` would be read. Returns the findings, and the object's size
@@ -92,8 +92,8 @@ pub(super) async fn check(
     (findings, measured)
 }
 
-/// Returns whether the snapshot of `object` must be read in slices, or measuring it times out.
-/// After a timeout, the query may still be running on `source`.
+/// Returns true if the snapshot of `object` must be read in slices, or if measuring the object
+/// times out. After a timeout, the query may still be running on `source`.
 pub(crate) async fn is_large(source: &mut Materialize, object: &Object, config: &Config) -> bool {
     let mut session =
         SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);

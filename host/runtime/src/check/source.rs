@@ -96,8 +96,8 @@ pub(super) async fn check(
             let proved = look_up::prove_keys(source, &mut found).await;
             if configured.key.is_empty() {
                 if let Err(error) = proved {
-                    // Report only the cause. The `subscribe` check gives the remedy, which depends
-                    // on the policy.
+                    // Report the error without a remedy. The remedy depends on the policy, and the
+                    // `subscribe` check reports it.
                     let cause = error.cause();
                     report.add(Finding::bad("key", &object.name(), Level::Error, cause))?;
                     continue;
@@ -189,8 +189,8 @@ async fn key(
     }
 }
 
-/// Starts each subscription as a run does, but without its snapshot. The server checks privileges,
-/// the cluster and the history only when rows are requested.
+/// Starts each subscription as a run would, but without a snapshot. This is needed because
+/// Materialize checks privileges, the cluster and the history only when rows are requested.
 pub(super) async fn probe_subscriptions(
     source: &mut Materialize,
     forecast: Forecast<'_>,
@@ -227,7 +227,8 @@ pub(super) async fn probe_subscriptions(
         let name = object.name();
         let recovers = forecast.after_expiry(found) != Recovery::Stop;
         report.add(match tried {
-            // Without retention, the history can expire between two checks.
+            // Without retention, the view's history can expire after an earlier check found it
+            // readable.
             Err(SessionError::Server {
                 class: ErrorClass::HistoryLost,
                 ..

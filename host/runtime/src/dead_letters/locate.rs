@@ -1,4 +1,4 @@
-//! Finds the dead letters that a command acts on, and refuses if they may be another sink's.
+//! Finds the dead letters for a CLI command. Fails if they may belong to another sink.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use crate::state::{self, Presumed, State};
 /// How long a command waits to read the checkpoint, which determines where the dead letters are.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The error codes which mean that the presumed dead letters belong to another sink.
+/// The error codes that mean the dead letters found without reading the checkpoint belong to
+/// another sink.
 const CONFLICTS: [&str; 5] = [
     "component-changed",
     "configuration-changed",
@@ -53,8 +54,9 @@ pub async fn locate(
         return Ok(config);
     }
     let presumed = state::presume(&config);
-    // A command's flags and environment variables can point at any target, so an update must
-    // confirm the owner. A sink under `serve` is configured only by files.
+    // An update must confirm which sink owns the dead letters, because CLI flags and environment
+    // variables can point at any target. A sink under `serve` is exempt, because only files
+    // configure it.
     let is_served = config.source_settings().runner == Runner::Supervisor;
     if presumed.is_certain && (is_served || !for_update) {
         return Ok(presumed.config);
@@ -84,8 +86,8 @@ pub async fn locate(
     Ok(state.config())
 }
 
-/// Loads the deployment and reads its checkpoint, which selects the sink's state. Returns the
-/// deployment and whether a checkpoint exists.
+/// Loads the deployment and reads its checkpoint, which determines where the sink's ledger and dead
+/// letters are. Returns the deployment and whether a checkpoint exists.
 async fn identify(
     component: Result<ComponentPlace, Failure>,
     config: &Config,
@@ -101,8 +103,9 @@ async fn identify(
     Ok((deployment, standing.stored.is_some()))
 }
 
-/// Falls back to the presumed dead letters after `error` prevented reading the checkpoint. Fails if
-/// there are several candidates, or if an update could change another sink's dead letters.
+/// Returns the configuration from `presumed`, the best guess at the dead letters' location, after
+/// `error` prevented reading the checkpoint. Fails if several locations are possible, or if an
+/// update could change another sink's dead letters.
 fn fall_back(
     config: &Config,
     presumed: Presumed,
@@ -136,9 +139,9 @@ fn fall_back(
     Ok(presumed.config)
 }
 
-/// Copies the dead letters of the sink's previous address to its current one, unless a worker may
-/// still be using them. No worker can be using them if their file can be locked, or if the
-/// checkpoint is gone from the previous address.
+/// Copies the dead letters from the sink's previous checkpoint address to its current one. Fails if
+/// a worker may still be using them. They count as unused if their file can be locked, or if the
+/// previous checkpoint no longer exists.
 async fn move_here(deployment: &Deployment) -> Result<(), Failure> {
     let state = deployment.state()?;
     let _lock = match state.dead_letter_file().map(|file| LetterFile::lock(&file)) {
@@ -173,8 +176,9 @@ fn select_partition(mut config: Config, key: String) -> Result<Config, Failure> 
     Ok(config)
 }
 
-/// Returns the other keys of this sink id in the dead-letter table, each with the number of its
-/// dead letters that are missing under the located key. Does blocking I/O. Internal.
+/// Lists this sink id's partition keys in the dead-letter table, except the key that `located`
+/// selects. Each key comes with the number of its dead letters that the selected partition lacks.
+/// Does blocking I/O. Internal.
 #[doc(hidden)]
 pub fn other_partitions(located: &Config) -> Result<Vec<(String, usize)>, Failure> {
     let keys = table(located)?

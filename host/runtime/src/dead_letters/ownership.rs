@@ -1,5 +1,6 @@
-//! Reads and writes the stamp that records which sink owns a configured dead-letter store, and
-//! copies dead letters for a sink that has moved. All functions except [`inspect`] do blocking I/O.
+//! Reads and writes the owner stamp of a configured dead-letter store. The stamp records which sink
+//! owns the store. This module also copies dead letters for a sink that has moved. All functions
+//! except [`inspect`] do blocking I/O.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -41,8 +42,8 @@ fn stamp_file(config: &Config) -> Option<PathBuf> {
     is_usable.then(|| path.with_added_extension(format!("{}.owner", config.sink_id)))
 }
 
-/// Returns the store's [`stamp`], and whether the store has dead letters but no stamp. The latter
-/// is only checked if `finds_unclaimed` is set.
+/// Returns the dead-letter store's [`stamp`], and whether the store has dead letters but no stamp.
+/// That flag is always false unless `finds_unclaimed` is set.
 pub(crate) async fn inspect(
     config: &Config,
     finds_unclaimed: bool,
@@ -122,8 +123,8 @@ pub(crate) fn take_file(
     stray: Option<PathBuf>,
 ) -> io::Result<()> {
     if let Some(borrowed) = borrowed.filter(|file| file.exists()) {
-        // Existing dead letters in `own` come from an earlier run at this address, or from a clone
-        // that ran here. Keep them under another name.
+        // If `own` already has dead letters, an earlier run or a clone of the sink left them at
+        // this checkpoint address. Rename the file so that they are not overwritten.
         if own.metadata().is_ok_and(|metadata| metadata.len() > 0) {
             let replaced = own.with_added_extension("replaced");
             fs::rename(own, &replaced)?;

@@ -33,8 +33,8 @@ impl WorkerDeadLetters {
             sink_id: config.sink_id.clone(),
             log_key: config.dead_letter.log_key,
         };
-        // Test the file before the claim, so that a worker that cannot use it fails without fencing
-        // the running worker.
+        // Check that the dead-letter file can be opened before claiming the sink. If it cannot,
+        // this worker fails without fencing a worker that is already running.
         let own = state.config().dead_letter.path.filter(|path| path.exists());
         let named = config.dead_letter.path.clone();
         let file = own.or(named.filter(|_| !config.has_default_dead_letters()));

@@ -5,8 +5,8 @@ use mz_sink_core::message::Message;
 use serde_json::Value as Schema;
 use toml::Value;
 
-/// The maximum number of parts in a key, and of references that are followed in an untrusted
-/// schema.
+/// The maximum number of parts in a dotted key. Also limits how many references are followed in an
+/// untrusted JSON schema.
 const MAX_DEPTH: usize = 16;
 
 /// One parsed `--set KEY=VALUE` argument.
@@ -51,8 +51,9 @@ impl Assignment {
         None
     }
 
-    /// Parses the value as TOML, falling back to a string. Shells remove quotes, so the type that
-    /// the sink's `schema` declares takes precedence.
+    /// Parses the value as TOML, falling back to a string. If the sink's `schema` declares a type
+    /// for the setting, that type takes precedence, because the shell may have removed the value's
+    /// quotes.
     pub(super) fn value(&self, schema: &Schema) -> Result<Value, Message> {
         let setting = match self.key.split_first() {
             Some((section, path)) if section == "sink" => property(schema, path),

@@ -122,8 +122,8 @@ impl Catalog {
         let results = look_up::look_up_all(&mut self.source, &names, &self.cluster).await;
         let mut found = Vec::new();
         for mut result in results.map_err(failure)? {
-            // Only warn if the proof fails: the role may not have its privileges yet, and an
-            // explicit key needs no proof.
+            // Failing to prove which keys are unique is only a warning. The role may not have the
+            // required privileges yet, and an explicitly given key needs no proof.
             if let Ok(resolved) = &mut result
                 && let Err(error) = look_up::prove_keys(&mut self.source, resolved).await
             {
@@ -137,7 +137,8 @@ impl Catalog {
         Ok(found)
     }
 
-    /// Reconstructs an object that no longer exists from its earlier resolution.
+    /// Builds a [`SourceObject`] for an object that no longer exists, from the resolution that an
+    /// earlier run recorded.
     pub(super) fn missing(&self, earlier: Resolution) -> SourceObject {
         SourceObject::missing(earlier, &self.cluster, &self.role)
     }

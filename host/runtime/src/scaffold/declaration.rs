@@ -1,4 +1,4 @@
-//! Reads the declarations of a custom component that a derived configuration depends on.
+//! Reads what a custom component declares about itself, in order to derive a configuration for it.
 //!
 //! The declarations are untrusted. They select a key in `[sink]`, a part of the sink id, and
 //! whether the host keeps the checkpoint. No declared string becomes a value, so none is expanded

@@ -21,8 +21,8 @@ pub(super) struct Draft<'a> {
     pub(super) overrides: &'a Overrides,
     /// The URLs that `--to` has granted.
     pub(super) targets: Vec<String>,
-    /// The name of the environment variable that stands in for the password of `--to`, and the
-    /// password.
+    /// The password from the `--to` URL, as `(variable, password)`. The configuration refers to
+    /// that environment variable instead of containing the password.
     pub(super) credential: Option<(&'static str, String)>,
 }
 
@@ -85,8 +85,8 @@ impl<'a> Draft<'a> {
             }
             self.config(&document).ok()
         };
-        // Reverting all sections fails if another setting needs a connection that a flag adds. In
-        // that case, revert only `[sink]`.
+        // Undo the `--set` flags in all of these sections. That fails if another setting needs a
+        // connection that a flag added, so fall back to undoing only those in `[sink]`.
         let config = without_flags(&SECTIONS).or_else(|| without_flags(&SECTIONS[..1]))?;
         Some(Overridden {
             receiver: address::of_receiver(&config),
@@ -230,8 +230,8 @@ fn blame(document: &Document, error: ConfigError) -> Failure {
     blame_all(document, violation.as_slice(), error)
 }
 
-/// Converts `error`, naming the flags that caused its violations. If no flag did, adds a remedy for
-/// each missing setting.
+/// Converts `error` to a [`Failure`] that names the flags that caused `violations`. If no flag
+/// caused any of them, adds a remedy for each missing setting instead.
 #[allow(clippy::disallowed_methods, reason = "released `ConfigError`")]
 fn blame_all(document: &Document, violations: &[Violation], error: ConfigError) -> Failure {
     let flag = |violation: &Violation| {

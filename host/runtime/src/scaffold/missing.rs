@@ -34,7 +34,8 @@ pub async fn missing_settings_with(
     overrides: &Overrides,
 ) -> Option<Failure> {
     let draft = Draft::of_file(path, overrides).ok()?;
-    // If `field` is set, the error is about its value, so avoid loading the component again.
+    // If `field` is present in the configuration, it is invalid rather than missing. Return early
+    // to avoid loading the component again.
     let key = Vec::from_iter(field.split('.'));
     if draft.edited(None).ok()?.get(&key).is_some() {
         return None;

@@ -44,8 +44,9 @@ impl Name<'_> {
         }
     }
 
-    /// Returns the full name that was found, followed by the candidates earlier on the search path,
-    /// which do not exist but would take precedence.
+    /// Returns the full names that this name may have referred to in an earlier run. The name in
+    /// `found` comes first. It is followed by the candidates that precede it on the search path and
+    /// do not exist now.
     fn alternatives(&self, found: &Found) -> Vec<FullName> {
         let resolved = match (found, self.object) {
             (Ok(_), ObjectRef::Query(_)) => return self.candidates.clone(),
@@ -163,8 +164,9 @@ impl Request<'_> {
         }
     }
 
-    /// Searches for an existing checkpoint under each sink id that these flags could stand for.
-    /// Used when this machine has no record of how the names resolved before.
+    /// Searches for an existing checkpoint under each sink id that could be derived from these
+    /// flags. Used when this machine has no record of how the object names resolved in earlier
+    /// runs.
     async fn probe(
         &self,
         config: &Config,

@@ -9,8 +9,8 @@ use super::Configured;
 use crate::{Deployment, Failure, checkpoints};
 
 impl Configured {
-    /// Sets `target.other_rows` so that a new leased sink refuses a target that already has rows,
-    /// unless a flag has set it. A sink that has run before keeps its behaviour.
+    /// Sets `target.other_rows` for a leased sink, unless a flag has set it. A new sink is made to
+    /// refuse a target that already has rows. A sink that has run before keeps its behaviour.
     #[doc(hidden)]
     pub async fn protect_other_rows(&mut self, deployment: &Deployment) -> Result<(), Failure> {
         if !checkpoints::is_leased(&deployment.inspection) || deployment.other_rows().is_some() {

@@ -9,8 +9,8 @@ use super::assignment::Assignment;
 use super::{bad_flag, grants};
 use crate::Failure;
 
-/// The configuration sections whose `secret` and `*_secret` settings name secrets that only the
-/// host uses.
+/// The configuration sections that refer to host-only secrets, in their `secret` and `*_secret`
+/// settings.
 const HOST_SECTIONS: [&str; 5] = [
     "capabilities",
     "grants",
@@ -174,8 +174,8 @@ impl Overrides {
         self.sink_id.clone().or_else(set)
     }
 
-    /// Edits `document`. `targets` are the URLs that `--to` has granted, and `schema` is the
-    /// sink's.
+    /// Applies the flags to `document`. `targets` are the URLs that `--to` has granted. `schema` is
+    /// the sink's configuration schema.
     pub(super) fn apply(
         &self,
         document: &mut Document,

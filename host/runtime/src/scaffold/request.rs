@@ -29,7 +29,8 @@ pub struct Request<'a> {
     pub query: Option<(&'a str, &'a str)>,
     /// The values of `--key`.
     pub keys: &'a [String],
-    /// Asks for the key of an object that has none. Returns an empty list if it cannot ask.
+    /// A callback that asks the user for the key columns of an object without a key. It returns an
+    /// empty list if it cannot prompt.
     pub ask_key: fn(&SourceObject) -> Result<Vec<String>, Failure>,
     /// The value of `--to`.
     pub target: &'a str,
@@ -69,8 +70,8 @@ impl Request<'_> {
         if variable(URL).is_none() && !self.overrides.sets("materialize") {
             return Err(missing_url(flag));
         }
-        // Parse the flags with example views first, because they can configure how to reach
-        // Materialize and the component.
+        // Build a provisional configuration with example views first. The real views cannot be
+        // looked up yet, because the flags can change how to reach Materialize and the component.
         let draft = self.draft(&self.scaffold(vec![View::example(); objects.len()], None)?)?;
         let config = draft.parse(&draft.edited(None)?)?;
         let resolved = self.resolve(&config, &objects).await?;
@@ -97,8 +98,8 @@ impl Request<'_> {
             }));
         }
         let scaffold = self.scaffold(views, inspection)?;
-        // Built-in sinks keep a new checkpoint file in the working directory, which may be the only
-        // directory that a container persists.
+        // Only a custom sink may put a new checkpoint file in the state directory. Built-in sinks
+        // use the working directory, which may be the only directory that a container persists.
         let may_create = !self.is_saved && self.builtin().is_none();
         let (draft, mut configured) = self.configure(&scaffold, inspection, may_create)?;
         self.check_names(&configured.config, &scaffold.views)?;
@@ -196,7 +197,8 @@ impl Request<'_> {
         views: Vec<View>,
         inspection: Option<&Inspection>,
     ) -> Result<Scaffold, Failure> {
-        // A path in a file is relative to that file.
+        // Make the component's path absolute if the configuration file is in another directory,
+        // because a relative path would be resolved against that file.
         let component = match self.component {
             ComponentPlace::File(file) if self.path.parent() != Some(Path::new("")) => {
                 ComponentPlace::File(std::path::absolute(file).map_err(bad_flag)?)

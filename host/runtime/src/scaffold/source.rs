@@ -53,7 +53,7 @@ pub(super) fn sql_name(parts: &[String]) -> String {
     if is_plain { plain } else { quoted(parts) }
 }
 
-/// An object as the Materialize at `MATERIALIZE_URL` describes it.
+/// A description of a source object, as looked up in the Materialize server at `MATERIALIZE_URL`.
 pub struct SourceObject {
     pub(super) resolved: ResolvedObject,
     cluster: String,
@@ -215,8 +215,8 @@ impl SourceObject {
     }
 }
 
-/// Returns the key columns that the `--key [VIEW=]COLUMNS` flags give each source. A flag without
-/// `VIEW=` applies to the sources that have no flag of their own.
+/// Returns the key columns for each of `sources`, parsed from the `--key [VIEW=]COLUMNS` flags. A
+/// flag without `VIEW=` applies to every source that no other flag names.
 pub(super) fn keys_by_source(
     sources: &[SourceObject],
     flags: &[String],

@@ -13,8 +13,8 @@ use crate::{Deployment, Failure, previous_rows};
 
 impl Request<'_> {
     /// Returns whether `source.typed_values` is unset and the stored checkpoint records typed
-    /// values. If the checkpoint cannot be read, returns false; the run itself still rejects a
-    /// change of form.
+    /// values. Returns false if the checkpoint cannot be read. That is safe, because the worker
+    /// rejects a switch between typed and text values.
     pub(super) async fn continues_typed(
         &self,
         config: &Config,
@@ -48,9 +48,9 @@ fn form_in(checkpoint: &str, sink_id: &str) -> Option<ValueForm> {
 }
 
 impl Configured {
-    /// Enables typed values if the component supports them, unless a flag has chosen the form or
-    /// the checkpoint records text values. If the checkpoint cannot be read here, the run itself
-    /// still rejects a change of form.
+    /// Enables typed values if the component supports them, unless `source.typed_values` is already
+    /// set or the checkpoint records text values. An unreadable checkpoint is ignored, because the
+    /// worker rejects a switch between typed and text values.
     #[doc(hidden)]
     pub async fn prefer_typed_values(
         &mut self,
@@ -60,7 +60,8 @@ impl Configured {
         if self.config.typed_values().is_some() {
             return Ok(());
         }
-        // Open the sink with typed values enabled, because opening may create the target.
+        // Enable typed values in the copy that is used to read the checkpoint. Reading it opens the
+        // sink, which may create the target.
         let mut config = self.config.clone();
         config.enable_typed_values();
         // Ignore a load error, because the preflight check that runs afterwards reports it.

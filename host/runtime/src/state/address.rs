@@ -25,8 +25,8 @@ const LOCATION_SETTINGS: [&str; 9] = [
     "store",
 ];
 
-/// The settings that conventionally name where events are sent. Each may also be a table of such
-/// names.
+/// The conventional names of the settings that say where an event sink sends its events. Each
+/// setting holds a destination, or a table of destinations.
 const RECEIVER_SETTINGS: [&str; 13] = [
     "address", "channel", "endpoint", "exchange", "path", "port", "queue", "room", "stream",
     "streams", "subject", "table", "topic",
@@ -73,8 +73,8 @@ fn secret_servers(config: &Config) -> Vec<String> {
     values.filter(is_database).map(|url| server(&url)).collect()
 }
 
-/// Collects, as sorted `name=value` strings, every URL in the sink's settings (without credentials)
-/// and every other string whose setting name `selects` accepts.
+/// Returns sorted `name=value` strings from the sink's settings. Includes every URL, without its
+/// credentials. Includes any other string if `selects` accepts its setting's name.
 fn strings(name: &str, value: &Value, selects: fn(&str) -> bool) -> Vec<String> {
     let mut found = match value {
         Value::String(url) if url.contains("://") => vec![format!("{name}={}", address(url))],
@@ -127,8 +127,8 @@ pub(super) fn database(config: &Config, name: &str) -> String {
     url.map_or(name.into(), |url| server(&url))
 }
 
-/// Returns a digest of where the checkpoint is stored, leaving out the URL of the dead letters'
-/// database. The digest stays the same if only that URL changes.
+/// Returns a digest of the checkpoint's location that omits `dead_letter_database`. A change to
+/// only that database's URL therefore leaves the digest unchanged.
 pub(super) fn relative_to(config: &Config, dead_letter_database: &str) -> RelativeAddressDigest {
     let store = config.checkpoint.store.as_ref();
     let mut parts = Vec::from_iter(store.map(|store| match store {
@@ -214,8 +214,8 @@ pub(crate) fn of_receiver(config: &Config) -> Option<ReceiverDigest> {
         found.extend(config.target_addresses().into_values());
     }
     found.sort();
-    // A connection alone identifies the receiver, because the sink then writes to its default
-    // streams or tables.
+    // A configured connection is enough to identify where events go, because the sink then writes
+    // to its default streams or tables.
     let is_known = !found.is_empty() || !config.target_addresses().is_empty();
     is_known.then(|| typed_digest(&json!(found).to_string()))
 }
@@ -241,7 +241,8 @@ pub(super) fn of_credentials(config: &Config) -> Option<Hex<2>> {
     (!values.is_empty()).then(|| typed_digest(&json!(values).to_string()))
 }
 
-/// Returns the digest in the dead-letter file name of older releases, which had no sink identities.
+/// Returns the digest that older releases used in the name of the dead-letter file. Those releases
+/// predate sink identities.
 pub(super) fn of_legacy_dead_letters(config: &Config) -> Hex<8> {
     let origins: Vec<_> = config
         .grants

@@ -42,8 +42,8 @@ impl State {
         facts
             .complete(&self.config, &home, self.database(), opening)
             .await?;
-        // A checkpoint import calls this twice: first with no checkpoint, then with the imported
-        // one. So a previously missing checkpoint marks an import.
+        // Detect a checkpoint import. An import calls this method twice, first with no checkpoint
+        // and then with the imported one, so the previous call found the checkpoint missing.
         let is_import =
             opening.intent == Intent::Steer && self.selected().facts.checkpoint == Stored::Missing;
         facts.keeps_owner = matches!(opening.intent, Intent::Repair | Intent::Steer)
@@ -208,7 +208,7 @@ impl State {
         }
     }
 
-    /// Copies the ledger and dead-letter files that are borrowed from another address to the sink's
+    /// Copies the ledger and dead-letter files from the sink's previous checkpoint address to its
     /// own paths. Only the writer that has claimed the checkpoint may call this.
     pub(crate) fn take_files(&self) -> Result<(), SessionError> {
         let selected = &mut *self.selected();
@@ -252,8 +252,8 @@ impl State {
         Ok(())
     }
 
-    /// Stamps the configured dead-letter store with this sink's owner, if the sink uses the store's
-    /// first partition.
+    /// Writes this sink's owner stamp to the configured dead-letter store. Does nothing unless the
+    /// sink uses the store's first partition.
     fn stamp_dead_letters(&self, selected: &mut Selection) {
         let stamp = selected.facts.stamp(selected.decision.owner);
         let Some(store) = &mut selected.facts.named_dead_letters else {
@@ -264,14 +264,14 @@ impl State {
         }
         match ownership::set_stamp(&self.config, store.stamp.as_ref(), &stamp) {
             Ok(()) => store.stamp = Some(stamp),
-            // A missing stamp is tolerable, because records and checkpoints still distinguish
-            // copies of a sink.
+            // A failed write is only logged, because the state records and the checkpoints can
+            // still tell copies of a sink apart.
             Err(error) => tracing::debug!(%error, "the store of dead letters was not stamped"),
         }
     }
 
-    /// If this sink is leased, marks the other sinks that write the same views to its target as
-    /// superseded, because this worker's writes will invalidate their ledgers.
+    /// Marks other sinks as superseded if they write the same views to the same target, because
+    /// this worker's writes will invalidate their ledgers. Does nothing unless this sink is leased.
     fn supersede_other_writers(&self, selected: &Selection) {
         let (id, is_leased) = (&self.config.sink_id, selected.facts.sink.is_leased);
         for writer in selected.decision.other_writers.iter().filter(|_| is_leased) {
@@ -298,8 +298,8 @@ impl State {
     /// refused the snapshot without writing a row.
     pub(crate) fn withdraw(&self, has_committed: bool) {
         let selected = &mut *self.selected();
-        // These records were read before the claim, so those without a mark are the ones that this
-        // worker marked.
+        // `other_writers` was read before this worker claimed the sink. The entries that had no
+        // "superseded" mark then are the ones that this worker has marked since.
         let other_writers = selected.decision.other_writers.iter();
         let mut marked = other_writers.filter(|writer| writer.superseded_by.is_none());
         let mut result = marked.try_for_each(|writer| writer.set_superseded_by(None));
@@ -333,9 +333,9 @@ impl SinkState for State {
     fn reserve(&self) -> Result<(), SessionError> {
         let mut selected = self.selected();
         let (id, letters) = (&self.config.sink_id, selected.decision.dead_letters);
-        // Copy borrowed dead letters before the claim. The claim fails if a worker commits after
-        // the copy, so a partition is complete once a checkpoint names it, on whichever machine the
-        // sink continues.
+        // Copy the dead letters from the borrowed partition before claiming the sink. The claim
+        // fails if another worker commits after the copy. So a checkpoint only ever names a
+        // complete partition, even if the sink continues on another machine.
         if let Some(borrowed) = letters.borrowed {
             let (own, borrowed) = (letters.own.key(id), borrowed.key(id));
             let outdated =
@@ -409,8 +409,8 @@ impl SinkState for State {
             .keeps_ledger()
             .then(|| LedgerOptions::boxed(self.ledger_store()))?;
         options.max_bytes = self.config.ledger.max_size;
-        // A copied configuration could name the same `ledger.store`, except under `serve`, which
-        // gives each sink its own.
+        // Another sink may use the same `ledger.store` if the configuration was copied. That cannot
+        // happen under `serve`, which gives each sink its own store.
         options.may_be_shared =
             self.config.ledger.store.is_some() && !self.selected().facts.sink.is_served;
         let state = self.clone();

@@ -1,5 +1,5 @@
-//! Decides which sink a start or a command acts on. [`decide`] is pure, and its tests list every
-//! case.
+//! Decides which sink a starting worker or a CLI command acts on. [`decide`] is pure, and its tests
+//! list every case.
 //!
 //! The sink's identity depends on what its checkpoint says:
 //!
@@ -36,17 +36,18 @@ pub(super) enum Verdict {
 /// A reason why a sink cannot simply continue from its checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Conflict {
-    /// Another component has run under this sink id. Holds its name, which older releases do not
-    /// record.
+    /// Another component has run under this sink id. Holds that component's name, or `None` if an
+    /// older release did not record it.
     Component(Option<String>),
     /// `ledger.store` holds another sink's ledger.
     Ledger,
-    /// A flag sends the events to a different receiver than the checkpoint records.
+    /// A command-line flag redirects the events to a receiver other than the one recorded in the
+    /// checkpoint.
     Receiver,
     /// The query text is unchanged, but the names in it resolve to different objects.
     Inputs,
-    /// Another sink, whose id is given, has written to this leased sink's target since its last
-    /// run.
+    /// Another sink has written to the target since this leased sink last ran. Holds the other
+    /// sink's id.
     Superseded(String),
 }
 
@@ -85,8 +86,8 @@ pub(super) struct Decision {
 }
 
 impl Decision {
-    /// Returns whether the files that the record names belong to another address, and must be
-    /// copied.
+    /// Returns whether the ledger and dead-letter files in `self.record` belong to another
+    /// checkpoint address, and so must be copied.
     pub(super) fn borrows_record(&self) -> bool {
         let is_elsewhere = |owner: Owner| owner.address != self.owner.address;
         self.record.is_borrowed || self.record.owner.is_some_and(is_elsewhere)
@@ -148,8 +149,8 @@ pub(super) fn decide(facts: &Facts) -> Decision {
         !differ(other.numbers.as_ref(), sink.numbers.as_ref())
             && !differ(other.credentials, sink.credentials)
     });
-    // If this sink's record lacks the current location, it is unknown which sink wrote last, so
-    // assume that the other one did.
+    // If this sink's record does not name the current target location, it is unknown which sink
+    // wrote there last. Assume that the first of `other_writers` did.
     let unordered = other_writers
         .first()
         .filter(|_| record.location != Some(sink.location));
@@ -203,9 +204,9 @@ impl Facts {
         differ(component, self.sink.component.as_ref())
     }
 
-    /// Returns whether the missing checkpoint may mean that the credentials select another account
-    /// at the same URL. A keyed sink then starts with a snapshot, so it loses nothing by ignoring
-    /// the existing state.
+    /// Returns whether the checkpoint may be missing because the credentials select another account
+    /// at the same URL. Ignoring the existing ledger and dead letters is then safe, because a keyed
+    /// sink starts with a snapshot.
     fn may_be_other_account(&self) -> bool {
         let sink = &self.sink;
         self.checkpoint == Stored::Missing
@@ -226,9 +227,9 @@ impl Facts {
             .find(|record| record.owner == Some(stamp.owner))
     }
 
-    /// Returns whether `stamp` was written by another `serve`, which differs in both its state
-    /// directory and its target. One difference is not enough: an edit changes only the target, and
-    /// a standby has only another directory.
+    /// Returns whether `stamp` was written by a separate `serve` deployment. Both the state
+    /// directory and the target must differ. A different target alone may be a configuration edit,
+    /// and a different directory alone may be a standby.
     fn is_of_other_server(&self, stamp: &Stamp) -> bool {
         self.sink.is_served
             && stamp.sink_id == self.sink.id
@@ -259,8 +260,9 @@ impl Facts {
     /// Returns the records with this sink's target or checkpoint address, the best match first.
     fn records_at_address(&self) -> Vec<&Record> {
         let sink = &self.sink;
-        // If the target stores the checkpoint and none was found, a matching address is not enough:
-        // this may be a new sink on the same server.
+        // Decide whether a record may match by checkpoint address alone. It may not if the target
+        // stores the checkpoint and none was found, because this may be a new sink on the same
+        // server.
         let is_exact = self.checkpoint != Stored::Missing || sink.has_store;
         let has_target = |record: &Record| record.target == Some(sink.target);
         let mut records: Vec<_> = self.records.iter().collect();
@@ -326,7 +328,9 @@ impl Facts {
         found
     }
 
-    /// Returns the stamps with this sink id, each with whether it belongs to this sink's target.
+    /// Returns the owner stamps with this sink id. Each is paired with whether it matches this
+    /// sink, by its target, its ledger's checkpoint tag or its default location. Under `serve`,
+    /// every stamp matches.
     fn stamps(&self) -> impl Iterator<Item = (&Stamp, bool)> {
         let ledgers = self.ledgers.iter().map(|(_, ledger)| ledger);
         let ledgers = ledgers
@@ -353,8 +357,8 @@ impl Facts {
         })
     }
 
-    /// Returns the owner according to the stamps in the stores. This identifies a sink that has
-    /// moved between machines or has lost its record.
+    /// Returns the owner that the stamps in the ledger and dead-letter stores name, if any. This
+    /// identifies a sink that has moved to another machine or has lost its local record.
     fn stamped_owner(&self) -> Option<Owner> {
         let is_own = |stamp: &&Stamp| {
             self.claimed().is_some() || !self.is_other_component(self.component_of(stamp))
@@ -366,8 +370,8 @@ impl Facts {
         owners.min_by_key(|owner| !self.is_own_address(owner.address))
     }
 
-    /// Infers the owner if the checkpoint names none. Stamps in the stores take precedence over
-    /// this machine's record.
+    /// Infers the sink's owner if the checkpoint names none. Uses this machine's `record`, unless
+    /// the stamps in the ledger and dead-letter stores show that it is outdated.
     fn last_owner(&self, record: &Record) -> Option<Owner> {
         let stamped = self.stamped_owner();
         // A record is outdated if another machine has since stamped a new sink at its address.
@@ -376,8 +380,8 @@ impl Facts {
                 || self.stamps().any(|(stamp, _)| stamp.owner == *owner)
         };
         let owner = record.owner.filter(is_current).or(stamped)?;
-        // A database holds one checkpoint per sink id, so if it has several copies of the ledger,
-        // the newest one is in use.
+        // If the database has several copies of this sink's ledger, pick the newest. Only that copy
+        // is in use, because a database holds one checkpoint per sink id.
         let copies = self.ledgers.iter().filter_map(|(_, ledger)| {
             let stamp = ledger.stamp.as_ref()?;
             let is_copy =
@@ -389,8 +393,8 @@ impl Facts {
         Some(newest.map_or(owner, |(_, copy)| copy))
     }
 
-    /// Detects that the checkpoint is missing because a different component ran under this sink id.
-    /// Returns that component's name, which is `Some(None)` if it was not recorded.
+    /// Returns `Some` if the checkpoint is missing because a different component ran under this
+    /// sink id. The inner value is that component's name, or `None` if the name was not recorded.
     fn former_component(&self) -> Option<Option<String>> {
         if self.checkpoint != Stored::Missing {
             return None;
@@ -408,8 +412,8 @@ impl Facts {
         Some(former.cloned())
     }
 
-    /// Returns an address digest that also covers the Materialize environment and, under `serve`,
-    /// the component. It separates deployments that have the same checkpoint address.
+    /// Returns a digest of the checkpoint address, the Materialize environment and, under `serve`,
+    /// the component's name. It distinguishes deployments that have the same checkpoint address.
     fn distinct_address(&self) -> AddressDigest {
         let sink = &self.sink;
         let component = sink.component.as_ref().filter(|_| sink.is_served);
@@ -427,9 +431,9 @@ impl Facts {
             || (self.sink.is_served && !self.stamps().any(|(stamp, _)| is_cloned(stamp)))
     }
 
-    /// Returns whether the checkpoint's location is unchanged since the last claim, apart from the
-    /// URL of the dead letters' database. If so, the dead letters have moved or been cloned
-    /// together with the checkpoint.
+    /// Returns whether the dead-letter table has moved or been cloned together with the checkpoint.
+    /// This is assumed if the checkpoint's location is the same as at the last claim, ignoring the
+    /// URL of the dead-letter database.
     pub(super) fn has_same_dead_letters(&self) -> bool {
         let recorded = self
             .claimed()
@@ -437,8 +441,8 @@ impl Facts {
         self.sink.relative_address == Some(recorded.unwrap_or_else(same_database))
     }
 
-    /// Returns whether the state stays under the address of its last owner, instead of being
-    /// copied.
+    /// Returns whether the sink keeps using its ledger and dead letters under the address of
+    /// `owner`, its last known owner. If not, they are copied to a new address.
     fn stays_with(&self, owner: Owner, record: &Record) -> bool {
         let sink = &self.sink;
         let has_same_state =
@@ -500,15 +504,16 @@ impl Facts {
                 then.digest != now.digest
                     && (!then.is_from_flag || Some(then.digest) == file.receiver)
             }
-            // The checkpoint of an older release has no receiver, so compare with the target in
-            // this machine's record.
+            // A checkpoint from an older release records no receiver. Compare the configuration
+            // file's target with the one in this machine's record instead.
             None => self.claimed().is_some() && record.target == Some(file.target),
         }
     }
 
     fn query_names(&self, recorded: Option<QueryNames>) -> Option<QueryNames> {
         let text = self.sink.query?;
-        // The inputs are unknown while one of them is missing, so keep the recorded digest.
+        // `inputs` is empty while an object that the query reads is missing. Keep the recorded
+        // digests in that case.
         if self.origin.inputs.is_empty() {
             return recorded;
         }
@@ -516,8 +521,8 @@ impl Facts {
         Some(QueryNames { text, inputs })
     }
 
-    /// Returns the records of other sink ids that write one of this sink's views with the same
-    /// component, URLs and string settings.
+    /// Returns the records of other sinks that may write the same rows as this sink. Such a sink
+    /// has the same component, URLs and string settings, and at least one view in common.
     pub(super) fn possible_other_writers(&self) -> Vec<Record> {
         let sink = &self.sink;
         let is_other_writer = |other: &&Record| {

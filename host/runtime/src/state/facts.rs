@@ -107,8 +107,8 @@ pub(super) struct NamedDeadLetters {
     pub(super) file: Option<PathBuf>,
     /// The owner of the dead letters that are stored under the plain sink id.
     pub(super) stamp: Option<Stamp>,
-    /// Whether the store has dead letters that no stamp or checkpoint accounts for, as older
-    /// releases leave behind.
+    /// Whether the store has dead letters that no owner stamp or checkpoint accounts for. Older
+    /// releases leave such dead letters behind.
     pub(super) has_unclaimed: bool,
 }
 
@@ -117,34 +117,37 @@ pub(super) struct Facts {
     pub(super) sink: Configured,
     pub(super) origin: Origin,
     pub(super) views: Vec<String>,
-    /// Whether the writer is a command that leaves the state at the address that the checkpoint
-    /// names.
+    /// Whether to keep the owner recorded in the checkpoint, so that the ledger and dead letters
+    /// are not copied to a new address. Set for repairs and checkpoint edits, unless they import a
+    /// checkpoint or may move the sink.
     pub(super) keeps_owner: bool,
     /// The numeric settings of a leased sink that differ from those in the checkpoint.
     pub(super) changed_numbers: Vec<String>,
-    /// The attributes whose stored embeddings come from another endpoint.
+    /// The attributes whose stored embeddings were not computed by the configured embeddings
+    /// endpoint.
     pub(super) changed_endpoints: Vec<String>,
     pub(super) checkpoint: Stored,
-    /// A checkpoint that another component has left in `checkpoint.store`, which this component
-    /// does not use.
+    /// A checkpoint left in `checkpoint.store` by another component. The current component does not
+    /// use that store.
     pub(super) unused_checkpoint: Option<Claimed>,
     /// This machine's records for the sink id, the latest first.
     pub(super) records: Vec<Record>,
-    /// The state that an older release, which had no sink identities, left for this configuration.
+    /// A record of the state files that an older release left for this configuration. Those
+    /// releases predate sink identities.
     pub(super) legacy: Record,
-    /// The records whose ledger lists the checkpoint's tag. Only collected if no record has the
-    /// checkpoint's identity.
+    /// The records whose ledger contains the checkpoint's tag. Only collected if no record has the
+    /// sink identity that the checkpoint names.
     pub(super) tagged: Vec<Record>,
     /// The manifest of each ledger in `ledger.store`, with its partition.
     pub(super) ledgers: Vec<(Partition, Manifest)>,
-    /// Whether an older release, which wrote no stamps, used the `ledger.store` file only for other
-    /// sinks.
+    /// Whether the records of older releases show that only other sinks have used the
+    /// `ledger.store` file. Those releases wrote no owner stamps.
     pub(super) is_legacy_ledger_of_other_sink: bool,
-    /// The stamp of the ledger at the default location, which may have no record. Only read if the
-    /// checkpoint names no owner.
+    /// The owner stamp of the ledger at the default path. That ledger may exist without a record.
+    /// Only read if the checkpoint names no owner.
     pub(super) default_stamp: Option<Stamp>,
     pub(super) named_dead_letters: Option<NamedDeadLetters>,
-    /// The records of the same user's or tenant's other sink ids.
+    /// The records of the other sink ids that belong to the same user or tenant.
     pub(super) neighbors: Vec<Record>,
 }
 
@@ -178,8 +181,8 @@ impl Facts {
         }
     }
 
-    /// Adds what a writer found by opening the sink, and reads the stamps from the stores. Fails if
-    /// a store cannot be read.
+    /// Adds the facts from `opening`, such as the stored checkpoint, and reads the owner stamps
+    /// from the ledger and dead-letter stores. Fails if a store cannot be read.
     pub(super) async fn complete(
         &mut self,
         config: &Config,
@@ -234,8 +237,9 @@ impl Facts {
             (None, _) => {}
         }
         if let Some(letters) = &mut self.named_dead_letters {
-            // Look for unclaimed dead letters only before a first claim, which would adopt them.
-            // Other commands may still read them.
+            // Check for dead letters without an owner only before the sink's first claim, which
+            // would adopt them. Commands that do not claim the sink may still read such dead
+            // letters.
             let may_take =
                 claimed.is_none() && matches!(opening.intent, Intent::Run | Intent::Steer);
             (letters.stamp, letters.has_unclaimed) = ownership::inspect(config, may_take).await?;
@@ -249,9 +253,9 @@ impl Facts {
             let stored = stored.map_err(|error| SessionError::of_sink("checkpoint", error))?;
             self.unused_checkpoint = stored.as_deref().map(Claimed::of);
         }
-        // Under `serve`, skip the other sinks' records if this sink's record is current. A tenant
-        // can have thousands of sinks, and any later writer would have marked this one as
-        // superseded.
+        // Under `serve`, avoid reading the other sinks' records, because a tenant can have
+        // thousands. They are not needed if this sink's record is current: any sink that wrote to
+        // the target later would have marked it as superseded.
         let is_current = |record: &Record| {
             (record.location, &record.numbers) == (Some(self.sink.location), &self.sink.numbers)
                 && record.superseded_by.is_none()
@@ -264,9 +268,9 @@ impl Facts {
     }
 }
 
-/// Converts the result of reading a ledger, treating tolerable errors as an empty result. A corrupt
-/// ledger is rebuilt later. An unusable one is reported and ignored by the worker, so it is an
-/// error here only if the checkpoint names no `owner`.
+/// Converts the result of reading a ledger. A corrupt ledger counts as empty, because it is rebuilt
+/// later. An unusable ledger also counts as empty if the checkpoint names an `owner`, because the
+/// worker reports and ignores it. Any other error is returned.
 fn readable<T: Default>(
     read: Result<T, StoreError>,
     owner: Option<Owner>,

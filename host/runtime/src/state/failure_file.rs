@@ -30,8 +30,9 @@ pub(crate) fn path(config: &Config) -> PathBuf {
     home.folder.join(format!("{target}-{server}.{EXTENSION}"))
 }
 
-/// Returns the files with `extension` that retiring the sink may delete: its own, and those in its
-/// folder whose target no record names, such as a file left by a mistyped setting.
+/// Returns the files with `extension` that `retire` may delete. These are the sink's own file, and
+/// any orphaned files in its folder. A file is orphaned if no record names its target, for example
+/// after a run with a mistyped setting.
 pub(crate) fn removable(config: &Config, extension: &str) -> Vec<PathBuf> {
     let (home, own) = (Home::read(config), path(config).with_extension(extension));
     let targets = home.records.iter().filter_map(|record| record.target);

@@ -93,8 +93,8 @@ impl<'a> Home<'a> {
         records
     }
 
-    /// Returns the files with this sink id and `extension` that older releases wrote, and that no
-    /// record has adopted.
+    /// Returns the files with `extension` that older releases wrote for this sink id. Files that a
+    /// current record already lists are left out.
     pub(super) fn legacy_files(&self, extension: &str) -> Vec<PathBuf> {
         if self.is_served {
             return Vec::new();
@@ -119,8 +119,8 @@ impl<'a> Home<'a> {
             .join(format!("{}-{digest}.{extension}", self.config.sink_id))
     }
 
-    /// Returns a record of the state that an older release, which had no sink identities, left for
-    /// this configuration.
+    /// Returns a record of the state files that an older release left for this configuration. Those
+    /// releases predate sink identities.
     pub(super) fn legacy(&self, has_checkpoint: bool) -> Record {
         if self.is_served {
             return Record::default();
@@ -139,11 +139,11 @@ impl<'a> Home<'a> {
         if self.checkpoint_file().is_none() {
             let digest = address::of_legacy_dead_letters(self.config);
             let exact = self.legacy_file(digest, DEAD_LETTERS);
-            // Every sink that ran here has a legacy dead-letter file. So if the only one has a
-            // different digest, it is this sink's file from an earlier address.
+            // Older releases created a dead-letter file for every sink that ran on this machine. So
+            // if there is only one and it is not `exact`, this sink wrote it at an earlier address.
             (record.dead_letters, record.is_borrowed) = match &self.legacy_files(DEAD_LETTERS)[..] {
-                // Sinks with the same id and server share this file, so it counts even if another
-                // record has adopted it.
+                // Use `exact` even if another record already lists it, because sinks with the same
+                // id and server share that file.
                 all if all.contains(&exact) || (has_checkpoint && exact.exists()) => {
                     (Some(exact), false)
                 }
@@ -154,8 +154,8 @@ impl<'a> Home<'a> {
         record
     }
 
-    /// Returns this sink id's records, and the records of older releases that name a file which
-    /// none of them has adopted.
+    /// Returns the records for this sink id. A record from an older release is included only if it
+    /// names a file that no current record lists.
     pub(super) fn candidates(&self) -> Vec<Record> {
         let entries = self
             .legacy_files("json")
@@ -200,9 +200,9 @@ impl<'a> Home<'a> {
         Some(self.checkpoint_file()?.with_added_extension("ledger"))
     }
 
-    /// Returns sentences that name the earlier checkpoint of this sink or of a similar sink, and
-    /// say how to continue from it. `own` describes this sink, and `found` is the record that was
-    /// selected for it.
+    /// Returns a hint for the missing-checkpoint error. It says where this sink or a similar one
+    /// kept its checkpoint earlier, and how to continue from there. `own` describes this sink, and
+    /// `found` is the record selected for it.
     pub(super) fn describe_earlier(&self, own: &Record, found: &Record) -> String {
         if self.is_served {
             return String::new();

@@ -59,8 +59,8 @@ pub fn keep_by_default(config: &mut Config) {
         let location = Location::default_dead_letters(&home, &Selection::presumed(config).decision);
         let path = location.readable().clone();
         let folder = path.parent().unwrap_or(&path);
-        // Create only the sink's own state folder. A missing folder of the checkpoint file may be a
-        // typo.
+        // Never create a folder other than the sink's own state folder. If the checkpoint file's
+        // folder is missing, its path may have a typo.
         let may_exist = home.folder == folder || folder.exists();
         if path.exists() || (may_exist && record::temporary_in(folder).is_ok()) {
             config.set_default_dead_letters(Some(path));
@@ -68,13 +68,14 @@ pub fn keep_by_default(config: &mut Config) {
     }
 }
 
-/// The best guess at a sink's dead letters, made without reading its checkpoint.
+/// The best guess at where a sink's dead letters are, made without reading its checkpoint.
 pub(crate) struct Presumed {
     /// The configuration with the guessed dead-letter file or table key filled in.
     pub(crate) config: Config,
-    /// Whether the guessed dead letters are the only candidates.
+    /// Whether the guessed location is the only one possible.
     pub(crate) is_certain: bool,
-    /// Whether there are signs that the guessed dead letters belong to another copy or environment.
+    /// Whether there are signs that the guessed dead letters belong to another copy of the sink, or
+    /// to another Materialize environment.
     pub(crate) is_doubtful: bool,
     /// Whether any sink with this id has run on this machine.
     pub(crate) has_records: bool,
@@ -91,8 +92,9 @@ pub(crate) fn presume(config: &Config) -> Presumed {
     }
 }
 
-/// Returns `config` with the dead letters that [`presume`] finds, or `None` if `config` already
-/// locates them. Avoids the search where possible, because status pages call this often.
+/// Returns `config` with the dead-letter location that [`presume`] guesses, or `None` if `config`
+/// already has the right location. Skips the guess where possible, because status pages call this
+/// often.
 pub(crate) fn relocated(config: &Config) -> Option<Config> {
     let has_partitions =
         || (Home::read(config).records.iter()).any(|record| record.partition.is_own());
@@ -101,9 +103,9 @@ pub(crate) fn relocated(config: &Config) -> Option<Config> {
     is_open.then(|| presume(config).config)
 }
 
-/// Returns a replacement for a derived checkpoint file that does not exist in the working
-/// directory: the file that the sink has used from another directory or, with `may_create`, a new
-/// one in the state directory.
+/// Returns a checkpoint file to use if the derived one does not exist in the working directory.
+/// Prefers a file that the sink has used from another directory. Otherwise returns a path in the
+/// state directory, if that file exists or `may_create` is set.
 pub(crate) fn derived_checkpoint(config: &Config, may_create: bool) -> Option<PathBuf> {
     let home = Home::read(config);
     let local = home.checkpoint_file().filter(|file| !file.exists())?;
@@ -240,14 +242,14 @@ impl State {
         partition.key(&self.config.sink_id)
     }
 
-    /// Returns whether the selected state belongs to another address, so that this sink must copy
-    /// it before changing it.
+    /// Returns whether the selected ledger or dead letters belong to another checkpoint address.
+    /// This sink must then copy them before changing them.
     pub fn is_borrowed(&self) -> bool {
         self.selected().is_borrowed()
     }
 
-    /// Returns whether the dead letters belong to another address, of whose checkpoint this sink's
-    /// may be a clone.
+    /// Returns whether the dead letters belong to another checkpoint address. This sink's
+    /// checkpoint may then be a clone of the one at that address.
     pub(crate) fn borrows_dead_letters(&self) -> bool {
         let selected = self.selected();
         let is_same =
@@ -255,8 +257,8 @@ impl State {
         selected.borrows_dead_letters() && !is_same
     }
 
-    /// Allows a command to move the sink to the current address. The caller must ensure that no
-    /// worker uses the state.
+    /// Allows a CLI command to copy the sink's ledger and dead letters to the current checkpoint
+    /// address. The caller must ensure that no worker is using them.
     pub(crate) fn allow_move(&self) {
         self.may_move.store(true, Ordering::Relaxed);
     }
@@ -284,8 +286,8 @@ impl State {
                 })
     }
 
-    /// Returns the location of the checkpoint that the borrowed state belongs to, if the sink is a
-    /// copy and that checkpoint may still exist.
+    /// Returns the location of the original checkpoint if this sink has moved or was cloned.
+    /// Returns `None` otherwise, or if the original checkpoint file no longer exists.
     pub fn original_checkpoint(&self) -> Option<String> {
         let selected = self.selected();
         let record = &selected.decision.record;
@@ -311,8 +313,8 @@ impl State {
             .cloned()
     }
 
-    /// Returns a reason why this leased sink's target may hold rows that it has not written, if
-    /// there is one. Does blocking I/O.
+    /// Returns a reason to suspect that the target holds rows that this sink did not write. Returns
+    /// `None` if there is no such reason or the sink is not leased. Does blocking I/O.
     pub fn doubt_about_rows(&self) -> Option<String> {
         let mut facts = Some(self.selected().facts.clone()).filter(|facts| facts.sink.is_leased)?;
         if let Some(name) = facts.changed_numbers.first() {
@@ -336,7 +338,8 @@ impl State {
         !self.selected().decision.has_foreign_ledger
     }
 
-    /// Returns the state files with this sink id that belong to other addresses or sinks.
+    /// Returns the ledger and dead-letter files that have this sink id, but belong to another
+    /// checkpoint address or another sink.
     pub fn other_files(&self) -> Vec<PathBuf> {
         let (mut files, selected) = (Home::read(&self.config).all_files(), self.selected());
         files.retain(|file| {

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use super::address::absolute;
 use super::named::Partition;
 
-/// The extension of the marker file beside a record, which holds the id of the sink that superseded
-/// it. The marker is a separate file because that sink's process writes it.
+/// The extension of the marker file beside a superseded sink's record. The marker holds the id of
+/// the superseding sink. It is a separate file because the superseding sink's process writes it.
 const SUPERSEDED: &str = "superseded";
 
 /// The stored description of one sink at one address. Files from older releases, which had no sink
@@ -30,8 +30,8 @@ pub(super) struct Record {
     pub(super) path: PathBuf,
     pub(super) sink_id: String,
     pub(super) owner: Option<Owner>,
-    /// The digest of the configured checkpoint location. The address in `owner` can be derived from
-    /// it, and so may differ.
+    /// The digest of the configured checkpoint location. The address in `owner` may differ, for
+    /// example if it also covers the Materialize environment.
     pub(super) address: Option<AddressDigest>,
     pub(super) target: Option<TargetDigest>,
     /// The digest of the target, set once this sink is known to be the last one that wrote to it.
@@ -51,7 +51,8 @@ pub(super) struct Record {
     pub(super) dead_letters: Option<PathBuf>,
     /// The sink's partition in the configured dead-letter store.
     pub(super) partition: Partition,
-    /// Whether the files still belong to another address, and must be copied before any write.
+    /// Whether the `ledger` and `dead_letters` files still belong to another checkpoint address,
+    /// and must be copied before any write.
     pub(super) is_borrowed: bool,
     /// The id of another sink that has written to the same target since this one last ran.
     #[serde(skip)]
@@ -64,8 +65,8 @@ impl Record {
         let folder = path.parent()?;
         let local = |file: &Path| local_copy(file, folder, &record.sink_id);
         let checkpoint = record.checkpoint_file().and_then(local);
-        // After a state directory was copied, `run` of older releases (which record no `numbers`)
-        // kept writing to the original files, so the copies may be outdated.
+        // If the state directory is a copy, its files may be outdated: `run` in older releases kept
+        // writing to the originals. A record without `numbers` comes from such a release.
         let may_be_outdated = record.numbers.is_none()
             && checkpoint.is_none()
             && folder.extension() == Some("sink".as_ref());
@@ -146,8 +147,9 @@ fn modified(file: &Path) -> Option<SystemTime> {
     file.metadata().ok()?.modified().ok()
 }
 
-/// Maps `file`, a path in the original of a copied state directory, to its counterpart in the copy
-/// that contains `folder`. Returns `None` if there is no such counterpart.
+/// Finds the local copy of `file` after a state directory was copied. `file` is a path in the
+/// original directory, and `folder` is the sink's folder in the copy. Returns `None` if no local
+/// copy exists.
 fn local_copy(file: &Path, folder: &Path, sink_id: &str) -> Option<PathBuf> {
     let name = file.file_name()?;
     let is_legacy =

@@ -21,8 +21,8 @@ pub(super) struct Selection {
     pub(super) dead_letters: Option<Location>,
     /// A file of dead letters that a worker of an older release has written since the last claim.
     pub(super) stray_dead_letters: Option<PathBuf>,
-    /// The ids of dead letters that an earlier run at this address left in the table, as found
-    /// before the claim.
+    /// The ids of the dead letters that an earlier run at this checkpoint address left in the
+    /// table. They are read before the sink is claimed.
     pub(super) outdated_ids: Vec<String>,
 }
 
@@ -39,8 +39,8 @@ impl Selection {
         let ledger = match &config.ledger.store {
             Some(LedgerStore::File(path)) => {
                 let (path, mut partitions) = (absolute(path), decision.ledger);
-                // The ledgers' stamps are read only with the checkpoint, so take the partition from
-                // the record.
+                // If the checkpoint has not been read, neither have the ledgers' owner stamps. Take
+                // the partition from the local record instead.
                 if let Some(file) = &decision.record.ledger
                     && facts.checkpoint == Stored::Unread
                 {
@@ -92,15 +92,15 @@ impl Selection {
         self.borrows_dead_letters() || self.borrows_files()
     }
 
-    /// Returns whether the checkpoint already names this state's owner and nothing is borrowed, so
-    /// that a command has nothing to record.
+    /// Returns whether the checkpoint already names the selected owner, and no ledger or dead
+    /// letters need copying. A CLI command then has nothing to record.
     pub(super) fn is_settled(&self) -> bool {
         let owner = self.facts.claimed().and_then(|claimed| claimed.owner);
         owner == Some(self.decision.owner) && !self.is_borrowed()
     }
 
-    /// Returns whether there are signs that the presumed dead letters belong to another copy or
-    /// environment.
+    /// Returns whether there are signs that the selected dead letters belong to another copy of the
+    /// sink, or to another Materialize environment.
     pub(super) fn is_doubtful(&self) -> bool {
         let (facts, record) = (&self.facts, &self.decision.record);
         self.borrows_dead_letters()
@@ -110,8 +110,8 @@ impl Selection {
             || (self.decision.verdict == Verdict::New && self.decision.dead_letters.own.is_own())
     }
 
-    /// Returns whether the presumed dead letters are the only candidates, and match the whole
-    /// configuration.
+    /// Returns whether the selected dead-letter location is the only one possible, and matches the
+    /// whole configuration.
     pub(super) fn is_certain(&self) -> bool {
         let (facts, sink) = (&self.facts, &self.facts.sink);
         let is_only = match &facts.records[..] {
@@ -162,7 +162,8 @@ pub(super) fn as_configured(config: &Config) -> Config {
 #[derive(Clone, Debug)]
 pub(super) struct Location {
     pub(super) own: PathBuf,
-    /// A file of another address that is read instead of `own` until the claim copies it.
+    /// The file from the sink's previous checkpoint address. It is read instead of `own` until it
+    /// is copied there, which happens when the sink is claimed.
     pub(super) borrowed: Option<PathBuf>,
 }
 
@@ -205,8 +206,8 @@ impl Location {
                 records.filter(|record| !record.is_borrowed && record.owner.is_some_and(is_here));
             own.flat_map(Record::files).any(|used| used == file)
         };
-        // If a file exists beside the checkpoint and no record of this address names it, it was
-        // moved here together with the checkpoint.
+        // Detect a file that was moved together with the checkpoint: it lies beside the checkpoint,
+        // but no record for this address lists it.
         let has_moved = beside_checkpoint
             .as_ref()
             .is_some_and(|file| file.exists() && !decision.record.is_borrowed && !has_used(file));

@@ -63,9 +63,9 @@ impl State {
         }
     }
 
-    /// Returns whether another sink of this machine or tenant writes the same rows. If the repair
-    /// `deletes` rows, also counts a sink whose rows could be mistaken for extra ones. Does
-    /// blocking I/O.
+    /// Returns whether another sink of this machine or tenant writes the same rows. Set `deletes`
+    /// if the planned repair deletes rows. Another sink then also counts if its rows could be
+    /// mistaken for extra rows. Does blocking I/O.
     pub(crate) fn has_other_writer(&self, deletes: bool) -> bool {
         let mut facts = self.selected().facts.clone();
         // Read the records again, because another sink may have started after this one.

@@ -57,8 +57,8 @@ pub(super) fn now_ms() -> u64 {
 }
 
 impl Cycle {
-    /// Runs a round and records its result. Returns false if the worker has invalidated the round,
-    /// which must then be repeated.
+    /// Runs one verification round and records its result. Returns false if the round must be
+    /// repeated, because the worker's state changed while it ran.
     pub(super) async fn run(&self, max_view_bytes: Option<u64>) -> bool {
         let baseline = Baseline {
             at: Instant::now(),
@@ -87,7 +87,8 @@ impl Cycle {
         };
         match is_complete {
             Ok(true) => self.report(result),
-            // Repeating the round at once would overload the target again.
+            // Record a failure instead of repeating the round at once, which would overload the
+            // target again.
             Ok(false) if self.pacer.was_overloaded() && !*self.shutdown.borrow() => {
                 let problem = "it refused requests during the comparison, so the next one comes \
                                later and reads more slowly";
@@ -99,8 +100,8 @@ impl Cycle {
         true
     }
 
-    /// Repairs the confirmed differences that can be repaired safely. Returns false if the worker
-    /// has invalidated the round.
+    /// Repairs the confirmed differences that can be repaired safely. Returns false if a change in
+    /// the worker's state has made the verification round outdated.
     async fn correct(
         &self,
         found: &[Verified],
@@ -142,8 +143,8 @@ impl Cycle {
         let still_wrong = self.keys(&later);
         deletes.retain(|entry| still_wrong.contains(&digest(entry)));
         if !deletes.is_empty() && has_no_missing_rows(&later) {
-            // The first repair write has used the epoch after the baseline, and the worker may have
-            // claimed a later one since.
+            // Compute the epoch that must own the sink for this second write. The first write used
+            // `baseline.epoch + 1`, and the worker may have claimed a later epoch since.
             let epoch = || (!*self.shutdown.borrow()).then(|| self.epoch().max(baseline.epoch + 1));
             let Some(has_waiting) = self.write(deletes, &epoch, result).await? else {
                 return Ok(false);
@@ -156,7 +157,8 @@ impl Cycle {
         set_findings(result, &later, cause);
         match cause {
             None => result.verdict = Verdict::Repaired,
-            // Forget the repaired keys, so that the next round tries them again after the refresh.
+            // Forget the repaired keys, so that the next round can repair them again once the view
+            // has refreshed.
             Some(Unrepaired::AwaitsRefresh) => result.repaired_keys.clear(),
             Some(_) => {}
         }
@@ -185,8 +187,8 @@ impl Cycle {
         } else if checkpoints::is_leased(&self.loaded.1) && !has_no_missing_rows(after) {
             Unrepaired::NotListed
         } else {
-            // Prefer the reason for withholding deletes: the remedy for `Ineffective` is a
-            // snapshot, which would delete other writers' rows.
+            // If deletes were withheld, report that reason instead of `Ineffective`. The remedy for
+            // `Ineffective` is a snapshot, which would delete other writers' rows.
             withheld.unwrap_or(Unrepaired::Ineffective)
         }
     }
@@ -201,8 +203,8 @@ impl Cycle {
         self.progress.snapshot().epoch.unwrap_or_default()
     }
 
-    /// Loads the stored result of the last comparison. Call this after the claim, which determines
-    /// the state that belongs to this sink.
+    /// Loads the stored result of the last comparison. Call this only after the sink is claimed,
+    /// because the claim determines which state files belong to it.
     pub(super) fn load(&self) {
         let stored = self.state.verification();
         // Under `serve`, keep a newer result that was inherited from the pod that last ran the
@@ -227,8 +229,9 @@ impl Cycle {
         }
     }
 
-    /// Returns whether the round's results are invalid, because since `baseline` the worker may
-    /// have written rows of another object or snapshot, or has stopped or lost the sink.
+    /// Returns whether the verification round that began at `baseline` is outdated. It is outdated
+    /// if the worker has since stopped or lost the sink, or may have written rows from another
+    /// object or snapshot.
     fn is_outdated(&self, baseline: &Baseline) -> bool {
         let elapsed = baseline.at.elapsed();
         let seen = self.progress.snapshot().seen;
@@ -295,8 +298,9 @@ impl Cycle {
         Ok(Some(!waiting.is_empty()))
     }
 
-    /// Creates a separate deployment for the round, as a command would. Opening a sink replaces the
-    /// deployment's selected state, so the worker's deployment cannot be reused.
+    /// Creates a separate deployment for this verification round. The worker's deployment cannot be
+    /// reused, because opening a sink replaces the deployment's selection of ledger and dead
+    /// letters.
     fn deployment(&self) -> Result<Deployment, Failure> {
         let mut deployment = Deployment::with(self.loaded.clone(), Config::clone(&self.config))?;
         deployment.accounting.clone_from(&self.accounting);
@@ -408,8 +412,8 @@ impl Cycle {
     }
 }
 
-/// Removes the deletes that an automatic repair must leave to an operator, and returns the reason
-/// if it removed any.
+/// Removes from `deletes` the entries that are unsafe for an automatic repair and need an operator.
+/// Returns the reason if it removed any.
 async fn withhold_deletes(
     deployment: &Deployment,
     found: &[Verified],

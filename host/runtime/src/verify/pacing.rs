@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use mz_sink_driver::Progress;
 
-/// The minimum and the maximum pause, in milliseconds, that an overload sets before reading a page.
+/// The minimum and the maximum pause between page reads, in milliseconds, that is set when the
+/// target is overloaded.
 const PAUSE_MS: (u64, u64) = (250, 8000);
 
 /// Adapts the pause before each page that a comparison reads from the target. The pause carries
@@ -60,7 +61,8 @@ impl ReadPacer {
     pub(super) async fn before_page(&self) {
         self.check_worker();
         if let pause_ms @ 1.. = self.pause_ms.load(Relaxed) {
-            // The pause shrinks with each page, so that occasional refusals do not add up.
+            // Shorten the pause after each page, so that occasional overloads do not make it grow
+            // and grow.
             self.pause_ms.store(pause_ms * 15 / 16, Relaxed);
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }

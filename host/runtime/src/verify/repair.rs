@@ -33,8 +33,8 @@ pub fn rows_to_repair(sink_id: &str, verified: &[Verified]) -> Result<Vec<Entry>
             let key = key.map(|(name, text)| (name.to_owned(), text.map(str::to_owned)));
             let mut entry = wrong_row(sink_id, &view.view, key.collect())?;
             if difference.fault != Fault::Extra {
-                // The row exists in the view. Marking it as a `put` lets the replay find its exact
-                // key there.
+                // This row exists in the view. Mark it as a `put`, so that the replay looks up its
+                // exact key in the view.
                 entry.change.op = "put".into();
             }
             Some(entry)

@@ -23,18 +23,18 @@ use crate::{Failure, checkpoints, random_seed};
 /// The number of connections to Materialize that a comparison opens.
 const CONNECTIONS: usize = 2;
 
-/// How long a comparison waits for its connection permits. The wait is bounded because starting
-/// sinks queue behind it.
+/// How long a comparison waits for its connection permits. The wait is bounded because sinks that
+/// are starting wait in the same queue.
 const CONNECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The shortest and the longest time between two checks of whether a comparison is due.
 const POLL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// A worker that always has changes to write counts as caught up after running this long.
+/// How long a worker must run before it counts as caught up, if it always has changes to write.
 const CATCH_UP: Duration = Duration::from_secs(30);
 
-/// A worker with nothing to write, whose views do not advance, counts as caught up after running
-/// this long.
+/// How long a worker must run before it counts as caught up, if it has nothing to write and its
+/// views do not advance.
 const QUIET: Duration = Duration::from_secs(1);
 
 /// The period over which overdue comparisons are spread under `serve`, where all sinks start
@@ -91,8 +91,9 @@ impl Verifier {
         if !is_enabled(deployment) {
             return Ok(None);
         }
-        // Publish the stored result of the presumed state right away. Only the claim confirms which
-        // state is this sink's, but a failing worker never claims.
+        // Publish the stored comparison result now, although only claiming the sink confirms that
+        // the result is this sink's. A failing worker never claims the sink, and would otherwise
+        // show no result.
         if let Some(presumed) = state.verification() {
             progress.inherit_verification(presumed);
         }
@@ -121,17 +122,17 @@ impl Verifier {
         }))
     }
 
-    /// Runs comparisons until `session` ends, and returns its output. A comparison in progress is
-    /// then cancelled, but a repair is awaited, because an abandoned repair would delay the next
-    /// worker by a minute.
+    /// Runs comparisons until `session` ends, and returns the session's output. A comparison that
+    /// is still running is then cancelled. A running repair is awaited, because abandoning it would
+    /// delay the next worker by a minute.
     pub(crate) async fn beside<T>(&mut self, session: impl Future<Output = T>) -> T {
         let (progress, limit) = (self.cycle.progress.clone(), self.stop_within());
         let session = async {
             let outcome = session.await;
             (outcome, timeout(limit, progress.between_repairs()).await)
         };
-        // Hold the guard until the round is cancelled, so that the round cannot start another
-        // repair.
+        // `_guard` blocks new repairs. Hold it until the running verification round has been
+        // cancelled.
         let (outcome, _guard) = tokio::select! {
             biased;
             ended = session => ended,
@@ -140,8 +141,8 @@ impl Verifier {
         outcome
     }
 
-    /// Runs the comparison that is due at the end of `--once`. Returns false if a shutdown came
-    /// first.
+    /// Runs the comparison that is due at the end of `--once`. Returns false if a shutdown
+    /// interrupted it.
     ///
     /// # Errors
     /// Returns an error if differences remain, unless the configuration has not asked for

@@ -74,8 +74,9 @@ fn confirmed(mut later: Vec<Verified>, earlier: &[Verified], max_listed: usize) 
             .iter()
             .map(|then| (&then.key, then))
             .collect();
-        // Drop a key whose row has changed in both the view and the target. Such a key is being
-        // delivered, but changes too often for the listing to catch up.
+        // Keep a difference only if it was found earlier too, and its row is unchanged in the view
+        // or in the target. If both changed, the key is being delivered, but changes too often for
+        // the target's listing to catch up.
         view.differences.retain(|now| {
             by_key
                 .get(&now.key)

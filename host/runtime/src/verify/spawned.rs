@@ -55,8 +55,8 @@ impl<S: ReadBack> ReadBack for SpawnedReadBack<S> {
                 page
             }
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The task was cancelled because the runtime is shutting down, so wait to be dropped
-            // too.
+            // The task was cancelled because the runtime is shutting down. Stay pending until the
+            // runtime drops this future too.
             _ => std::future::pending().await,
         }
     }

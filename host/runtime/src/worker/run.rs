@@ -218,8 +218,9 @@ impl Run<'_> {
         }
     }
 
-    /// Updates the state directory after the last session. A snapshot that the sink refused before
-    /// any write supersedes no other sink, and a finished run has recovered from its last failure.
+    /// Updates the state directory after the last session. If the sink refused a snapshot before
+    /// writing anything, other sinks are no longer marked as superseded. If the run finished, its
+    /// last failure is marked as recovered.
     fn record_outcome(&self, outcome: &Outcome) {
         let (start, end) = (&self.at_start, self.progress.snapshot());
         if let Outcome::Failed(SessionError::SinkPermanent(call)) = outcome

@@ -9,12 +9,13 @@ use crate::embeddings::batch_limit::{Oversize, split_point};
 use crate::embeddings::{Embedded, Embedder};
 use crate::{Clock, Error, Failure, Http, HttpError, Level, Log, Response};
 
-/// How long a request may be throttled before it is split, if the service has accepted its size
-/// before. Quotas are renewed within a minute, and splitting wastes a quota that counts requests.
+/// How long to retry a rate-limited request before splitting it, if the service has accepted a
+/// request of this size before. The wait is just over a minute, the period in which quotas are
+/// renewed. Splitting sooner would waste quota at a service that counts requests.
 const KNOWN_SIZE_WAIT_MS: u64 = 65_000;
 
-/// How long a request that is larger than any accepted one may be throttled before it is split, if
-/// the service sends no `Retry-After`.
+/// How long to retry a rate-limited request before splitting it, if the service has never accepted
+/// a request of this size and sends no `Retry-After`.
 const NEW_SIZE_WAIT_MS: u64 = 5_000;
 
 impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
@@ -81,7 +82,8 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
     }
 
     /// Diagnoses a failed request, to find out whether its texts, its parameters or the service are
-    /// at fault. Returns the results that were obtained meanwhile.
+    /// at fault. Diagnosis may resend the texts, so this returns any results that it obtains for
+    /// them.
     pub(super) fn examine(
         &mut self,
         attempt: Attempt<'a, T>,
@@ -124,8 +126,10 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
         request.has_failed |= !is_throttled;
         let (embedder, texts) = (request.embedder, request.texts.len());
         let gives_up = !request.throttle.failed(self.host, attempt.round, &cause);
-        // Lower the limit also when giving up on a size that was never accepted. Otherwise the host
-        // would forever retry an oversized request whose `Retry-After` is too long to wait for.
+        // Lower the limit on texts per request if this request exceeds the quota, or if we give up
+        // on a rate-limited request of a size that was never accepted. Without the second case, the
+        // host would forever retry an oversized request whose `Retry-After` is too long to wait
+        // for.
         if exceeds_quota
             || (gives_up && is_throttled && texts > 1 && !embedder.batch_limit.has_accepted(texts))
         {

@@ -20,7 +20,8 @@ struct Catalog {
     items: Vec<Item>,
     reads: Vec<&'static str>,
     more_in_plan: &'static str,
-    /// Replaces `reads` after the query's definition was first fetched, to simulate a swap.
+    /// Replaces `reads` once the query's definition has been fetched, to simulate an object swap
+    /// during the lookup.
     reads_later: Option<Vec<&'static str>>,
     temporary_views: i32,
 }

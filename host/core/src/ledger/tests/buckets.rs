@@ -67,7 +67,8 @@ fn buckets_and_statements_are_those_of_the_recording_bucket_digests() {
     let rows = |ids: &[&'static str]| Vec::from_iter(ids.iter().map(|id| vec![Some(*id), None]));
     let ledger = sums(&view, Envelope::Upsert, &rows(&["1", "3", "4"]));
     let server = sums(&view, Envelope::Upsert, &rows(&["2", "3", "4"]));
-    // The differing ids 1 and 2 hash to the buckets 2 and 13, which gives the bitmap `0420`.
+    // The rows with ids 1 and 2 differ. They hash to buckets 2 and 13, so the bitmap is `0420` in
+    // hex.
     let bucket = r#"(seahash(ROW("id")::text) % 16)::int"#;
     assert_eq!(
         statements::in_buckets(&view, &ledger.compare(&server).unwrap().bitmap),

@@ -8,7 +8,7 @@ use crate::decode::Fields;
 use crate::ordinals::BucketOrdinals;
 use crate::release::Role;
 
-/// The ordinal of a substitute row that replaces no particular change. Such rows can share an
+/// The ordinal for substitute rows that replace no particular change. These rows can share an
 /// ordinal, because their keys distinguish them within a timestamp.
 const SUBSTITUTE_ORDINAL: u32 = BucketOrdinals::FIRST - 1;
 
@@ -41,9 +41,9 @@ impl KeyWatch {
         let (needs_letter, needs_row) = match (state, self.mode) {
             (KeyState::Unique, _) => {
                 let puts = self.puts.as_mut().filter(|_| !is_snapshot);
-                // The server prints times to the microsecond. A key that changes by less therefore
-                // appears as an upsert and a delete of the same text, in either order, and the
-                // delete must not remove the row.
+                // The server prints times with microsecond precision. If a key changes by less than
+                // a microsecond, the stream has an upsert and a delete with the same key text, in
+                // either order. That delete must not remove the row.
                 let has_moved = puts.is_some_and(|puts| {
                     puts.extend(is_put.then_some(id));
                     is_delete && puts.contains(&id)
@@ -81,12 +81,13 @@ impl KeyWatch {
         }
         let is_duplicated = state == KeyState::Duplicated;
         if let Some(request) = self.lookup.get_mut(id) {
-            // Several distinct server keys print as this text, so a single change does not show
-            // whether a row remains.
+            // This key text has already changed at this timestamp, so several distinct server keys
+            // print as the same text. A single change then does not show whether a row remains.
             (request.remains, request.needs_before) = (is_duplicated, !is_duplicated);
             return Output::Row(row, Role::Withheld);
         }
-        // A single delete removes one of the key's two rows, so one row remains.
+        // A key that is still duplicated has rows left. So does a key that became unique through a
+        // single delete, which removed one of its two rows.
         let remains = is_duplicated || is_delete;
         self.lookup.add(KeyRequest {
             id,
@@ -98,7 +99,8 @@ impl KeyWatch {
         Output::Replaced(row)
     }
 
-    /// Queues the rows that replace the withheld changes of a key.
+    /// Queues the rows that a lookup has found for a key, as replacements for the key's withheld
+    /// changes.
     pub(super) fn substitute(&mut self, found: KeyRequest, names: &[String]) {
         if self.sources.is_empty() {
             let names = names.iter().skip(DATA);

@@ -9,19 +9,19 @@ use crate::types::{Frontier, Timestamp};
 /// The memory limit for the keys that are duplicated at any one timestamp.
 pub(super) const MAX_BYTES: usize = 64 << 20;
 
-/// The most duplicated keys that have dead letters at one time. The limit exists because reloading
-/// a table duplicates all of its keys, and storing and clearing a dead letter costs several times
-/// as much as delivering a row.
+/// The maximum number of duplicated keys that have dead letters at one time. Without a limit,
+/// reloading a table would be slow: a reload duplicates every key, and storing and clearing a dead
+/// letter costs several times as much as delivering a row.
 pub(super) const MAX_LETTERS: usize = 10_000;
 
-/// The duplicated keys exceed [`MAX_BYTES`].
+/// The error for duplicated keys whose total size exceeds [`MAX_BYTES`].
 pub(super) struct Overflow;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeyState {
     Unique,
     Duplicated,
-    /// The key had several rows until the current timestamp.
+    /// The key had several rows, and stopped being duplicated at the current timestamp.
     Recovered,
 }
 
@@ -43,7 +43,8 @@ struct Duplicate {
 struct Transition {
     time: Timestamp,
     id: KeyId,
-    /// The key that becomes duplicated, or `None` if the key with this id stops being duplicated.
+    /// `Some(key)` if the key becomes duplicated, or `None` if the key identified by `id` stops
+    /// being duplicated.
     key: Option<Key>,
 }
 
@@ -58,7 +59,7 @@ pub(super) struct Duplicates {
     as_of: Timestamp,
     /// All transitions below this frontier have arrived.
     pub(super) frontier: Frontier,
-    /// The size of the keys that are duplicated after the last known transition.
+    /// The total size of the duplicated keys once all received transitions are applied.
     newest_bytes: usize,
     /// The transitions later than `time`, in timestamp order.
     transitions: VecDeque<Transition>,
@@ -68,8 +69,8 @@ pub(super) struct Duplicates {
     duplicated: HashMap<KeyId, Duplicate>,
     recovered: HashSet<KeyId>,
     letters: usize,
-    /// The keys that may have dead letters and have become unique, each with the timestamp at which
-    /// it did. The caller drains this map.
+    /// The keys that have become unique and may still have dead letters. Each key maps to the
+    /// timestamp at which it became unique. The caller drains this map.
     pub(super) resolved: BTreeMap<Key, Timestamp>,
     /// The number of changes that got no dead letter because of [`MAX_LETTERS`]. The caller resets
     /// this count.
@@ -100,8 +101,9 @@ impl Duplicates {
         } else {
             self.newest_bytes.saturating_sub(size(&key))
         };
-        // Later transitions at this timestamp can remove at most the `MAX_BYTES` that existed
-        // before it, so above twice that size an overflow is certain.
+        // Fail before the timestamp is complete if an overflow is already certain. The remaining
+        // transitions at this timestamp can only remove keys that were duplicated before it, and
+        // those total at most `MAX_BYTES`.
         if self.newest_bytes > 2 * MAX_BYTES {
             return Err(Overflow);
         }
@@ -126,7 +128,8 @@ impl Duplicates {
         Ok(())
     }
 
-    /// Returns whether reading transitions must pause until the view's stream has consumed some.
+    /// Returns whether the duplicates subscription must pause until the view's stream has consumed
+    /// some of the queued transitions.
     pub(super) fn is_far_ahead(&self) -> bool {
         let is_usable = |next: &Transition| next.time < self.frontier;
         self.transition_bytes > MAX_BYTES && self.transitions.front().is_some_and(is_usable)

@@ -36,11 +36,12 @@ const MAX_LITERALS: usize = 100;
 /// 1,000,000 bytes.
 const MAX_STATEMENT_BYTES: usize = 500_000;
 
-/// The lower bound on the memory for found rows, which applies if `buffer.memory` is smaller.
+/// The minimum memory limit for the rows that a lookup finds. It applies if `buffer.memory` is
+/// smaller.
 const MIN_BYTES: usize = 8 << 20;
 
-/// The size of the bitmap that selects a range of hash buckets. Each range takes at least one byte,
-/// so this is also the maximum number of ranges.
+/// The size of the bitmap with which a [`Filter::Range`] scan selects its hash buckets. Each range
+/// needs at least one byte of the bitmap, so this is also the maximum number of ranges.
 const RANGE_BITMAP_BYTES: usize = 512;
 
 /// A key to look up, and its rows once they are found.
@@ -48,7 +49,7 @@ const RANGE_BITMAP_BYTES: usize = 512;
 pub(super) struct KeyRequest {
     pub(super) id: KeyId,
     pub(super) key: Key,
-    /// The ordinal of the withheld change that the found row replaces.
+    /// The ordinal of the key's withheld change. The replacement row inherits this ordinal.
     pub(super) ordinal: Option<u32>,
     pub(super) needs_letter: bool,
     pub(super) needs_before: bool,
@@ -104,8 +105,8 @@ pub(super) struct Lookup {
     filter: Filter,
     requests: Vec<KeyRequest>,
     positions: HashMap<KeyId, usize>,
-    /// The indexes of the requests that the current pass reads or returns. Earlier requests are
-    /// complete.
+    /// The index range of the requests in the current pass, that is, the group of keys being read
+    /// or returned together. Earlier requests are complete.
     pass: Range<usize>,
     max_keys: usize,
     /// The total size of the rows that the current pass has found.
@@ -170,7 +171,7 @@ impl Lookup {
         }
     }
 
-    /// Starts a pass that reads the rows of the next keys at `time`.
+    /// Starts a pass, which reads the rows at `time` for the next group of up to `max_keys` keys.
     pub(super) fn start(&mut self, time: Timestamp, out: &mut VecDeque<Command>) {
         let end = self.pass.start.saturating_add(self.max_keys);
         (self.time, self.pass.end) = (time, end.min(self.requests.len()));
@@ -296,8 +297,8 @@ impl Lookup {
         Ok(())
     }
 
-    /// Repeats the pass with fewer keys or narrower ranges, after the server rejected a result as
-    /// too large.
+    /// Reads the current keys again with a smaller scan: fewer keys at once, or narrower bucket
+    /// ranges. Called after the server has rejected a result as too large.
     fn narrow(&mut self, out: &mut VecDeque<Command>) -> Result<(), SourceError> {
         match &mut self.filter {
             Filter::Keys if self.pass.len() > 1 => self.max_keys = self.pass.len().div_ceil(2),
@@ -326,8 +327,8 @@ impl Lookup {
     }
 }
 
-/// Replaces the text of a fatal server error, which may quote the statement's literals and thus row
-/// values.
+/// Replaces the message of a fatal server error. The original message may quote the statement's
+/// literals, which are row values.
 fn redact(mut failure: SourceError) -> SourceError {
     if let SourceError::Server(Phase::Declare, error) = &mut failure
         && let Some(code) = &error.code

@@ -69,7 +69,8 @@ pub(super) fn values<R: Fields + ?Sized>(
 pub(super) struct KeyColumns(pub(super) Vec<usize>);
 
 impl KeyColumns {
-    /// Returns whether the row has all key columns, which the other methods require.
+    /// Returns whether `row` has all key columns. The other methods of this type require that it
+    /// does.
     pub(super) fn fit(&self, row: &(impl Fields + ?Sized)) -> bool {
         self.0.iter().all(|at| *at < row.len())
     }

@@ -18,8 +18,8 @@ struct Script {
     out: VecDeque<Command>,
     /// The SQL and the read timeout of the running lookup scan.
     scan: Option<(String, Duration)>,
-    /// One line `CHANGE KEY VALUE ORDINAL` for each row that the sink gets, with the value
-    /// truncated to three characters.
+    /// The rows that the sink has received, each formatted as `CHANGE KEY VALUE ORDINAL`. Values
+    /// are truncated to three characters.
     delivered: Vec<String>,
     letters: usize,
     next_ordinal: u32,

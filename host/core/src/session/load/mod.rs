@@ -46,8 +46,8 @@ pub(super) struct LoadPlan {
     pub(super) views: Arc<[View]>,
     /// The relation and size of each view. A view that needs no snapshot has size zero.
     pub(super) relations: Vec<(Relation, Size)>,
-    /// For each view, the duplicated keys that the load skips because the key watch supplies their
-    /// rows. `None` until the watch has found them.
+    /// For each view, the duplicated keys to skip, because the key watch supplies their rows. An
+    /// entry is `None` until the key watch has found the view's duplicated keys.
     pub(super) omitted: Vec<Option<DuplicateKeys>>,
     /// The views whose hash buckets are compared with the ledger. The sizes of these views are only
     /// estimates.
@@ -82,8 +82,8 @@ struct Tally {
     position: u64,
     /// The number of rows for the sink in the current view.
     rows: u64,
-    /// The number of server rows in the current view, including duplicates. This is only a lower
-    /// bound if there are key violations.
+    /// The number of rows that the server has sent for the current view, including duplicates. This
+    /// is only a lower bound if there are key violations.
     multiplicity: u64,
     has_violations: bool,
 }
@@ -102,30 +102,32 @@ pub(super) struct Load {
     has_started: bool,
     state: State,
     retries: Retries,
-    /// For each view, into how many slices its whole snapshot is split.
+    /// For each view, the number of slices that its whole snapshot is split into.
     parts: Vec<u64>,
     /// All slices in reading order, each with the index of its view.
     slices: Vec<(usize, Slice)>,
-    /// The tally after each slice that this pass has finished.
+    /// The value of `tally` at the end of each finished slice, in the current pass over the slices.
     finished: Vec<Tally>,
     tally: Tally,
     buckets: BucketOrdinals,
     /// For each view, the number of rows that the sink gets.
     rows: Vec<u64>,
     is_counting: bool,
-    /// Whether the counting pass keeps its rows, so that they are read only once.
+    /// Whether rows are cached while they are counted, so that delivering them needs no second
+    /// read.
     caches_count: bool,
-    /// The chunk that is being filled, whose rows follow the cached rows.
+    /// The chunk that is being filled. Its rows come directly after the rows in `cache`.
     open: Option<Chunk>,
     cache: Cache,
-    /// Rows below this position may have reached the sink, so their order must not change.
+    /// A high-water mark: rows below this position may have reached the sink, so their order must
+    /// not change.
     furthest: u64,
     /// The position of the row that the sink last requested.
     cursor: u64,
-    /// The size limit of the sink's request, while the request has no response yet.
+    /// The size limit of the sink's pending request for rows, or `None` if no request is pending.
     requested_bytes: Option<usize>,
-    /// Whether the sink has requested a row that was already evicted. More rows are kept from then
-    /// on, because it is likely to do so again.
+    /// Whether the sink has requested a row that was already evicted from the cache. The cache then
+    /// keeps more rows, because the sink is likely to miss again.
     has_missed: bool,
     spill_quota: u64,
 }
@@ -190,9 +192,9 @@ impl Load {
             .filter(|_| self.planning.is_none())
     }
 
-    /// Returns whether the sink's write must not start yet. Besides planning and counting, the
-    /// write waits for the first slice's memory reservation, because it could time out in a long
-    /// queue.
+    /// Returns whether the sink's write must not start yet. The write waits until the slices are
+    /// planned and their rows are counted. It also waits for the first slice's memory reservation,
+    /// because a long wait for memory could make a running write time out.
     pub(super) fn delays_write(&self) -> bool {
         let awaits_budget = self.plan.budget.is_some() && !self.has_started;
         self.planning.is_some() || self.is_counting || (awaits_budget && !self.slices.is_empty())
@@ -227,8 +229,8 @@ impl Load {
         }
     }
 
-    /// Returns one placeholder segment per non-empty view, which represents its streamed rows in a
-    /// write.
+    /// Returns one placeholder segment for each non-empty view. In a write, the placeholder
+    /// represents the view's streamed rows.
     pub(super) fn placeholders(&self) -> impl Iterator<Item = Segment> {
         let views = self.rows.iter().zip(&self.plan.relations).zip(0..);
         views

@@ -22,7 +22,8 @@ use crate::slice::ranges::RangePlanner;
 use crate::slice::{Size, Slice, scale};
 use crate::statements;
 
-/// The response that the planning of a view is waiting for.
+/// The current step in planning a view's slices. Each step waits for a response from the ledger or
+/// the server.
 #[derive(Debug)]
 pub(super) enum Planning {
     Ledger,
@@ -71,8 +72,8 @@ impl Load {
             let sizes = self.plan.relations.iter().map(|(_, size)| size.bytes);
             let fits = sizes.fold(0, u64::saturating_add) <= self.disk_margin() / 2;
             self.caches_count = fits && !self.selections.is_empty();
-            // A counting pass is free if its rows are cached, and it prevents a duplicated key from
-            // restarting the snapshot.
+            // Count the rows before delivering them if they can be cached. Counting is then free,
+            // and prevents a duplicated key from restarting the snapshot.
             self.plan.counts_first |= self.caches_count;
             self.is_counting = self.plan.counts_first && !self.slices.is_empty();
         }
@@ -96,8 +97,9 @@ impl Load {
                 }));
             }
             Planning::Sums { ledger, server } => {
-                // The key watch adds a row to the batch for each omitted key, so the buckets of
-                // those keys must be read even if their sums match.
+                // Force a read of the buckets that contain omitted keys, even if the ledger's and
+                // the server's sums match. The key watch adds a row to the batch for each of those
+                // keys.
                 ledger.doubt(view, omitted);
                 server.buckets.fill_with(Default::default);
                 let (salt, buckets) = (&ledger.salt, ledger.buckets.len());

@@ -107,7 +107,8 @@ impl Load {
             tally.position += 1;
             tally.rows += 1;
         }
-        // The session makes these dead letters durable before the write begins.
+        // Emit dead letters for the key violations. The session makes them durable before the
+        // snapshot's write begins.
         out.extend(violations.map(|rows| key_violations(rows, &self.plan.views, None)));
         let (expected, found) = (self.rows[index], tally.rows);
         if found > expected {

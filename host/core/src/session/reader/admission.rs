@@ -1,4 +1,5 @@
-//! Opens each piece of a view's subscription when the memory budget has room for its result.
+//! Admits reads under the memory budget. A view is read as a series of subscriptions, called
+//! *pieces*, and each piece starts when the budget has room for its result.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,8 +25,8 @@ pub(super) struct Estimates {
 impl ViewStream {
     fn open(&mut self, now: Now, out: &mut VecDeque<Command>) {
         if let Some(scan) = &mut self.scan {
-            // If the history is about to expire, read the backlog in one piece, because only a
-            // running subscription keeps it readable.
+            // If the history is about to expire, read all of it with a single subscription. Only a
+            // running subscription keeps the history readable.
             let is_expiring = matches!(
                 self.readable,
                 Readable::Lost | Readable::For(Duration::ZERO)
@@ -35,15 +36,16 @@ impl ViewStream {
         }
     }
 
-    /// Describes the next piece for a memory reservation. Returns `None` if it needs no
-    /// reservation.
+    /// Returns the parameters for reserving memory for the view's next subscription, or `None` if
+    /// no reservation is needed.
     fn next_read(&self, now: Now, scan_time: Duration) -> Option<Read> {
         let deadline = match self.readable {
             Readable::Held => None,
-            // Queue for at most half of the remaining time, because losing the history would cost
-            // the server a full snapshot and the sink a gap.
+            // Wait for memory for at most half of the time until the history expires. Losing the
+            // history would cost the server a full snapshot, and the sink would miss changes.
             Readable::For(left) => Some(now.saturating_add(left / 2)),
-            // The server will reject the subscription, so no memory is needed.
+            // The history has expired, so the server will reject the subscription and no memory is
+            // needed.
             Readable::Lost => return None,
         };
         Some(Read {
@@ -63,8 +65,8 @@ impl ViewStream {
 }
 
 impl Reader {
-    /// Opens the current piece of a view's scan. With a memory budget, only marks the piece as due
-    /// for a reservation.
+    /// Opens the next subscription (piece) of a view's scan. With a memory budget, the subscription
+    /// is only marked as due, and starts after it has requested a reservation.
     pub(super) fn open_piece(&mut self, view: usize, out: &mut VecDeque<Command>) {
         let stream = &mut self.streams[view];
         stream.reservation.release(out);
@@ -91,8 +93,8 @@ impl Reader {
         }
     }
 
-    /// Requests memory reservations for due pieces, and releases reservations that have expired or
-    /// are no longer needed.
+    /// Requests memory reservations for the subscriptions that are due to start. Also releases
+    /// reservations that have expired or are no longer needed.
     fn pump_pieces(&mut self, now: Now, held_from: Option<Timestamp>, out: &mut VecDeque<Command>) {
         for view in 0..self.streams.len() {
             let stream = &mut self.streams[view];
@@ -117,7 +119,8 @@ impl Reader {
     }
 
     fn readable(&self, now: Now, view: usize, held_from: Option<Timestamp>) -> Readable {
-        // A snapshot at a time of the server's choice needs no history.
+        // A scan without `AS OF` is a snapshot at a time that the server chooses, so it needs no
+        // history.
         let Some(as_of) = self.streams[view].scan.as_ref().and_then(Scan::as_of) else {
             return Readable::Held;
         };
@@ -138,8 +141,8 @@ impl Reader {
         if as_of < frontiers.read {
             return Readable::Lost;
         }
-        // History beyond the retention is kept by a hold of another process, which may end any
-        // time.
+        // Rely only on the object's retention. Any older history exists only because another
+        // process holds it, and that hold may end at any time.
         let age = Duration::from_millis(frontiers.write.saturating_sub(as_of))
             .saturating_add(now.saturating_sub(self.estimates.looked_up));
         Readable::For(found.object.retention.saturating_sub(age))
@@ -178,8 +181,8 @@ impl Reader {
         reservations.chain(load).flatten().min()
     }
 
-    /// Releases the side connection's hold once no view needs to read at the held timestamp any
-    /// more.
+    /// Closes the side connection's transaction once no view needs the common timestamp that the
+    /// transaction keeps readable.
     pub(super) fn release_common_time(&mut self, out: &mut VecDeque<Command>) {
         if !self.side.is_holding() || !matches!(self.phase, Phase::Streaming { .. }) {
             return;

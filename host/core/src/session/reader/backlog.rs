@@ -16,7 +16,8 @@ pub(in crate::session) struct Backlog {
     /// writer, or else the committed frontier.
     pub(in crate::session) lower: Option<Frontier>,
     pub(in crate::session) changes_read: u64,
-    /// The timestamp of the last key violation, for which the backlog may contain no row.
+    /// The timestamp of the last key violation. It is tracked separately because the violating row
+    /// may have been withheld from the backlog.
     pub(super) withheld_at: Option<Timestamp>,
     spilled: BTreeMap<SegmentId, (usize, u64)>,
 }
@@ -43,9 +44,9 @@ impl Backlog {
         cut::has_closed_rows(&self.held)
     }
 
-    /// Returns whether a commit up to `closed` would pass a key violation. Such a commit must not
-    /// wait for the idle interval, because `dlq replay` refuses a dead letter until its timestamp
-    /// is committed.
+    /// Returns whether a commit up to `closed` would cover the last key violation. Such a commit
+    /// must not wait for the idle interval, because `dlq replay` refuses a dead letter until its
+    /// timestamp is committed.
     pub(in crate::session) fn has_withheld_below(&self, closed: Frontier) -> bool {
         self.withheld_at
             .is_some_and(|time| self.lower <= Some(time) && time < closed)

@@ -68,8 +68,8 @@ impl Reader {
         key: &Key,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
-        // The snapshot of a scheduled view has a future timestamp, which the dead letter must not
-        // precede.
+        // Date the dead letter no earlier than the view's snapshot. For a scheduled view, the
+        // snapshot's timestamp lies in the future.
         let time = time.max(self.backlog.held[index].snapshot_at().unwrap_or(0));
         let view = &self.views[index];
         let codec = RowCodec::new(view, &Layout::identifying(view), 0);
@@ -104,9 +104,9 @@ impl Reader {
         }
     }
 
-    /// Passes the duplicated keys of a batch's snapshots to the ledger, and clears the key
-    /// violations from before those snapshots. Unwatched views are cleared too, because they may
-    /// have replaced a watched view.
+    /// For each snapshot in `taken`, moves the view's duplicated keys into `reload` for the ledger,
+    /// and clears the view's older key-violation dead letters. This includes views without a key
+    /// watch, because they may have replaced a watched view.
     pub(super) fn take_duplicates(
         &mut self,
         taken: &Taken,

@@ -13,8 +13,8 @@ use crate::session::command::{Command, Notice};
 use crate::session::connection::SourceError;
 use crate::session::{Now, OnHistoryLoss, OnKeyViolation, SessionError};
 
-/// The longest wait between two lookups of a dropped view. The name watch ends the wait early if
-/// the view reappears.
+/// The maximum delay between two catalog lookups while waiting for a dropped view to reappear. The
+/// wait ends early if the name watch sees the view again.
 const MAX_AWAIT: Duration = Duration::from_secs(10);
 
 impl Reader {
@@ -64,8 +64,8 @@ impl Reader {
                 {
                     let object = self.objects[view].object.name();
                     out.push_back(Command::Tell(Notice::ViewFailed { object }));
-                    // The error may exist only in the view's history, so a run-once session reads
-                    // the view at the present time before it gives up.
+                    // The error may exist only in the view's history, so a run-once session rereads
+                    // the view at the current time before it gives up.
                     if self.context.is_once {
                         self.look_up_again(out);
                         return Outcome::Nothing;
@@ -100,7 +100,7 @@ impl Reader {
         self.retry_or_fail(now, is_retryable, failure, out)
     }
 
-    /// Starts over after a backoff that does not count against the retry budget.
+    /// Restarts reading after a backoff. The attempt does not count against the retry budget.
     fn wait_until_healthy(
         &mut self,
         now: Now,
@@ -116,9 +116,9 @@ impl Reader {
         Outcome::Nothing
     }
 
-    /// Handles a view with more duplicated keys than can be tracked. If the sink can recover with a
-    /// resync or a snapshot, rereads the view, outside the retry budget, until few enough
-    /// duplicates remain. Otherwise fails.
+    /// Handles a view that has too many duplicated keys to track. If the sink can recover with a
+    /// resync or a snapshot, the view is reread until few enough duplicates remain, without using
+    /// the retry budget. Otherwise the session fails.
     fn await_unique_keys(
         &mut self,
         now: Now,
@@ -180,7 +180,8 @@ impl Reader {
         true
     }
 
-    /// Schedules a resync or a snapshot of a view. Returns true if neither was pending for it yet.
+    /// Schedules a resync or a snapshot of `view`. Returns true if the view had neither pending
+    /// before.
     fn expire(&mut self, view: usize, cause: GapCause, recovery: Recovery) -> bool {
         let is_new = !self.expired.contains(view);
         if self.spec.keeps_ledger() || self.spec.strategy == Strategy::Snapshot {
@@ -193,8 +194,9 @@ impl Reader {
         is_new
     }
 
-    /// Handles an error on the side connection, which matters only while the reader waits for it to
-    /// hold a timestamp.
+    /// Handles an error on the side connection. A server error affects reading only while the
+    /// reader is waiting for a timestamp from that connection: a held timestamp, or the goal of a
+    /// run-once session.
     pub(super) fn side_failed(
         &mut self,
         now: Now,
@@ -222,9 +224,10 @@ impl Reader {
                     self.objects.iter().map(|found| found.object.sql_name()),
                 );
                 let class = match classify(phase, error.code.as_deref(), &error.message) {
-                    // The holding transaction waited so long that its own timestamp expired, and a
-                    // retry gets a new one. Only the views' subscriptions can show that the history
-                    // since the last commit is lost.
+                    // The side connection's transaction waited so long that its own timestamp
+                    // expired, and a retry gets a new timestamp. This does not mean that the
+                    // history since the last commit is lost: only an error on a view's subscription
+                    // can show that.
                     ErrorClass::HistoryLost => ErrorClass::Transient,
                     ErrorClass::StreamPoisoned
                         if self.spec.preferred(Cause::ViewError) != Recovery::Stop =>

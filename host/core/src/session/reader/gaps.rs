@@ -6,12 +6,13 @@ use crate::ledger::GapCause;
 use crate::session::writer::Reload;
 use crate::types::{Frontier, Timestamp};
 
-/// The most attempts to read a resync at a past timestamp, which no hold may protect from
-/// compaction.
+/// The maximum number of attempts to read a resync at a past timestamp. Such an attempt can fail,
+/// because the timestamp is not necessarily protected from compaction by a hold.
 const EARLY_ATTEMPTS: u8 = 5;
 
-/// Returns the first timestamp that is later than every row that may have been sent. `latest` is
-/// the newest timestamp in the ledger.
+/// Returns the earliest timestamp for a resync, which must be later than every row that the sink
+/// may have received. `from` is the resume frontier, and `latest` is the newest timestamp in the
+/// ledger.
 pub(in crate::session) fn first_resync_time(
     from: Frontier,
     latest: Option<Timestamp>,
@@ -26,13 +27,13 @@ pub(in crate::session) struct Expired {
     gaps: BTreeMap<usize, GapCause>,
     /// The views for which the sink needs a full snapshot.
     snapshots: BTreeSet<usize>,
-    /// The views that skip their lost history and continue from the present, unless they are read
-    /// in full anyway.
+    /// The views that skip their lost history and continue from the current time. An entry has no
+    /// effect if the view is also read in full.
     pub(super) skips: BTreeSet<usize>,
     /// The newest timestamp in the ledger, or `None` if the ledger is not valid.
     pub(in crate::session) recorded_until: Option<Timestamp>,
-    /// The first timestamp that was held since the claim. Without a ledger, a repeated snapshot for
-    /// an event sink must be later than this.
+    /// The first snapshot timestamp that this worker held after claiming the sink. Without a
+    /// ledger, a repeated snapshot for an event sink must use a later timestamp.
     pub(super) first_held: Option<Timestamp>,
     early_attempts: u8,
 }
@@ -72,8 +73,9 @@ impl Expired {
     pub(in crate::session) fn add_gap(&mut self, view: usize, cause: GapCause) {
         use GapCause::{AddedColumns, Interrupted};
         let known = self.gaps.entry(view).or_insert(cause);
-        // `AddedColumns` allows a read in the past (see `early_time`), so any other cause overrides
-        // it. The exception is `Interrupted`, since the interrupted resync may itself have been for
+        // Keep the view's first cause, with two exceptions. `AddedColumns` permits a resync at a
+        // past timestamp (see `early_time`), so other causes override it. But `AddedColumns` takes
+        // precedence over `Interrupted`, because the interrupted resync may itself have been for
         // added columns.
         if (*known == AddedColumns && cause != Interrupted)
             || (*known, cause) == (Interrupted, AddedColumns)
@@ -101,8 +103,8 @@ impl Expired {
         self.snapshots.remove(&view);
     }
 
-    /// Removes the views that a batch contains in full, and records in `reload` which of them are
-    /// resyncs and what caused the gap.
+    /// Removes the pending recovery of `views`, which a batch now contains in full. Records in
+    /// `reload` which of these views are resyncs, and the cause of the gap.
     pub(super) fn take(&mut self, views: &[u32], reload: &mut Reload) {
         for view in views {
             let cause = self.gaps.remove(&(*view as usize));

@@ -12,16 +12,18 @@ use crate::session::command::{Command, Notice, WatchedNames};
 #[derive(Debug, Default)]
 pub(super) struct NameWatch {
     watched: WatchedNames,
-    /// The latest update from the driver, until it is checked. Each update is checked only once,
-    /// because it can be older than the last lookup and would then cause endless lookups.
+    /// The driver's latest report of object names, or `None` once it has been checked. Each report
+    /// is checked only once, because a report that is older than the last catalog lookup would
+    /// otherwise trigger lookups endlessly.
     unchecked: Option<Arc<Names>>,
 }
 
 impl Reader {
     pub(super) fn watch_names(&mut self, out: &mut VecDeque<Command>) {
         let objects = self.objects.iter().flat_map(ResolvedObject::named);
-        // A view's columns are fixed when it is created, but a query's `*` is expanded at each
-        // lookup.
+        // Watch for added columns only on tables that are read directly or through a configured
+        // query. A view's columns are fixed when it is created, but a query's `*` is expanded at
+        // each catalog lookup.
         let alterable = self
             .objects
             .iter()
@@ -60,8 +62,8 @@ impl Reader {
         }
     }
 
-    /// Returns whether the session, instead of finishing when its objects can no longer change,
-    /// waits for other objects to take their names.
+    /// Returns whether the session waits for replacement objects with the same names once its
+    /// objects can no longer change. If false, the session finishes at that point.
     pub(in crate::session) fn awaits_replacement(&self) -> bool {
         let follows_replacements =
             self.spec.settings.runner == Runner::Supervisor || self.spec.follows(&self.config);
@@ -69,7 +71,8 @@ impl Reader {
         follows_replacements && self.context.watches_names && !has_end
     }
 
-    /// Releases the connections and history holds, and keeps only the name watch.
+    /// Starts waiting for replacement objects. Releases the connections and history holds, but
+    /// keeps watching the object names.
     pub(in crate::session) fn await_replacement(&mut self, out: &mut VecDeque<Command>) {
         self.disconnect(out);
         self.retries.recovered();

@@ -54,8 +54,9 @@ impl Reader {
                 for stream in &mut self.streams {
                     stream.disconnect(out);
                 }
-                // The committed frontier of scheduled views is their next refresh, which lies in
-                // the future, so read at the held time.
+                // Read just below the committed frontier, except for scheduled views. Their
+                // committed frontier is the next refresh, which lies in the future, so they are
+                // read at the timestamp that the side connection holds.
                 let read_at = if self.is_scheduled() {
                     held
                 } else {

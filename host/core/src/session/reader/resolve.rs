@@ -29,7 +29,8 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) enum Resolving {
     Connecting,
-    /// Reconnecting, with the last lookup to be reused if the server turns out to be the same.
+    /// Reconnecting. The last catalog lookup is reused if the server turns out to be the same as
+    /// before.
     Reconnecting,
     Environment,
     Cluster,
@@ -55,7 +56,8 @@ pub(super) struct Lookups {
     pub(super) names: NameWatch,
     /// Whether the driver holds the history of some object.
     pub(super) is_holding: bool,
-    /// Objects that the process has just looked up, which are used instead of the first lookup.
+    /// Objects that this process has recently resolved. The session uses them instead of running
+    /// its first catalog lookup.
     prefetched: Vec<ResolvedObject>,
     /// The notices that were already reported, so that a later lookup does not repeat them.
     reported: Vec<Notice>,
@@ -96,8 +98,8 @@ impl Reader {
             self.lookups.prefetched.clear();
         }
         let step = match step {
-            // Ignore a failed query for proved keys if a key is configured, because the proof is
-            // optional then.
+            // The query for the keys that Materialize has proved unique is optional if a key is
+            // configured, so ignore its failure in that case.
             Err(SourceError::Server(phase, error))
                 if matches!(state, Resolving::Keys)
                     && !self.config.views[view].key.is_empty()
@@ -184,8 +186,9 @@ impl Reader {
         let waits = has_read && self.spec.follows(&self.config);
         let retry = |error: CatalogError| Err(SourceError::Temporary(error.into()));
         let found = match (result, known) {
-            // While the view is missing, an unqualified name may match its namesake in the other
-            // schema of a blue/green deployment. Wait for the original name.
+            // While the view is missing, its unqualified name may resolve to a view in another
+            // schema, as in a blue/green deployment. Wait until the original qualified name exists
+            // again.
             (Ok(found), Some(known)) if waits && found.object.name() != known => {
                 retry(Awaited(known))
             }
@@ -196,7 +199,8 @@ impl Reader {
             (Err(Unknown(_)), Some(name)) | (Err(UnknownInput(name)), Some(_)) => {
                 Err(Dropped(name).into())
             }
-            // A deployment may grant privileges a moment after it has created an input.
+            // Retry if the query was denied, because a deployment may grant privileges shortly
+            // after it creates an object that the query reads.
             (Err(QueryRefused(error)), known)
                 if (waits || known.is_some()) && classify::is_denied(&error) =>
             {
@@ -208,7 +212,8 @@ impl Reader {
             (Err(error), _) if error.is_temporary() => retry(error),
             (result, _) => Ok(result?.restrict(self.spec.settings.allowed_objects.as_deref())?),
         }?;
-        // A held object needs none of these checks, because a hold also covers its indexes.
+        // Skip the index, timeline and retention checks for an object under a history hold. The
+        // hold keeps the history of both the object and its indexes.
         if !self.spec.holds(&found, &self.config) {
             let object = &found.object;
             object.check_index()?;
@@ -291,8 +296,8 @@ impl Reader {
         self.hold_history(now, out)
     }
 
-    /// Asks the driver to hold the objects' history. This precedes claiming the epoch, so that the
-    /// new hold overlaps the previous worker's hold.
+    /// Asks the driver to hold the objects' history. This happens before the epoch is claimed, so
+    /// that the new hold overlaps the previous worker's hold.
     fn hold_history(&mut self, now: Now, out: &mut VecDeque<Command>) -> Outcome {
         let held = self
             .objects
@@ -322,7 +327,8 @@ impl Reader {
         Outcome::Resolved
     }
 
-    /// Reports how keys and history are handled, omitting notices that an earlier lookup reported.
+    /// Emits notices about how each view's key and history are handled. Skips notices that were
+    /// already emitted after an earlier catalog lookup.
     fn report_once(&mut self, out: &mut VecDeque<Command>) {
         for (found, view) in self.objects.iter().zip(&self.config.views) {
             let object = found.object.name();
@@ -446,8 +452,8 @@ impl Reader {
         committed: Option<Frontier>,
         out: &mut VecDeque<Command>,
     ) {
-        // Report no margin for a held object: the margin is how long the sink could be stopped, and
-        // a hold ends when the sink stops.
+        // The history margin is how long the sink could be stopped without losing history. Do not
+        // report it for an object under a hold, because the hold ends when the sink stops.
         if let Some((frontiers, committed)) = frontiers.zip(committed)
             && !self.spec.holds(found, &self.config)
         {

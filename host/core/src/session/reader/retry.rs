@@ -14,7 +14,8 @@ pub(super) struct SourceRetries {
     /// Whether the sink has read or committed anything, so that its configuration is plausible.
     pub(super) has_worked: bool,
     pub(super) looked_up_again: bool,
-    /// Whether a view's name is passing to a new object that has not been read yet.
+    /// Whether a view is being replaced by a new object with the same name, and the new object has
+    /// not been read yet.
     pub(super) has_new_object: bool,
     renewed_credentials: bool,
     /// The number of consecutive attempts in which a view was missing or produced an error.
@@ -71,7 +72,8 @@ impl SourceRetries {
             ErrorClass::Fatal if classify::is_login_failure(error) => {
                 self.was_connected && !classify::is_permanent(error)
             }
-            // A newer server can have temporary errors that are not known here.
+            // Once the sink has worked, retry unknown errors. A newer server can have temporary
+            // errors that the host does not recognise.
             ErrorClass::Fatal if self.has_worked && !classify::is_permanent(error) => true,
             // A deployment may grant privileges a moment after it has created the object.
             ErrorClass::Fatal if self.has_new_object && classify::is_denied(error) => true,
@@ -84,7 +86,8 @@ impl SourceRetries {
             ErrorClass::HistoryLost | ErrorClass::ObjectDropped => {
                 !std::mem::replace(&mut self.looked_up_again, true)
             }
-            // These statements refer to an object, so a new lookup may find the real cause too.
+            // Statements after the connection's setup refer to an object, so retry once. A new
+            // catalog lookup may find the real cause of the error.
             ErrorClass::Fatal if phase != classify::Phase::SetUp => {
                 !std::mem::replace(&mut self.looked_up_again, true)
             }

@@ -23,18 +23,18 @@ use crate::types::{Envelope, Guarantee, Timestamp};
 /// The streamed snapshots of a session.
 #[derive(Debug, Default)]
 pub(super) struct Loads {
-    /// The running load. The load and its held timestamp survive failures of the views'
-    /// subscriptions.
+    /// The snapshot that is being streamed, if any. It keeps running at its held timestamp even if
+    /// the views' subscriptions fail.
     pub(super) current: Option<Load>,
-    /// Whether the writer has a batch whose rows come from a load.
+    /// Whether the writer has a batch with rows from a streamed snapshot.
     pub(super) is_writing: bool,
     /// The number of consecutive loads that have failed.
     pub(super) failures: u32,
     started: u16,
     /// Whether any load has found duplicate keys, so that later loads count their rows first.
     has_duplicates: bool,
-    /// Whether the server has refused a slice, so that the next load uses neither buckets nor
-    /// ranges.
+    /// Whether the server has refused to read a slice. If so, the next streamed snapshot selects
+    /// neither hash buckets nor key ranges.
     pub(super) was_refused: bool,
 }
 
@@ -112,8 +112,8 @@ impl Reader {
             Ok(_) => return Ok(()),
             Err(SourceError::Server(phase, error)) => {
                 match classify(phase, error.code.as_deref(), &error.message) {
-                    // A failed estimate can be ignored: the subscription either works without it or
-                    // reports the same error.
+                    // Ignore a failed size estimate. The subscription will either succeed anyway or
+                    // report the same error.
                     ErrorClass::Fatal if as_of.is_none() => None,
                     ErrorClass::StreamPoisoned if as_of.is_none() => Some(Size::default()),
                     // Only the newly held timestamp has expired. The history since the last commit
@@ -186,8 +186,9 @@ impl Reader {
             budget: self.spec.settings.memory_budget,
             scan_time: self.estimates.scan_time,
             marks_violations: self.spec.declares(Keyword::KeyViolations),
-            // Count first if duplicates are likely, as under the diff envelope, or if a restarted
-            // snapshot would be harmful, since sent events cannot be retracted.
+            // Count the rows in a separate pass first, because an unexpected duplicate would
+            // restart the snapshot. Do so if duplicates are likely, as under the diff envelope.
+            // Also do so if a restart would be harmful, as when sent events cannot be retracted.
             counts_first: self.loads.has_duplicates
                 || (self.config.envelope == Envelope::Diff
                     && !self.spec.declares(Keyword::RestartsSnapshots))
@@ -247,8 +248,9 @@ impl Reader {
         }
     }
 
-    /// Returns whether the load reads only some buckets of a view that has since come to need a
-    /// full snapshot. The catalog lookup in progress then starts a new load.
+    /// Returns whether the running load is insufficient: it reads only some hash buckets of a view,
+    /// but that view now needs a full snapshot. In that case a catalog lookup is in progress, and
+    /// will start a new load.
     pub(super) fn is_load_outdated(&self) -> bool {
         let mut partial = self
             .loads

@@ -30,8 +30,8 @@ impl Reader {
         out: &mut VecDeque<Command>,
     ) {
         for (view, found) in self.objects.iter().enumerate() {
-            // A view that gets a snapshot needs no earlier history, so measure its margin from the
-            // present.
+            // A view that is read in full needs no earlier history, so measure its history margin
+            // from its write frontier instead of the committed frontier.
             let frontiers = found.object.frontiers;
             let present = frontiers.map(|frontiers| frontiers.write);
             let committed = from.filter(|_| !self.expired.contains(view)).or(present);
@@ -74,7 +74,8 @@ impl Reader {
     }
 
     pub(super) fn hold_or_start(&mut self, now: Now, plan: Plan, out: &mut VecDeque<Command>) {
-        // The server may choose the time if no other stream has to start at the same time.
+        // The server may choose the snapshot's timestamp only if no other subscription has to start
+        // at the same timestamp.
         let is_one_snapshot = self.streams.len() == 1
             && plan.from.is_none()
             && !plan.is_streamed
@@ -89,8 +90,8 @@ impl Reader {
         } else if may_choose || (plan.snapshots.is_empty() && plan.skips.is_empty()) {
             self.start(now, &plan, None, out);
         } else {
-            // Changes from the earlier streams must not be committed any more, because the new
-            // streams begin at `from` and send them again.
+            // Discard the changes that earlier subscriptions have buffered. The new subscriptions
+            // begin at `plan.from` and send those changes again.
             self.drop_held(out);
             self.side.hold(&self.objects, out);
             self.phase = Phase::Holding(plan);
@@ -169,8 +170,9 @@ impl Reader {
             && as_of.saturating_add(1) < from
             && !self.is_scheduled()
         {
-            // Wait, because a new object may need a moment to catch up with the other objects or
-            // with its predecessor's next refresh. A frontier that is far ahead has already been
+            // The held timestamp is behind the committed frontier, so wait and retry. A new object
+            // may need a moment to catch up with the other objects, or with the next refresh of the
+            // object that it replaced. A committed frontier that is far ahead has already been
             // rejected or rewound.
             let error = CatalogError::CheckpointAhead {
                 object: self.config.views[0].object.clone(),
@@ -182,9 +184,9 @@ impl Reader {
             return Outcome::Nothing;
         }
         if self.is_second_snapshot_of_events(&plan) || !self.expired.resyncs().is_empty() {
-            // The new rows need a later timestamp than any row that a worker may have sent. Without
-            // a ledger, the only known bound is that earlier workers read no later than the first
-            // timestamp that this worker held.
+            // The snapshot or resync needs a later timestamp than any row that a worker may already
+            // have sent. The ledger records that bound. Without a ledger, use this worker's first
+            // held timestamp, because earlier workers read no later than that.
             let recorded = plan.from.and(self.expired.recorded_until);
             let sent_until =
                 recorded.unwrap_or_else(|| *self.expired.first_held.get_or_insert(as_of));
@@ -225,9 +227,9 @@ impl Reader {
         }
     }
 
-    /// Returns whether an event sink may already have sent the events of an earlier snapshot. If
-    /// the object was replaced since, a snapshot at the same timestamp would reuse their
-    /// idempotency keys.
+    /// Returns whether `plan` takes a snapshot for an event sink that may already have sent events
+    /// from an earlier snapshot. If the object was replaced in between, a snapshot at the same
+    /// timestamp would reuse the idempotency keys of those events.
     fn is_second_snapshot_of_events(&self, plan: &Plan) -> bool {
         let may_be_second = plan.from.is_some() || !self.expired.is_empty();
         self.spec.sends_events() && !plan.snapshots.is_empty() && may_be_second
@@ -340,8 +342,8 @@ impl Reader {
         }
     }
 
-    /// Handles the advance of a view's frontier. If that completes the view's snapshot, starts the
-    /// next snapshot.
+    /// Handles an advance of a view's frontier. If the view's snapshot is now complete, starts the
+    /// next view's snapshot.
     pub(super) fn has_advanced(&mut self, view: usize, out: &mut VecDeque<Command>) {
         let Phase::Streaming {
             loading,
@@ -392,9 +394,9 @@ impl Reader {
             return;
         };
         self.phase = Phase::Resolving(Resolving::Reconnecting);
-        // Extrapolate the frontiers from the last lookup. Estimates are safe here, because they
-        // only pace reads and feed the reported margin, and the server rejects an expired
-        // timestamp.
+        // Extrapolate the objects' frontiers from the last catalog lookup. Estimates are safe,
+        // because they are used only to pace reads and to report the history margin. If a timestamp
+        // has in fact expired, the server rejects it.
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let looked_up = std::mem::replace(&mut self.estimates.looked_up, now);
         let elapsed = millis(now.saturating_sub(looked_up));

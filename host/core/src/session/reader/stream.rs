@@ -17,8 +17,7 @@ use crate::session::key_watch::{KeyWatch, Output};
 use crate::session::reservation::Reservation;
 use crate::session::{Now, SessionConfig, SessionError};
 
-/// How long the history at the start of the next piece (one bounded subscription of a [`Scan`])
-/// stays readable.
+/// How long the start timestamp of a [`Scan`]'s next subscription stays readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Readable {
     Held,
@@ -38,10 +37,12 @@ pub(super) struct ViewStream {
     /// The duplicated keys whose dead letters are not written yet.
     pub(super) violations: Option<Chunk>,
     pub(super) reservation: Reservation,
-    /// Whether the current piece of the scan has yet to ask for its reservation.
+    /// Whether the scan's next subscription is due to start, but has not requested its memory
+    /// reservation yet.
     pub(super) is_due: bool,
     pub(super) readable: Readable,
-    /// Whether an entire FETCH has completed without a row since the last row arrived.
+    /// Whether the subscription is idle: since the last row arrived, an entire FETCH has returned
+    /// no rows.
     pub(super) is_quiet: bool,
     /// The column names of the subscription's result.
     names: Vec<String>,
@@ -146,8 +147,8 @@ impl Reader {
             }
             (Ok(Step::Ended), Some(scan)) if !scan.is_last_piece() => {
                 let progress = scan.advance(stream.names.len());
-                // Reset the connection, so that the stream does not count as ended while its next
-                // piece is queued.
+                // Reset the connection, so that the stream does not count as ended while the scan's
+                // next subscription waits for memory.
                 stream.connection.disconnect(out);
                 self.open_piece(view, out);
                 if let Some(row) = progress {

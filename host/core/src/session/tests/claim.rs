@@ -38,8 +38,8 @@ fn the_generation_of_a_snapshot_is_stored_before_its_first_row() {
     script.source();
     script.rows(&[progress(10), put(10, 1), progress(11)]);
     assert_eq!(script.write.as_ref().unwrap().info.generation, 1);
-    // A crash during the snapshot leaves the claim's checkpoint in the target. The next worker
-    // needs a higher generation to distinguish its rows from the leftover rows.
+    // A crash during the snapshot leaves a checkpoint with generation 1 and no frontier. The next
+    // worker needs a higher generation to distinguish its rows from the crashed worker's rows.
     let left = Checkpoint {
         generation: 1,
         ..checkpoint(1, None)

@@ -1,4 +1,4 @@
-//! Tests in which an operator command claims the sink from a worker and later releases it.
+//! Tests in which an operator's CLI command claims the sink from a worker and later releases it.
 
 use super::*;
 
@@ -9,8 +9,8 @@ fn command_checkpoint(holds: bool, epoch: u64) -> Option<String> {
     })
 }
 
-/// Returns a script whose worker (epoch 2) tried to commit, found the command's checkpoint `found`,
-/// and is reopening the sink.
+/// Returns a script whose worker (epoch 2) is reopening the sink after a failed commit. The commit
+/// conflicted with `found`, the checkpoint of an operator's CLI command.
 fn taken_by_command(found: Option<String>) -> Script {
     let mut script = Script::resumed(config(), 100);
     script.rows(&[put(100, 1), progress(101)]);

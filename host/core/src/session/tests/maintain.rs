@@ -4,8 +4,8 @@ use super::*;
 
 const INTERVAL: Duration = Duration::from_secs(600);
 
-/// Returns a script whose sink has maintenance and has just committed its first batch, with the
-/// commands that followed the commit.
+/// Returns a script whose sink supports maintenance and has just committed its first batch. Also
+/// returns the commands that followed the commit.
 fn committed() -> (Script, Vec<String>) {
     let mut script = Script::resumed(
         SessionConfig {

@@ -54,8 +54,8 @@ fn a_running_stream_switches_to_another_object_if_allowed() {
     );
 }
 
-/// Replaces the object under a running session, with `time` as the server's timestamp for the new
-/// snapshot. Returns the commands after the new generation is stored.
+/// Replaces the view's object while a session is running. `time` is the server's timestamp for the
+/// new snapshot. Returns the commands that the session issues after storing the new generation.
 fn replaced(guarantee: Guarantee, time: Result<&'static str, ServerError>) -> Vec<String> {
     let mut script = Script::resumed(refollows(guarantee), 100);
     (script.catalog.id, script.catalog.shard) = ("u9", "s9");

@@ -231,8 +231,8 @@ fn an_object_whose_shard_is_not_listed_yet_is_looked_up_again() {
     assert_eq!(reconnect(&mut script), ["open"]);
 }
 
-/// Returns a script that, at time 100, is reading a new snapshot of a view that is committed up to
-/// its next refresh at 5000.
+/// Returns a script that is reading a new snapshot of a scheduled view at time 100. The view is
+/// already committed up to its next refresh at time 5000.
 fn snapshot_before_refresh() -> Script {
     let mut script = Script::new(config());
     script.catalog.is_scheduled = true;

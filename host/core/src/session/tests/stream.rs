@@ -253,7 +253,8 @@ fn a_quiet_stream_is_not_taken_for_an_ended_one() {
     script.on(fetched(Ok(())));
     script.now = Duration::from_secs(6);
     assert_eq!(script.on(fetched(Ok(()))), ["fetch"]);
-    // An empty FETCH that returns early triggers a check for the end, but then a row arrives.
+    // An empty FETCH that returns early makes the session check whether the subscription has ended.
+    // A row then arrives, so normal fetching resumes.
     assert_eq!(script.on(fetched(Ok(()))), ["fetch to the end"]);
     script.rows(&[progress(200)]);
     assert_eq!(script.on(fetched(Ok(()))), ["fetch"]);

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// Returns a script whose worker (epoch 2, frontier 100) found the checkpoint `found` when it tried
-/// to commit, and is reopening the sink.
+/// Returns a script whose worker (epoch 2, frontier 100) is reopening the sink after its commit
+/// conflicted with the checkpoint `found`.
 fn after_loss(found: Option<String>) -> Script {
     let policy = SourcePolicy {
         is_target_volatile: true,

@@ -52,8 +52,8 @@ fn an_unknown_write_that_did_not_land_is_sent_again_with_a_new_text() {
     assert_eq!(script.later(), ["write 100..200 with 2 rows"]);
     assert_ne!(script.next(), first);
     assert_eq!(script.write.as_ref().unwrap().expected, expected);
-    // If the first attempt is applied late, the conflict returns its text, which the session
-    // recognises as its own commit.
+    // If the first attempt is applied late, the retry conflicts with that attempt's checkpoint. The
+    // session recognises the checkpoint as its own commit.
     let commands = script.on(Event::Written(Err(SinkError::Conflict(Some(
         first.clone(),
     )))));

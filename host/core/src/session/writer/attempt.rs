@@ -24,8 +24,8 @@ impl Writer {
         reload: Reload,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SessionError> {
-        // This batch contains only the buckets that differ from the ledger. Without the ledger, the
-        // sink would mistake them for the whole view.
+        // A batch with `selections` contains only the hash buckets that differ from the ledger.
+        // Without a valid ledger, the sink would mistake those rows for the whole view.
         if !reload.selections.is_empty() && self.ledger_latest().is_none() {
             return Err(SessionError::Ledger(
                 "the ledger became invalid during a resync".into(),
@@ -47,10 +47,9 @@ impl Writer {
         self.send(Box::new(in_flight), out)
     }
 
-    /// Returns whether the checkpoint records the server's release, so that a change in how the
-    /// server prints keys is detected. This applies to targets that store rows and to
-    /// subscriptions. Event receivers are exempt, because a delete for a key's old text could
-    /// remove a live row.
+    /// Returns whether the checkpoint records the Materialize release, in order to detect a change
+    /// in how the server prints keys. Sinks that store rows record it, and so do subscriptions.
+    /// Other event receivers do not, because a delete for a key's old text could remove a live row.
     pub(in crate::session) fn tracks_release(&self) -> bool {
         !self.spec.sends_events() || (self.claim.is_none() && self.spec.stores_rows())
     }
@@ -87,8 +86,8 @@ impl Writer {
         if self.tracks_release() && release.is_some() && views.iter().any(has_spellings) {
             self.annotations.binding.get_or_insert_default().release = release;
         }
-        // The claim stores the current settings, but these views' rows match them only after a
-        // snapshot, so the checkpoint must record that one is due.
+        // Mark the views in `snapshots` as needing a snapshot in the checkpoint. The claim stores
+        // the current settings, and the target's rows match those settings only after a snapshot.
         for view in snapshots {
             if let Some(Some(former)) = self.former.get_mut(&(*view as u32)) {
                 former.needs_snapshot = true;
@@ -103,8 +102,9 @@ impl Writer {
         out.extend(gap.map(|gap| Command::Tell(Notice::EarlierGap(gap))));
         self.committed = found.and_then(|found| found.frontier);
         if self.committed.is_none() && !planted::is(Planted::GenerationNotRaised) {
-            // A snapshot will follow. Store its generation before its first row, so that a worker
-            // that starts after a crash during the snapshot takes a higher generation.
+            // Nothing is committed yet, so a snapshot will follow. Store the snapshot's generation
+            // before writing any of its rows. If this worker then crashes during the snapshot, the
+            // next worker takes a higher generation.
             self.generation += 1;
         }
         self.write_empty(Purpose::Claim, out)

@@ -12,14 +12,14 @@ use crate::session::command::Command;
 use crate::session::{Now, SessionError};
 use crate::types::Frontier;
 
-/// The code of a retryable error with which a sink defers a write.
+/// The error code that a sink sets on a retryable error in order to defer a write.
 const DEFERRED: &str = "mz-deferred";
 
 /// How long a deferred batch may grow. Without a limit, a steady trickle of failing rows would
 /// prevent every commit.
 const GROWTH_TIME: Duration = Duration::from_secs(60);
-/// The size limit for a growing batch, needed because the sink pulls the whole batch in each
-/// attempt.
+/// The maximum size to which a deferred batch may grow. The limit is needed because the sink pulls
+/// the whole batch in each attempt.
 const GROWTH_BYTES: usize = 16 << 20;
 /// How long a write may be deferred before further deferrals count as ordinary failures, which are
 /// reported to operators.
@@ -67,8 +67,8 @@ impl Writer {
         )
     }
 
-    /// Returns when the rows from `lower` on may be added to the deferred batch, and the most bytes
-    /// to add. Returns `None` if no batch can grow.
+    /// Returns when the rows from `lower` onwards may be added to the deferred batch, and the
+    /// maximum number of bytes to add. Returns `None` if no deferred batch can grow.
     pub(in crate::session) fn next_extension(&self, lower: Frontier) -> Option<(Now, usize)> {
         let State::Waiting {
             then: NextCall::Deferred(in_flight),
@@ -87,8 +87,8 @@ impl Writer {
             && info.upper == lower
             && info.snapshot_of.is_empty()
             && in_flight.plan.iter().all(|plan| plan.mode == Mode::Append)
-            // An earlier attempt that is applied late would commit fewer rows under the same ledger
-            // tag.
+            // Do not grow the batch if an earlier attempt could still be applied. That attempt
+            // would commit fewer rows under the same ledger tag.
             && !in_flight.may_land_late
             && deferral.last.saturating_sub(deferral.first) < GROWTH_TIME
             && room > 0;

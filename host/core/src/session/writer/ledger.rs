@@ -19,7 +19,7 @@ pub(in crate::session) struct Reload {
     pub(in crate::session) resync_of: Vec<u32>,
     /// The hash buckets that were read, for views that were read in part. See [`Plan::selections`].
     pub(in crate::session) selections: BTreeMap<u32, ledger::Selection>,
-    /// The cause of the gap, if the batch closes one.
+    /// Why changes were missed, if the batch repairs such a gap.
     pub(in crate::session) cause: Option<GapCause>,
     /// Whether the rows only rebuild the ledger, and are not sent to the sink.
     pub(in crate::session) is_rebuild: bool,
@@ -63,8 +63,9 @@ impl Writer {
         )
     }
 
-    /// Returns the views whose added columns may have values that were never delivered. Returns
-    /// none for a receiver that stores rows, because its resync is part of the schema change.
+    /// Returns the views whose added columns may have undelivered values. The result is empty for
+    /// an event receiver that stores rows, because such a receiver is resynced as part of the
+    /// schema change.
     pub(in crate::session) fn views_with_added_columns(&self) -> Vec<usize> {
         if self.ledger_latest().is_none() || self.spec.declares(Keyword::StoresState) {
             return Vec::new();
@@ -94,8 +95,8 @@ impl Writer {
         self.former.remove(&(view as u32));
     }
 
-    /// Adopts the ledger that belongs to the checkpoint that is about to be claimed. A missing
-    /// ledger is normal before the first commit.
+    /// Adopts the ledger that matches the stored checkpoint, before this worker claims the sink. A
+    /// missing ledger is normal before the first commit.
     pub(in crate::session) fn adopt_ledger(
         &mut self,
         committed: Option<Frontier>,
@@ -161,7 +162,8 @@ impl Writer {
             resync_of: reload.resync_of,
             selections: reload.selections,
             duplicates: reload.duplicates,
-            // A receiver that stores rows would otherwise lack the column until each row changes.
+            // Without this, an event receiver that stores rows would get an added column's value
+            // only when each row next changes.
             sends_added_columns: self.spec.declares(Keyword::StoresState),
         })
     }
@@ -214,7 +216,7 @@ impl Writer {
         }
     }
 
-    /// Returns the gap that a batch closes, if any.
+    /// Returns the gap (a period of missed changes) that a batch repairs, if any.
     pub(super) fn gap(&self, in_flight: &InFlight, reload: &Reload) -> Option<Gap> {
         let info = &in_flight.info;
         let segments = in_flight.segments.iter();

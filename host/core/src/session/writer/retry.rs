@@ -9,8 +9,8 @@ use crate::session::command::{Command, Notice};
 use crate::session::{Now, OnFailure, SessionError};
 
 impl Writer {
-    /// Schedules the retry `then` after a failed sink call, or gives up if the error is permanent
-    /// or the retries are exhausted.
+    /// Schedules the call `then` as a retry of a failed sink call. Gives up instead if the error is
+    /// permanent or the retries are exhausted.
     pub(super) fn retry(
         &mut self,
         now: Now,
@@ -38,9 +38,9 @@ impl Writer {
         let wait = self
             .retries
             .next_wait(&self.config.retry, now, retry_after, jitter);
-        // Keep retrying beyond the budget, because stopping would release the history holds and
-        // turn an outage into a new snapshot. A target that asks for a later retry is not down, so
-        // it gets the extra time even without holds.
+        // Keep retrying beyond the retry budget, because stopping would release the history holds
+        // and force a new snapshot after the outage. A target that responds with a retry-after
+        // delay is throttled rather than down, so it gets the extra time even without holds.
         let limit = retry_after.map_or(self.outage_limit, |_| self.throttle_limit);
         let outlasts = self.committed.is_some()
             && self.config.on_failure == OnFailure::Stall

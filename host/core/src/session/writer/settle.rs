@@ -23,7 +23,8 @@ enum Comparison {
         text: String,
         frontier: Option<Frontier>,
     },
-    /// An operator command wrote the checkpoint. Commands release the sink when they finish.
+    /// An operator's CLI command wrote the checkpoint. Such a command releases the sink when it
+    /// finishes.
     Command { epoch: u64 },
     /// The checkpoint is missing, invalid, outdated or from another worker.
     Stop(SessionError),
@@ -68,8 +69,8 @@ impl Writer {
                     return self.send_again(in_flight, out);
                 }
                 self.committed = frontier;
-                // Rows of the earlier snapshot have this generation, so the next snapshot needs a
-                // new one.
+                // The late attempt may have committed a snapshot under the current generation, so
+                // the next snapshot needs a new generation.
                 self.has_raised_generation = false;
                 self.done_segments.extend(in_flight.segments);
                 self.state = State::Ready;
@@ -94,8 +95,9 @@ impl Writer {
                 SessionError::Fenced { found, .. } | SessionError::CheckpointWentBack { found, .. },
             ) if in_flight.purpose == Purpose::Claim => {
                 out.push_back(Command::Tell(Notice::ClaimLost { epoch: found }));
-                // The previous worker keeps committing until this claim succeeds. It is not
-                // competing for the epoch, so losing to it does not use the retry budget.
+                // A lower epoch means that the claim lost to an ordinary commit of the previous
+                // worker, which keeps committing until the claim succeeds. That worker is not
+                // competing for the epoch, so the loss does not count against the retry budget.
                 if found < self.epoch {
                     self.retries.reset();
                 }
@@ -117,7 +119,9 @@ impl Writer {
                     }),
                 }
             }
-            // The retry budget ends the loop if the target never keeps a commit.
+            // A volatile target has lost commits, so restart from what it still holds. Each restart
+            // uses the retry budget, which prevents an endless loop if the target never keeps a
+            // commit.
             Comparison::Stop(
                 SessionError::CheckpointLost | SessionError::CheckpointWentBack { .. },
             ) if self.spec.declares(Keyword::Volatile)
@@ -146,8 +150,9 @@ impl Writer {
         })
     }
 
-    /// Abandons a failed write whose rows are no longer available. A new claim then fences any of
-    /// its attempts that could still be applied, and the next snapshot gets a new generation.
+    /// Abandons a failed write whose rows are no longer available. The worker then claims a new
+    /// epoch, which fences any attempt at that write that could still be applied. The next snapshot
+    /// gets a new generation.
     pub(in crate::session) fn abandon(&mut self) -> Outcome {
         match std::mem::replace(&mut self.state, State::Unopened) {
             State::Writing(in_flight) => self.done_segments.extend(in_flight.segments),
@@ -164,9 +169,9 @@ impl Writer {
         self.has_abandoned = true;
     }
 
-    /// Checks that this worker may claim the sink again. After an abandoned write, it must not take
-    /// the sink back from another worker. After an operator command, it must not revive a sink that
-    /// the command has retired.
+    /// Checks that this worker may claim the sink again. After abandoning a write, the worker must
+    /// not take the sink back from another worker. After an operator's CLI command has retired the
+    /// sink, the worker must not revive it.
     pub(super) fn check_reclaim(&self, found: Option<&Checkpoint>) -> Result<(), SessionError> {
         if self.follows_command && found.is_none() {
             return Err(SessionError::CheckpointLost);
@@ -287,9 +292,9 @@ impl Writer {
         Outcome::Nothing
     }
 
-    /// Records that a committed snapshot has replaced the target's rows of `views` with rows from
-    /// the objects in `written`. A view's name may have moved to yet another object during the
-    /// write.
+    /// Records that a snapshot of `views` has committed. `written` identifies the objects that the
+    /// snapshot read. These can differ from the current objects, because a view may have been
+    /// replaced again during the write.
     fn replaced(&mut self, views: &[u32], written: &[ViewIdentity]) {
         for view in views {
             let index = *view as usize;

@@ -87,8 +87,9 @@ impl InFlight {
     }
 
     /// Returns whether the skip policy applies to this write. Snapshots and writes without rows are
-    /// never skipped. If there is a ledger, it must have recorded the batch, or the next resync
-    /// would not know about the rows that a dead-letter replay sends.
+    /// never skipped. With a ledger, a batch can be skipped only after the ledger has recorded it.
+    /// Otherwise the next resync would not know about rows that are later replayed from the dead
+    /// letters.
     fn can_be_skipped(&self) -> bool {
         let is_recorded = self.plan.is_none() || self.prepared.is_some();
         self.purpose == Purpose::Batch

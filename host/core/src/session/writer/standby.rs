@@ -8,8 +8,8 @@ use crate::checkpoint::Checkpoint;
 use crate::session::Now;
 use crate::session::command::{Command, Notice};
 
-/// An operator command that has not changed the checkpoint for this long is assumed to have been
-/// interrupted.
+/// How long an operator's CLI command may leave the checkpoint unchanged before the command is
+/// assumed to have been interrupted.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the checkpoint is read while an operator command holds the sink.
@@ -27,8 +27,9 @@ impl Writer {
         self.is_opening_to_claim() && (self.follows_command || self.is_watching())
     }
 
-    /// Returns whether this worker would keep waiting if it found that an operator command holds
-    /// the sink. Only the first half of the timeout counts, which leaves a safety margin.
+    /// Returns whether this worker would keep waiting if it found the sink claimed by an operator's
+    /// CLI command. As a safety margin, the result is true only during the first half of
+    /// [`COMMAND_TIMEOUT`].
     pub(in crate::session) fn waits_for_command(&self, now: Now) -> bool {
         let waited = |(_, since): &(String, Now)| now.saturating_sub(*since);
         self.watched.as_ref().map(waited) < Some(COMMAND_TIMEOUT / 2)
@@ -39,10 +40,11 @@ impl Writer {
         self.epoch > 0
     }
 
-    /// Returns whether this worker must wait because `found` may belong to a live worker or
-    /// operator command, and if so schedules another read of the checkpoint. Once the checkpoint
-    /// has stayed unchanged for the takeover timeout, its writer is assumed dead. A writer that is
-    /// in fact alive is fenced by the claim, so a wrong guess costs time but no data.
+    /// Returns whether this worker must wait because the checkpoint `found` may belong to a live
+    /// worker or an operator's CLI command. If so, schedules another read of the checkpoint. The
+    /// checkpoint's owner is assumed dead once the checkpoint has stayed unchanged for the takeover
+    /// timeout. If the owner is in fact alive, this worker's claim fences it, so a wrong guess
+    /// costs time but no data.
     pub(in crate::session) fn stands_by(
         &mut self,
         now: Now,

@@ -12,7 +12,8 @@ use crate::state::record::Record;
 pub(in crate::state) struct Partitions {
     /// The partition that the sink writes to.
     pub(in crate::state) own: Partition,
-    /// Another partition that the sink reads until its claim, which copies it to `own`.
+    /// A partition from the sink's previous checkpoint address. The sink reads from it until it is
+    /// copied to `own`, which happens when the sink is claimed.
     pub(in crate::state) borrowed: Option<Partition>,
 }
 
@@ -46,8 +47,8 @@ impl Facts {
         }
     }
 
-    /// Returns whether the stamp `other` belongs to a separate deployment with the same sink id,
-    /// which may share a store with this one.
+    /// Returns whether the stamp `other` belongs to a separate deployment with the same sink id.
+    /// Such a deployment may share a store with this sink.
     fn coexists_with(&self, other: &Stamp, owner: Owner) -> bool {
         let is_distinct = if self.sink.is_served {
             self.is_other_component(self.component_of(other))
@@ -98,8 +99,8 @@ impl Facts {
         // Under `serve`, the ledger cannot be another sink's, because each sink has its own store.
         let shared = first.filter(|_| own == Partition::FIRST && !self.sink.is_served);
         let is_foreign = shared.is_some_and(|ledger| match &ledger.stamp {
-            // If a known sink has no checkpoint, its own ledger is not foreign. The session reports
-            // the lost checkpoint instead.
+            // A known sink that has lost its checkpoint still owns its ledger. The session then
+            // reports the lost checkpoint, not a foreign ledger.
             Some(other) if self.claimed().is_none() && is_known => !other.is_same_sink(&stamp),
             Some(_) => !stamp.may_use(ledger, tag),
             None => self.claimed().is_none() && self.is_legacy_ledger_of_other_sink,
@@ -125,8 +126,8 @@ impl Facts {
         let binding = self.claimed().and_then(|claimed| claimed.binding);
         let recorded = store.partition_of(record).filter(|_| record.owner == known);
         let current = match known.zip(binding) {
-            // Prefer the record to the checkpoint here, because only the record shows that the file
-            // has yet to be copied.
+            // Take the partition from the local record rather than from the checkpoint. Only the
+            // record shows that the dead-letter file has not been copied yet.
             _ if recorded.is_some() && record.is_borrowed && store.file.is_some() => recorded,
             Some((known, binding)) if binding.has_own_partition => Some(Partition::of(known)),
             Some(_) => Some(Partition::FIRST),

@@ -143,7 +143,7 @@ fn command(facts: &mut Facts) {
     facts.keeps_owner = true;
 }
 
-/// Simulates the state after release 87fa72b has moved the sink to the partition of another
+/// Simulates a sink that the older release 87fa72b has moved to the partition of another checkpoint
 /// address.
 fn legacy_partition(facts: &mut Facts) {
     let owner = Owner {
