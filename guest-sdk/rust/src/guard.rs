@@ -37,9 +37,9 @@ pub(crate) type Rejected = (u64, Rejection);
 /// Runs `call` with a guarded host, and returns the rows that it rejected. `rows` lists the id and
 /// the batch position of each row that the call may reject.
 ///
-/// Fails if `call` returns success while a request is unresolved: still in flight, or failed with a
-/// 408, 425, 429, 5xx or no response. A later identical request with another status resolves the
-/// failure.
+/// Fails if `call` returns success while a request is unresolved: still in flight, refused by the
+/// host, or failed with a 408, 425, 429, 5xx or no response. A later identical request with another
+/// status resolves the failure.
 pub(crate) fn guarded<'a, 'r, H>(
     host: &'a H,
     rows: impl IntoIterator<Item = (&'r str, u64)>,

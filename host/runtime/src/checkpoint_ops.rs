@@ -217,8 +217,8 @@ pub fn write_failure(error: &CommandFailure) -> Failure {
 }
 
 /// Returns how many milliseconds the sink could be stopped and still resume from `committed`. Uses
-/// the same calculation as a worker. Returns `None` if every object relies on a running worker's
-/// hold to keep its history.
+/// the same calculation as a worker. The result is negative if history is already lost. Otherwise
+/// it is `None` if every object relies on a running worker's hold to keep its history.
 ///
 /// # Errors
 /// Returns an error if the catalog cannot be read.

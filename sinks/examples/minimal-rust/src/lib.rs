@@ -16,7 +16,7 @@ impl DocumentStore for Minimal {
     fn put(&self, host: &impl Host, view: &str, rows: &[Document]) -> Result {
         let set = rows
             .iter()
-            .map(|it| (format!("{view}/{}", it.id), Some(it)));
+            .map(|row| (format!("{view}/{}", row.id), Some(row)));
         self.post(host, set.collect())
     }
     fn delete(&self, host: &impl Host, view: &str, ids: &[String]) -> Result {
