@@ -1,14 +1,14 @@
-//! Queries the rows that replace the withheld changes of a timestamp: for each key, the row that
-//! sorts first by text.
+//! Queries the current rows of duplicated keys. The key watch withholds the changes of such a key,
+//! and delivers one of its rows instead: the one whose values sort first as strings.
 //!
 //! ```text
-//!   collect keys ──> [scan at t - 1] ──> scan at t ──> found: hand out in order
-//!                          ^────── the keys whose rows did not fit ──────┘
+//!   collect the keys of time t ──> scan at t - 1 (if needed) ──> scan at t ──> return each key's row
+//!                                        ^──── the keys whose rows exceeded the memory limit ────┘
 //! ```
 //!
 //! One scan serves any number of keys, because it selects their hash buckets. If there are only a
-//! few keys and their text form is exact, the scan compares them with literals instead, so that the
-//! server can use an index.
+//! few keys and a SQL literal can express each of them without rounding, the scan compares them
+//! with literals instead, so that the server can use an index.
 //!
 //! Every requested key has several rows at `t - 1` or at `t`. If neither scan finds a key, the
 //! filter must have missed it, so the lookup reads all buckets instead of treating the key as
