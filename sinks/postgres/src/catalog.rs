@@ -100,8 +100,13 @@ SELECT json_build_object(
   'serials', ARRAY(
     SELECT json_build_object('column', a.attnum, 'is_read_by_trigger', EXISTS (
       SELECT FROM pg_catalog.pg_trigger g JOIN pg_catalog.pg_proc f ON f.oid = g.tgfoid
-      WHERE g.tgrelid IN (TABLE tree) AND g.tgtype & 7 = 7
-        AND replace(f.prosrc, chr(34), '') ILIKE ANY (ARRAY['%new.*%', '%new.' || a.attname || '%'])),
+      JOIN pg_catalog.pg_language l ON l.oid = f.prolang,
+      lower(replace(f.prosrc || ' ' || pg_get_triggerdef(g.oid), chr(34), '')) AS code
+      WHERE g.tgrelid IN (TABLE tree) AND g.tgtype & 7 = 7 AND (
+        l.lanname <> 'plpgsql' AND f.prosrc NOT LIKE 'tsvector_update_trigger_by%'
+        OR strpos(code, 'new.' || lower(replace(a.attname, chr(34), ''))) > 0
+        OR regexp_replace(code, 'new[.][[:alpha:]_]|return[[:space:]]+new[[:space:]]*;', ' ', 'g')
+          ~ '[[:<:]]new[[:>:]]')),
       'denied_sequences', ARRAY(
       SELECT s.oid::regclass::text FROM pg_catalog.pg_depend p JOIN pg_catalog.pg_class s ON s.oid = p.refobjid
       WHERE p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid AND p.refclassid = 'pg_class'::regclass
@@ -218,7 +223,9 @@ impl Relation {
 pub(crate) struct Serial {
     /// The column's [number](Column::number).
     pub column: i16,
-    /// Whether the function of a `BEFORE INSERT` row trigger names the column. It may rely on a new id.
+    /// Whether a `BEFORE INSERT` row trigger may read the column, and so rely on a new id. That is ruled
+    /// out only for the built-in text search triggers, and for PL/pgSQL that uses `NEW` solely in
+    /// `RETURN NEW` and to name other columns.
     pub is_read_by_trigger: bool,
     /// The SQL names of the sequences in the default that the role may not advance.
     pub denied_sequences: Vec<String>,

@@ -124,14 +124,39 @@ fn a_missing_grant_on_a_sequence_is_named_at_the_start() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn an_insert_trigger_that_reads_the_id_gets_a_new_one() {
-    let mut world = items("serial");
-    world.run(
-        "CREATE TABLE registry (id int PRIMARY KEY); INSERT INTO registry SELECT id FROM items;
-         CREATE FUNCTION register() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-           INSERT INTO public.registry VALUES (NEW.id); RETURN NEW; END $$;
-         CREATE TRIGGER register BEFORE INSERT ON items FOR EACH ROW EXECUTE FUNCTION register()",
-    );
-    world.start().unwrap();
+    for (condition, body) in [
+        ("", "IF NEW.id = 1 THEN RETURN NULL; END IF; RETURN NEW"),
+        ("", "IF (NEW).id = 1 THEN RETURN NULL; END IF; RETURN NEW"),
+        (
+            "",
+            "IF to_jsonb(new)->>'id' = '1' THEN RETURN NULL; END IF; RETURN NEW",
+        ),
+        ("WHEN (NEW.id = 1)", "RETURN NULL"),
+    ] {
+        let mut world = with_trigger(condition, body);
+        world.write(&["0 + 10|green tea"]).unwrap();
+        let rows = world.query(ALL);
+        assert_eq!(rows, ["1|10|green tea", "2|20|coffee"], "{condition}{body}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_insert_trigger_that_reads_other_columns_uses_no_ids() {
+    let mut world = with_trigger("", "NEW.name := trim(NEW.name); RETURN NEW");
     world.write(&["0 + 10|green tea"]).unwrap();
-    assert_eq!(world.query(ALL), ["1|10|green tea", "2|20|coffee"]);
+    world.write(&["0 + 30|mocha"]).unwrap();
+    let rows = world.query(ALL);
+    assert_eq!(rows, ["1|10|green tea", "2|20|coffee", "3|30|mocha"]);
+}
+
+/// The table `items` with a `BEFORE INSERT` trigger.
+fn with_trigger(condition: &str, body: &str) -> World {
+    let mut world = items("serial");
+    world.run(&format!(
+        "CREATE FUNCTION screen() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; END $$;
+         CREATE TRIGGER screen BEFORE INSERT ON items FOR EACH ROW {condition} EXECUTE FUNCTION screen()"
+    ));
+    world.start().unwrap();
+    world
 }
