@@ -235,7 +235,8 @@ fn note_for(name: &str, value: Option<&str>) -> String {
     format!("on the command line, use {flag}")
 }
 
-#[cfg(all(test, not(server_only)))]
+#[cfg(test)]
+#[cfg(not(server_only))]
 mod shell_tests;
 
 #[cfg(test)]
