@@ -41,7 +41,7 @@ pub struct SupervisorOptions {
     /// Receives a record for each sink. Keep a clone to observe their status.
     pub fleet: Fleet,
     /// The runtime for guest code; by default the current one. Tenants' shares of the processor
-    /// apply only if it has more worker threads than the machine has cores.
+    /// need one with more worker threads than the machine has cores, and an `event_interval` of 1.
     pub component_threads: Option<Handle>,
 }
 

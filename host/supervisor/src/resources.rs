@@ -28,9 +28,10 @@ fn cores() -> usize {
 
 /// Builds the runtime for guest code. Internal.
 ///
-/// It has one thread more than there are processor permits. With only as many, a permit would be
-/// free whenever a task runs, so guests would wait in Tokio's queue instead of the fair one, and a
-/// tenant would get CPU time in proportion to its number of sinks.
+/// Guests must wait in the fair queue for processor permits, and not in Tokio's run queue, where a
+/// tenant would get CPU time in proportion to its number of sinks. So the runtime has one thread
+/// more than there are permits, which moves waiting tasks to the fair queue. It also reschedules a
+/// task that has yielded at once, instead of after 61 other tasks.
 ///
 /// # Errors
 /// Returns the system's error if the threads cannot be started.
@@ -38,6 +39,7 @@ fn cores() -> usize {
 pub fn component_runtime() -> std::io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(cores() + 1)
+        .event_interval(1)
         .thread_name("components")
         .enable_all()
         .build()
