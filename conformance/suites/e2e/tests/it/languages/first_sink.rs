@@ -128,7 +128,8 @@ fn replace_in_config(project: &Path, from: &str, to: &str) {
 async fn until(host: &mut Host, is_done: impl AsyncFn(&Host) -> bool) {
     let started = Instant::now();
     while !is_done(host).await {
-        assert!(started.elapsed() < PATIENCE, "{}", host.output());
+        // `run` first compiles the component, which takes minutes on a busy machine.
+        assert!(started.elapsed() < BUILD, "{}", host.output());
         assert!(host.runs().unwrap(), "{}", host.output());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

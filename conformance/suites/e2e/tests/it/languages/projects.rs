@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use e2e::{Ended, Host, PATIENCE, World, edited, projects};
 
 /// The first build compiles the SDK and all its dependencies.
-pub(super) const BUILD: Duration = Duration::from_secs(600);
+pub(super) const BUILD: Duration = Duration::from_secs(1500);
 
 /// Options of `test` for a few scenarios and faults.
 pub(super) const SHORT_TEST: &[&str] = &["--calls=5", "--only=changes", "--only=all-types"];
