@@ -28,7 +28,7 @@ const NO_AGREEMENT: &str = "08P01";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the server sent a message of {length} bytes, but the limit is {allowed}")]
 pub struct TooLong {
-    /// What the server announced.
+    /// The message length that the server announced, in bytes.
     pub length: usize,
     /// The longest message that is allowed.
     pub allowed: usize,

@@ -289,8 +289,8 @@ impl RowCodec {
     /// is affected.
     ///
     /// Key columns are not respelled, so that a row whose key has a new spelling is sent once more.
-    /// Its old entry may be outdated, because a later delete may have been recorded under the other
-    /// spelling.
+    /// The ledger's entry for the old key may be outdated, because a later delete may have been
+    /// recorded under the new spelling.
     pub fn with_old_spellings(mut self) -> Option<Self> {
         let is_respelled = |at: &&usize| has_spellings(&self.types[**at]) && !self.key.contains(at);
         self.respelled = self.digested.iter().filter(is_respelled).copied().collect();
