@@ -38,6 +38,7 @@ pub struct Arguments {
 }
 
 struct Repair {
+    /// The longest gap between two commits, during the comparisons and the repair.
     pause_ms: f64,
     /// From the worker's first commit until delivery has resumed.
     seconds: f64,
@@ -83,29 +84,31 @@ async fn repair(arguments: &Arguments, program: &Program) -> Result<Repair> {
     let mut worker = probe.start(program, settings).await?;
     control.delay_catalog(Duration::from_millis(arguments.catalog_delay));
     let started = Instant::now();
-    // Whole gaps between commits count, because the simulator's scan can also delay the next insert.
-    let (mut committed_at, mut previous_gap) = (started, Duration::ZERO);
+    let (mut committed_at, mut longest_gap) = (started, Duration::ZERO);
+    let mut is_repaired = false;
     loop {
         probe.commit(&mut worker).await?;
         let gap = std::mem::replace(&mut committed_at, Instant::now()).elapsed();
-        let longest = std::mem::replace(&mut previous_gap, gap).max(gap);
-        if !probe.target.is_damaged(ids[0]).await? {
-            // The repair may have followed that commit.
-            probe.commit(&mut worker).await?;
-            let pause_ms = longest.max(committed_at.elapsed()).as_secs_f64() * 1000.0;
-            let seconds = started.elapsed().as_secs_f64();
-            for id in ids {
-                ensure!(
-                    !probe.target.is_damaged(id).await?,
-                    "row {id} is still damaged"
-                );
-            }
-            return Ok(Repair { pause_ms, seconds });
+        longest_gap = longest_gap.max(gap);
+        // Stop one commit after the repair is seen, because that commit waits for the resume.
+        if is_repaired {
+            break;
         }
+        is_repaired = !probe.target.is_damaged(ids[0]).await?;
         ensure!(
             started.elapsed() < TIMEOUT,
             "the rows were not repaired: {:?}",
             probe.verification()?
         );
     }
+    for id in ids {
+        ensure!(
+            !probe.target.is_damaged(id).await?,
+            "row {id} is still damaged"
+        );
+    }
+    Ok(Repair {
+        pause_ms: longest_gap.as_secs_f64() * 1000.0,
+        seconds: started.elapsed().as_secs_f64(),
+    })
 }

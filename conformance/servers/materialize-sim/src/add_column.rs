@@ -4,11 +4,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::derived::{Outputs, Scalar};
+use crate::derived::{Derivation, Outputs, Scalar};
 use crate::error::{SqlError, quoted};
 use crate::ledger::Updates;
 use crate::lock;
-use crate::object::{Content, Derivation, Kind, Object, Parts};
+use crate::object::{Content, Kind, Object, Parts};
 use crate::row::SharedChange;
 use crate::session::Session;
 use crate::types::Column;

@@ -1,13 +1,88 @@
 //! Computes the rows of a view from those of its input.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use crate::error::SqlError;
-use crate::ledger::Updates;
+use crate::filter::Predicate;
+use crate::ledger::{Ledger, Updates};
+use crate::object::{Content, Object};
 use crate::print::Printer;
 use crate::record::{RecordFormat, md5};
+use crate::reduce::Reduce;
+use crate::refresh::Refresh;
 use crate::row::{Row, SharedChange, consolidate};
 use crate::types::{Column, FLOAT8, INT4, INT8, NUMERIC, TEXT};
+use crate::{lock, run_blocking};
+
+/// How a view computes its rows from those of one input.
+pub(crate) struct Derivation {
+    pub(crate) input: Arc<Object>,
+    pub(crate) filter: Option<Predicate>,
+    /// Whether the optimizer would remove the input, because of `WHERE false`.
+    pub(crate) is_empty: bool,
+    pub(crate) reduce: Option<Reduce>,
+    pub(crate) outputs: Outputs,
+}
+
+impl Derivation {
+    /// The history of a view that is created now.
+    pub(crate) fn ledger(&self, now: u64, refresh: Option<Refresh>) -> Ledger {
+        if self.is_empty {
+            return Ledger::constant(Updates::default());
+        }
+        let Content::Ledger(input) = &self.input.content else {
+            return Ledger::new(now + 1);
+        };
+        lock(input).derive(refresh.map(|refresh| refresh.period_ms), |updates| {
+            self.apply(updates)
+        })
+    }
+
+    /// Computes the view from the closed times of its input, and holds no lock meanwhile.
+    pub(crate) fn scan(&self) -> Option<Content> {
+        let (Content::Ledger(input), false) = (&self.input.content, self.is_empty) else {
+            return None;
+        };
+        let closed = lock(input).closed();
+        let ledger = run_blocking(|| closed.derive(None, |updates| self.apply(updates)));
+        Some(Content::Ledger(Arc::new(Mutex::new(ledger))))
+    }
+
+    /// Returns the view's updates for the next updates of its input, whose errors it inherits.
+    pub(crate) fn apply(&self, input: &Updates) -> Updates {
+        let filtered: Option<Vec<_>> = self.filter.as_ref().map(|holds| {
+            let changes = input.changes.iter();
+            changes
+                .filter(|(row, _)| holds(row) == Some(true))
+                .cloned()
+                .collect()
+        });
+        let changes = filtered.as_ref().unwrap_or(&input.changes);
+        let mut updates = match &self.reduce {
+            Some(reduce) => self.outputs.apply(&reduce.apply(changes)),
+            None => self.outputs.apply(changes),
+        };
+        updates.errors.extend(input.errors.iter().cloned());
+        updates
+    }
+
+    /// The key of the grouping or of the input, if the view keeps all of its columns.
+    pub(crate) fn key(&self) -> Option<Vec<usize>> {
+        let key = match &self.reduce {
+            Some(reduce) => reduce.key.clone(),
+            None => self.input.key()?.into_iter().map(Scalar::Column).collect(),
+        };
+        let output = |part| {
+            self.outputs
+                .0
+                .iter()
+                .position(|(scalar, _)| *scalar == part)
+        };
+        let mut key: Vec<usize> = key.into_iter().map(output).collect::<Option<_>>()?;
+        key.sort_unstable();
+        Some(key)
+    }
+}
 
 /// The value of each column, with the column's type.
 pub(crate) struct Outputs(pub(crate) Vec<(Scalar, u32)>);

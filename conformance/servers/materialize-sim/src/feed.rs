@@ -9,9 +9,9 @@ use crate::envelope::Shape;
 use crate::error::SqlError;
 use crate::ledger::Ledger;
 use crate::literal::round_floats;
-use crate::lock;
-use crate::row::{Row, SharedChange};
+use crate::row::{Row, SharedChange, consolidate};
 use crate::slice::{Slice, row_size};
+use crate::{lock, run_blocking};
 
 /// The options of a subscription. AS OF is already decided.
 #[derive(Debug, Clone)]
@@ -143,19 +143,28 @@ impl LedgerFeed {
         if let Some(error) = ledger.error_between(lower, below) {
             return Err(error);
         }
+        let history = (matches!(self.phase, Phase::Snapshot) && *snapshot)
+            .then(|| Vec::from_iter(ledger.until(*as_of).cloned()));
+        let changes = ledger.between(lower, below);
+        let changes = Vec::from_iter(changes.map(|(time, batch)| (time, batch.clone())));
+        let is_finished = ledger.finished();
+        drop(ledger);
         let mut bytes = 0;
-        if matches!(self.phase, Phase::Snapshot) && *snapshot {
-            bytes += encode(&self.request, out, *as_of, ledger.contents(*as_of));
+        if let Some(history) = history {
+            bytes += run_blocking(|| {
+                let contents = consolidate(history.iter().flat_map(|batch| batch.iter()));
+                encode(&self.request, out, *as_of, contents)
+            });
         }
-        for (time, changes) in ledger.between(lower, below) {
-            bytes += encode(&self.request, out, time, changes.clone());
+        for (time, batch) in changes {
+            bytes += encode(&self.request, out, time, batch.to_vec());
         }
         if out.len() as u64 > *max_batch_bytes {
             out.clear();
             return Err(too_large("result", *max_batch_bytes));
         }
         self.buffered = (bytes > 0).then(|| self.request.buffers.add(bytes));
-        if ledger.finished() {
+        if is_finished {
             self.phase = Phase::Ended;
             return Ok(true);
         }
@@ -195,7 +204,7 @@ impl Feed for LedgerFeed {
             return self.pending.left();
         };
         let changes = ledger.between(frontier - 1, ledger.upper());
-        let rows = changes.flat_map(|(_, changes)| changes);
+        let rows = changes.flat_map(|(_, batch)| batch.iter());
         let bytes: u64 = rows.map(|(row, _)| row_bytes(row)).sum();
         let messages = ledger.steps_after(frontier);
         self.pending.left() + bytes + messages * MESSAGE_OVERHEAD

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use crate::error::SqlError;
 use crate::refresh::Schedule;
@@ -18,12 +19,16 @@ pub(crate) struct Updates {
     pub(crate) errors: Vec<(String, i64)>,
 }
 
+/// The changes at one time. A reader takes a reference, and scans it without the ledger's lock.
+pub(crate) type Batch = Arc<[SharedChange]>;
+
 /// Every change of one collection, kept as long as the server runs.
 ///
 /// The changes are never compacted. The read frontier, which depends on the retention, decides what
 /// a reader may see.
+#[derive(Clone)]
 pub(crate) struct Ledger {
-    changes: BTreeMap<u64, Vec<SharedChange>>,
+    changes: BTreeMap<u64, Batch>,
     /// The errors of rows that a view could not compute, by time and text.
     errors: BTreeMap<u64, Vec<(String, i64)>>,
     frontiers: std::collections::VecDeque<u64>,
@@ -61,15 +66,30 @@ impl Ledger {
         view.schedule = period_ms
             .map(|period_ms| Schedule { first, period_ms })
             .or(self.schedule);
-        let times: BTreeSet<&u64> = self.changes.keys().chain(self.errors.keys()).collect();
-        for time in times {
-            let changes = self.changes.get(time).cloned().unwrap_or_default();
-            let errors = self.errors.get(time).cloned().unwrap_or_default();
-            view.record(*time, apply(&Updates { changes, errors }));
-        }
-        view.advance(self.reached);
-        view.finished = self.finished;
+        view.catch_up(self, apply);
         view
+    }
+
+    /// Extends this view with the updates of `input` from the view's write frontier on.
+    pub(crate) fn catch_up(&mut self, input: &Self, apply: impl Fn(&Updates) -> Updates) {
+        let changed = input.changes.range(self.reached..).map(|(time, _)| time);
+        let failed = input.errors.range(self.reached..).map(|(time, _)| time);
+        for time in changed.chain(failed).collect::<BTreeSet<_>>() {
+            let changes = input.changes.get(time).cloned().unwrap_or_default();
+            let changes = changes.to_vec();
+            let errors = input.errors.get(time).cloned().unwrap_or_default();
+            self.record(*time, apply(&Updates { changes, errors }));
+        }
+        self.advance(input.reached);
+        self.finished = input.finished;
+    }
+
+    /// Returns a copy with only the updates below the write frontier, which can no longer change.
+    pub(crate) fn closed(&self) -> Self {
+        let mut closed = self.clone();
+        closed.changes.split_off(&self.reached);
+        closed.errors.split_off(&self.reached);
+        closed
     }
 
     fn round_up(&self, time: u64) -> u64 {
@@ -136,8 +156,7 @@ impl Ledger {
         let time = self.round_up(time);
         if !derived.changes.is_empty() {
             let at = self.changes.entry(time).or_default();
-            at.extend(derived.changes);
-            *at = consolidate(at.iter());
+            *at = consolidate(at.iter().chain(&derived.changes)).into();
         }
         if !derived.errors.is_empty() {
             self.errors.entry(time).or_default().extend(derived.errors);
@@ -160,11 +179,12 @@ impl Ledger {
 
     /// The contents at `as_of`.
     pub(crate) fn contents(&self, as_of: u64) -> Vec<SharedChange> {
-        consolidate(
-            self.changes
-                .range(..=as_of)
-                .flat_map(|(_, changes)| changes),
-        )
+        consolidate(self.until(as_of).flat_map(|batch| batch.iter()))
+    }
+
+    /// The changes that add up to the contents at `as_of`.
+    pub(crate) fn until(&self, as_of: u64) -> impl Iterator<Item = &Batch> {
+        self.changes.range(..=as_of).map(|(_, batch)| batch)
     }
 
     /// Returns the error with which reading the contents at `as_of` fails, if it does.
@@ -194,14 +214,43 @@ impl Ledger {
     }
 
     /// The changes after `after` and below `below`, by time.
-    pub(crate) fn between(
-        &self,
-        after: u64,
-        below: u64,
-    ) -> impl Iterator<Item = (u64, &Vec<SharedChange>)> {
+    pub(crate) fn between(&self, after: u64, below: u64) -> impl Iterator<Item = (u64, &Batch)> {
         self.changes
             .range((Bound::Excluded(after), Bound::Unbounded))
             .take_while(move |(time, _)| **time < below)
             .map(|(time, changes)| (*time, changes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn insert(value: &str) -> Updates {
+        Updates {
+            changes: vec![(Arc::new(vec![Some(value.to_owned())]), 1)],
+            errors: Vec::new(),
+        }
+    }
+
+    fn copy(updates: &Updates) -> Updates {
+        Updates {
+            changes: updates.changes.clone(),
+            errors: updates.errors.clone(),
+        }
+    }
+
+    #[test]
+    fn a_view_of_the_closed_times_catches_up_with_each_later_change_once() {
+        let mut input = Ledger::new(10);
+        input.append(10, insert("closed"));
+        input.record(11, insert("open"));
+        let mut view = input.closed().derive(None, copy);
+        assert_eq!(view.contents(u64::MAX).len(), 1);
+
+        input.append(11, insert("during the scan"));
+        view.catch_up(&input, copy);
+        assert_eq!(view.contents(u64::MAX), input.contents(u64::MAX));
+        assert_eq!(view.upper(), 12);
     }
 }

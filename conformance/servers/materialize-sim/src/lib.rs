@@ -77,7 +77,7 @@ mod view_plan;
 mod wire;
 mod world;
 
-pub(crate) use clock::{lock, wall_clock};
+pub(crate) use clock::{lock, run_blocking, wall_clock};
 
 pub use bench::BenchOptions;
 pub use control::Control;

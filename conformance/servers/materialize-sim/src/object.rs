@@ -4,20 +4,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::bench::{Bench, BenchFeed};
-use crate::derived::{Outputs, Scalar};
+use crate::derived::Derivation;
 use crate::error::SqlError;
 use crate::faults::Faults;
 use crate::feed::{Feed, LedgerFeed, Request};
-use crate::filter::Predicate;
 use crate::hold::Holds;
-use crate::ledger::{Ledger, Updates};
-use crate::lock;
+use crate::ledger::Ledger;
 use crate::recording::Recording;
 use crate::recording_feed::RecordingFeed;
-use crate::reduce::Reduce;
 use crate::refresh::Refresh;
 use crate::row::Row;
 use crate::types::Column;
+use crate::{lock, run_blocking};
 
 /// The default retention of an object, in milliseconds.
 pub const DEFAULT_RETENTION_MS: u64 = 1000;
@@ -97,66 +95,6 @@ pub(crate) enum Content {
     Bench(Arc<Bench>),
 }
 
-/// How a view computes its rows from those of one input.
-pub(crate) struct Derivation {
-    pub(crate) input: Arc<Object>,
-    pub(crate) filter: Option<Predicate>,
-    /// Whether the optimizer would remove the input, because of `WHERE false`.
-    pub(crate) is_empty: bool,
-    pub(crate) reduce: Option<Reduce>,
-    pub(crate) outputs: Outputs,
-}
-
-impl Derivation {
-    /// The history of a view that is created now.
-    fn ledger(&self, now: u64, refresh: Option<Refresh>) -> Ledger {
-        if self.is_empty {
-            return Ledger::constant(Updates::default());
-        }
-        let Content::Ledger(input) = &self.input.content else {
-            return Ledger::new(now + 1);
-        };
-        lock(input).derive(refresh.map(|refresh| refresh.period_ms), |updates| {
-            self.apply(updates)
-        })
-    }
-
-    /// Returns the view's updates for the next updates of its input, whose errors it inherits.
-    pub(crate) fn apply(&self, input: &Updates) -> Updates {
-        let filtered: Option<Vec<_>> = self.filter.as_ref().map(|holds| {
-            let changes = input.changes.iter();
-            changes
-                .filter(|(row, _)| holds(row) == Some(true))
-                .cloned()
-                .collect()
-        });
-        let changes = filtered.as_ref().unwrap_or(&input.changes);
-        let mut updates = match &self.reduce {
-            Some(reduce) => self.outputs.apply(&reduce.apply(changes)),
-            None => self.outputs.apply(changes),
-        };
-        updates.errors.extend(input.errors.iter().cloned());
-        updates
-    }
-
-    /// The key of the grouping or of the input, if the view keeps all of its columns.
-    fn key(&self) -> Option<Vec<usize>> {
-        let key = match &self.reduce {
-            Some(reduce) => reduce.key.clone(),
-            None => self.input.key()?.into_iter().map(Scalar::Column).collect(),
-        };
-        let output = |part| {
-            self.outputs
-                .0
-                .iter()
-                .position(|(scalar, _)| *scalar == part)
-        };
-        let mut key: Vec<usize> = key.into_iter().map(output).collect::<Option<_>>()?;
-        key.sort_unstable();
-        Some(key)
-    }
-}
-
 /// The properties that a swap or a replacement changes. The object itself stays the same.
 #[derive(Clone)]
 pub(crate) struct Identity {
@@ -220,6 +158,15 @@ impl Parts {
             replaces: None,
             refresh: None,
             retention_ms,
+        }
+    }
+
+    /// Adds the updates that the input has received since [`Derivation::scan`].
+    pub(crate) fn catch_up(&self) {
+        if let (Some(Content::Ledger(view)), Some(derivation)) = (&self.content, &self.derivation)
+            && let Content::Ledger(input) = &derivation.input.content
+        {
+            lock(view).catch_up(&lock(input), |updates| derivation.apply(updates));
         }
     }
 
@@ -462,8 +409,8 @@ impl Object {
     pub(crate) fn for_each_row(&self, as_of: u64, mut each: impl FnMut(&Row, i64)) {
         match &self.content {
             Content::Ledger(ledger) => {
-                let contents = lock(ledger).contents(as_of);
-                for (row, count) in contents {
+                let history = lock(ledger).clone();
+                for (row, count) in run_blocking(|| history.contents(as_of)) {
                     each(&row, count);
                 }
             }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::changes::{position, positions};
-use crate::derived::{Outputs, Scalar};
+use crate::derived::{Derivation, Outputs, Scalar};
 use crate::error::{SqlError, quoted};
 use crate::filter::Filter;
-use crate::object::{Content, Derivation, Object};
+use crate::object::{Content, Object};
 use crate::record::RecordFormat;
 use crate::reduce::Reduce;
 use crate::statement::{Expression, Grouping, Output};

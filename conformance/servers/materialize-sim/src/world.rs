@@ -312,8 +312,11 @@ impl World {
     }
 
     /// Creates an object that is not in the catalog.
-    pub(crate) fn list_query(&self, parts: Parts) -> Arc<Object> {
+    pub(crate) fn list_query(&self, mut parts: Parts) -> Arc<Object> {
+        // A real server accepts writes while it scans a query's input, so scan without the lock.
+        parts.content = parts.content.or_else(|| parts.derivation.as_ref()?.scan());
         let mut inner = self.inner();
+        parts.catch_up();
         let name = Name::parse("query");
         let object = Arc::new(Object::new(0, name, parts, inner.now()));
         inner.queries.retain(|query| query.strong_count() > 0);
