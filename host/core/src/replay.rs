@@ -402,8 +402,10 @@ impl ViewReplay {
 
     /// Adds a delete for each key that the view no longer has.
     fn delete_missing(&mut self, entries: &[Entry]) {
+        // Collect in reverse, so that the first entry of each key is kept.
+        let by_key = BTreeMap::from_iter(entries.iter().rev().map(|entry| (&entry.key, entry)));
         for key in std::mem::take(&mut self.missing) {
-            let Some(entry) = entries.iter().find(|entry| entry.key == key) else {
+            let Some(entry) = by_key.get(&key) else {
                 continue;
             };
             let at = self.rows.rows();

@@ -129,7 +129,8 @@ impl Unrepaired {
                 ),
             Self::NewDifferences => because("these rows differ only since a repair of other rows")
                 .advise_with(
-                    "check whether two keys lead to the same record; {} shows them",
+                    "check whether something else changes the target, or two keys lead to the same \
+                     record; {} shows the rows",
                     [command("verify")],
                 ),
             Self::AwaitsRefresh => because("their repair must wait for the view's next refresh")
