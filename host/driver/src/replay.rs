@@ -95,9 +95,9 @@ pub struct RepairHooks<'a, C> {
     pub dead_letters: Option<Arc<dyn DeadLetters>>,
     /// Pauses the worker. It is awaited only after Materialize is connected and the sink is open.
     pub pause: Option<PauseWorker<'a>>,
-    /// A second connection to Materialize. A small repair reads its rows on this connection before
-    /// it pauses the worker.
-    pub prefetch_source: Option<C>,
+    /// Further sources, one for each view, which connect only if they are used. A small repair
+    /// reads its rows from them before it pauses the worker.
+    pub prefetch_sources: Vec<C>,
 }
 
 impl<C> Default for RepairHooks<'_, C> {
@@ -105,7 +105,7 @@ impl<C> Default for RepairHooks<'_, C> {
         Self {
             dead_letters: None,
             pause: None,
-            prefetch_source: None,
+            prefetch_sources: Vec::new(),
         }
     }
 }
@@ -234,7 +234,7 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
     let RepairHooks {
         dead_letters,
         pause,
-        mut prefetch_source,
+        mut prefetch_sources,
     } = hooks;
     let writer = &mut Writer::for_command(sink, config, seed);
     if options.is_rehearsal {
@@ -243,10 +243,8 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
         return read_all::<S, R>(source, writer, config, &opened, entries, options).await;
     }
     let inspection = inspect_any_environment(source, writer, config).await?;
-    let prefetch = match &mut prefetch_source {
-        Some(source) => Prefetch::start(source, &inspection, config, &entries).await,
-        None => None,
-    };
+    let prefetches =
+        Prefetch::start_all(&mut prefetch_sources, &inspection, config, &entries).await;
     let owner_epoch = match pause {
         Some(pause) => Some(pause.await.ok_or(CommandFailure::Overtaken)?),
         None => options.owner_epoch,
@@ -255,7 +253,7 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
     let mut held = writes.claim.clone();
     let outcome = async {
         let mut replayed = Vec::new();
-        if let Some(prefetch) = prefetch {
+        for prefetch in prefetches {
             replayed.extend(prefetch.finish(&opened, &mut entries).await);
         }
         let remaining = read_all::<S, R>(source, writer, config, &opened, entries, options);

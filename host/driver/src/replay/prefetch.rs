@@ -10,6 +10,7 @@
 //! that the claim fixes. If anything fails, or a key changes, the repair reads its rows again after
 //! the claim.
 
+use futures::future::join_all;
 use mz_sink_core::catalog::ResolvedObject;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::release::Start;
@@ -34,18 +35,38 @@ pub(super) struct Prefetch<'a, S: Source> {
 }
 
 impl<'a, S: Source> Prefetch<'a, S> {
-    /// Subscribes to the keys in `entries`, and reads their rows at the currently committed
-    /// frontier. Only the first view with entries is read. Returns `None` if prefetching is not
-    /// possible. Errors are not reported, because they could quote a key.
-    pub(super) async fn start(
-        source: &'a mut S,
+    /// Prefetches the keys in `entries`, with one of `sources` for each view. The views are read
+    /// concurrently, because the committed timestamp may not stay readable for long.
+    pub(super) async fn start_all(
+        sources: &'a mut [S],
         inspection: &Inspection,
         config: &SessionConfig,
         entries: &[Entry],
+    ) -> Vec<Self> {
+        if sources.is_empty() {
+            return Vec::new();
+        }
+        let groups = by_view(&inspection.views, config, entries.to_vec()).unwrap_or_default();
+        let starts = sources
+            .iter_mut()
+            .zip(groups)
+            .map(|(source, (index, entries))| {
+                Self::start(source, inspection, config, index, entries)
+            });
+        join_all(starts).await.into_iter().flatten().collect()
+    }
+
+    /// Subscribes to the keys of the view at `index`, and reads their rows at the currently
+    /// committed frontier. Returns `None` if prefetching is not possible. Errors are not reported,
+    /// because they could quote a key.
+    async fn start(
+        source: &'a mut S,
+        inspection: &Inspection,
+        config: &SessionConfig,
+        index: usize,
+        entries: Vec<Entry>,
     ) -> Option<Self> {
         let frontier = inspection.checkpoint(config)?.frontier?;
-        let groups = by_view(&inspection.views, config, entries.to_vec()).ok()?;
-        let (index, entries) = groups.into_iter().next()?;
         let (view, object) = (&inspection.views[index], &inspection.objects[index]);
         let sends_events = config.guarantee == Guarantee::AtLeastOnce;
         if sends_events || frontier == CLOSED || !object.follows_clock() {

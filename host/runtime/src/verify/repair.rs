@@ -172,7 +172,7 @@ pub(super) async fn write_rows(
     let hooks = RepairHooks {
         dead_letters: letters,
         pause,
-        prefetch_source: Some(deployment.source()),
+        prefetch_sources: session.views.iter().map(|_| deployment.source()).collect(),
     };
     let replayed = mz_sink_driver::repair(
         &mut source,

@@ -86,3 +86,42 @@ async fn a_repair_does_not_undo_a_change_that_is_delivered_while_it_reads() {
     assert_eq!(values, ["newer", "two", "three"]);
     assert_eq!(reads, 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn delivery_continues_while_a_repair_reads_several_views() {
+    let postgres = e2e::simulated(Postgres::start()).await.unwrap();
+    let (world, control) = (&postgres.world, postgres.world.control().unwrap());
+    let columns = [("k", "int"), ("v", "text")];
+    let first = world.table(&columns).await.unwrap();
+    let second = world.table(&columns).await.unwrap();
+    let tables = [&first, &second];
+    for Table { name, .. } in tables {
+        let insert = format!("INSERT INTO {name} VALUES (1, '{name}')");
+        world.sql(&[&insert]).await.unwrap();
+    }
+    let config = postgres.config(&tables).unwrap();
+    world.config_file(&config).unwrap();
+    let insert = |key: u32| format!("INSERT INTO {} VALUES ({key}, 'new')", second.name);
+    // A repair skips keys that have changed at the last committed time.
+    world.sql(&[&insert(2)]).await.unwrap();
+    ended(world, "run postgres --once").await.assert_clean();
+    let editor = postgres.connect().await.unwrap();
+    for Table { name, .. } in tables {
+        let damage = format!("UPDATE {name} SET v = 'tampered' WHERE k = 1");
+        editor.batch_execute(&damage).await.unwrap();
+    }
+
+    control.hold_statements(Some(KEY_FILTER));
+    let mut host = start(world, &format!("run postgres {REPAIRS}"));
+    until(&mut host, async |_| sent(world, KEY_FILTER) == 2).await;
+    world.sql(&[&insert(3)]).await.unwrap();
+    let select = format!("SELECT FROM {} WHERE k = 3", second.name);
+    let is_delivered = async |_: &Host| editor.query_opt(&select, &[]).await.unwrap().is_some();
+    until(&mut host, is_delivered).await;
+
+    control.hold_statements(None);
+    logged(&mut host, "verification: repaired 2 rows").await;
+    postgres.caught_up(&tables, &mut host).await.unwrap();
+    assert_eq!(sent(world, KEY_FILTER), 2);
+}
