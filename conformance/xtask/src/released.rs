@@ -18,7 +18,8 @@ use crate::share::Share;
 use crate::workspace::{Package, packages};
 
 /// The commits of the releases whose library interfaces must keep working, the latest first.
-const RELEASES: [&str; 6] = [
+const RELEASES: [&str; 7] = [
+    "08348978d392d71eb61c424677487b205c87f977",
     "87fa72b317699e24c8f2ce783ba5ac86ab61c71d",
     "8e1675fe4df7bbdb581033cff23b2e76d0269b24",
     "71a3aa4b680058c942f4206e788c9eddf6e288de",
