@@ -160,6 +160,14 @@ pub struct Failure {
     pub retry_after_ms: Option<u32>,
 }
 
+impl Failure {
+    /// Whether a retryable failure defers the write, so that the batch may grow. Internal.
+    #[doc(hidden)]
+    pub fn is_deferral(&self) -> bool {
+        self.code == "mz-deferred"
+    }
+}
+
 /// How a call to a sink can fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -11,6 +11,9 @@
 //! doubt.** A crash can only leave extra keys in doubt, so the ledger need not commit atomically
 //! with the checkpoint.
 //!
+//! For a sink whose checkpoint the host stores, rows are also confirmed as they are delivered,
+//! before their batch commits. A later attempt or worker does not send those rows again.
+//!
 //! Each recorded batch has a random *tag*, which its checkpoint carries. A ledger belongs to a
 //! checkpoint if its [`Manifest`] lists the checkpoint's tag.
 
@@ -30,7 +33,7 @@ pub use buckets::{BucketCodec, BucketSums, Selection, Sum, SumRequest};
 pub(crate) use buckets::{bucket_count, key_bitmap};
 pub use entry::{Presence, State, Version, last_presence, reduce};
 pub use fingerprints::Fingerprints;
-pub use manifest::{KeySet, Manifest, Run, Table};
+pub use manifest::{KeySet, Load, Manifest, Run, Table};
 pub use page::{Corrupt, PageReader, PageWriter, RunBuilder};
 pub use rows::{KeyRespeller, Layout, RowCodec};
 
@@ -48,6 +51,12 @@ pub fn tag(checkpoint: &str) -> Option<String> {
 /// Removes the checkpoint's ledger tag, so that no ledger matches the checkpoint.
 pub fn remove_tag(checkpoint: &mut Checkpoint) {
     checkpoint.annotate(|annotations| annotations.ledger = None);
+}
+
+/// Removes the checkpoint's id of an unfinished [`Load`], so that the next snapshot starts from the
+/// first row.
+pub fn forget_load(checkpoint: &mut Checkpoint) {
+    checkpoint.annotate(|annotations| annotations.load = None);
 }
 
 /// The session's instructions to the driver for updating the ledger during one write.
@@ -69,6 +78,8 @@ pub struct Plan {
     /// The duplicated keys by view index, which must not be deleted from the target. A view has an
     /// entry if it is in the batch's `snapshot_of` and is watched for duplicated keys.
     pub duplicates: BTreeMap<u32, DuplicateKeys>,
+    /// The load to which the batch's snapshots belong, if the sink can continue an interrupted one.
+    pub load: Option<Load>,
 }
 
 /// How a write updates the ledger.
@@ -111,6 +122,11 @@ pub enum Report {
     /// The indexes of the views that gained a column after some of their rows were delivered. Sent
     /// after `Opened`.
     AddedColumns(BTreeSet<u32>),
+    /// The id of the unfinished [`Load`] that the ledger describes, if any. Sent after `Opened`.
+    Loading(Option<String>),
+    /// The attempt has delivered rows that no earlier attempt delivered. Sent before the result of
+    /// a failed write.
+    Advanced,
     /// The size of the batch that the sink actually receives after its rows were compared with the
     /// ledger. Sent before the result of the write.
     Prepared {

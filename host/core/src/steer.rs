@@ -3,6 +3,7 @@
 //! it.
 
 use crate::catalog::{CatalogError, check_identity};
+use crate::checkpoint::target::{ClaimedTarget, OtherRows};
 use crate::checkpoint::{Annotations, Checkpoint, CheckpointError, ViewIdentity};
 use crate::message::{Message, command};
 use crate::types::{Envelope, Frontier};
@@ -112,13 +113,15 @@ pub fn ask_for_snapshot(
     views: &[String],
     operator: Operator,
 ) -> Result<Checkpoint, SteerError> {
-    if found.frontier.is_none() {
+    // Without this command, the next start would continue an unfinished first load.
+    if found.frontier.is_none() && found.annotations().load.is_none() {
         return Err(SteerError::NothingCommitted);
     }
     let mut next = found.clone();
     next.epoch += 1;
     for view in &mut next.views {
-        view.needs_snapshot |= views.is_empty() || views.contains(&view.name);
+        let is_selected = views.is_empty() || views.contains(&view.name);
+        view.needs_snapshot |= is_selected && found.frontier.is_some();
     }
     let is_unknown = |name: &&String| found.views.iter().all(|view| view.name != **name);
     if let Some(name) = views.iter().find(is_unknown) {
@@ -324,6 +327,10 @@ pub fn reset(
     // other writers' rows.
     let mut annotations = Annotations::default();
     let earlier = stored.map(Checkpoint::annotations_in).unwrap_or_default();
+    // A shared target's ledger is the only proof of which rows the snapshot may delete.
+    let is_shared = |target: &ClaimedTarget| target.other_rows == Some(OtherRows::Keep);
+    annotations.ledger =
+        (earlier.ledger).filter(|_| earlier.target.as_ref().is_some_and(is_shared));
     (annotations.target, annotations.endpoints) = (earlier.target, earlier.endpoints);
     operator.sign(Checkpoint {
         format: 1,

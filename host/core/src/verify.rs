@@ -207,16 +207,13 @@ impl Comparison {
     pub fn remove_other_rows(&mut self, rejections: &Rejections) -> u64 {
         let mut removed = 0;
         for (key, state) in &mut self.keys {
-            // A row whose delete the target rejected still belongs to this sink.
-            if state.max_count == 0 && rejections.explain(key, state) {
+            // Every row with a key of the view belongs to this sink, including a second one in a
+            // target that assigns its own ids. So does a row whose delete the target rejected.
+            if state.min_count > 0 || (state.max_count == 0 && rejections.explain(key, state)) {
                 continue;
             }
-            // A target that assigns its own ids can hold another writer's row with the same key.
-            let own = state.matching.max(state.min_count).min(state.found);
-            if own == state.matching {
-                state.wrong = None;
-            }
-            removed += std::mem::replace(&mut state.found, own) - own;
+            state.wrong = None;
+            removed += std::mem::replace(&mut state.found, state.matching) - state.matching;
         }
         removed
     }

@@ -64,6 +64,10 @@ impl Sink for ReadableSink {
         self.sink.maintain(committed).await
     }
 
+    fn meter(&self) -> Option<mz_sink_driver::Meter> {
+        self.sink.meter()
+    }
+
     async fn close(&mut self) {
         self.sink.close().await;
     }

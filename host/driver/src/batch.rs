@@ -2,7 +2,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
@@ -17,12 +17,19 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
+use crate::piece_size::PieceSize;
+use crate::progress::Progress;
 use crate::spill::Spill;
 pub(crate) use acknowledged::Acknowledged;
-use part::{Part, concat, load};
+use acknowledged::BatchKey;
+use attempt::Attempt;
+pub(crate) use attempt::PulledChunks;
+pub(crate) use part::filtered;
+use part::{Part, Placed, concat, load};
 use streamed::{RowRequests, Streamed};
 
 mod acknowledged;
+mod attempt;
 mod paired;
 mod part;
 mod shared;
@@ -43,39 +50,34 @@ pub(crate) struct Prepare {
     pub(crate) pairs_rows: bool,
     /// Whether other writers have rows in the target.
     pub(crate) shares_target: bool,
-    /// Whether a batch has at most one change for each key.
-    pub(crate) is_netted: bool,
+    /// Whether the sink skips its own delivered rows in a retry.
+    pub(crate) sink_tracks_progress: bool,
+    pub(crate) piece_size: Arc<Mutex<PieceSize>>,
+    pub(crate) progress: Arc<Progress>,
 }
 
 impl Prepare {
     pub(crate) fn batch(&self, write: &Write) -> Result<BatchReader, SinkError> {
-        let mut info = write.info.clone();
         let (mut parts, segments) = self
-            .parts(&write.views, &write.segments, &info.snapshot_of)
+            .parts(&write.views, &write.segments, &write.info.snapshot_of)
             .map_err(lost)?;
-        self.acknowledged.begin(write, &segments);
         if write.net {
             parts = self.net(write).map_err(lost)?;
         }
-        if write.net || self.pairs_rows {
-            info.rows = parts.iter().map(|p| p.rows() as u64).sum();
-        }
-        let (mut first, mut streamed) = (0, 0);
+        let mut streamed = 0;
         let place = |part: Part| {
-            let rows = part.rows() as u64;
-            let placed = Placed {
-                first,
-                streamed_first: part.is_streamed().then_some(streamed),
-                part,
-            };
-            first += rows;
-            streamed += placed.streamed_first.map_or(0, |_| rows);
-            placed
+            let streamed_first = part.is_streamed().then_some(streamed);
+            streamed += streamed_first.map_or(0, |_| part.rows() as u64);
+            Placed::new(part, streamed_first)
         };
-        Ok(BatchReader {
-            snapshot_of: info.snapshot_of.clone(),
-            info,
+        let mut reader = BatchReader {
+            info: write.info.clone(),
+            snapshot_of: write.info.snapshot_of.clone(),
+            key: BatchKey::new(write, &segments),
+            is_tracked: false,
+            attempt: Attempt::default(),
             parts: parts.into_iter().map(place).collect(),
+            deletes: 0,
             position: 0,
             resync_of: Vec::new(),
             resync_origin: None,
@@ -83,7 +85,9 @@ impl Prepare {
             rejects: Loaded::default(),
             views: self.sink_views(&write.views),
             prepare: self.clone(),
-        })
+        };
+        reader.reorder();
+        Ok(reader)
     }
 
     /// Splits `segments` into parts. Also returns the segments with their row counts as the sink
@@ -160,13 +164,14 @@ impl Prepare {
             .parts(&dead.views, &dead.segments, &[])
             .map_err(io::Error::other)?;
         let views = self.sink_views(&dead.views);
-        let mut is_acknowledged = self.acknowledged.of(&segments).into_iter();
+        let (settled, mut positions) = (self.acknowledged.of(&segments), 0..);
         for part in &parts {
             let chunk = load(part, &self.spill).map_err(io::Error::other)?;
             let view = &views[chunk.view as usize];
-            let rows = (0..chunk.rows()).filter(|_| is_acknowledged.next() != Some(true));
+            let rows = (0..chunk.rows()).zip(&mut positions);
+            let rows = rows.filter(|(_, position)| !settled.contains(position));
             let mut rows =
-                rows.map(|row| refused(view, &chunk, row, &dead.category, &dead.message));
+                rows.map(|(row, _)| refused(view, &chunk, row, &dead.category, &dead.message));
             if dead.category == KEY_VIOLATION {
                 self.dead_letters
                     .keep_violations(&rows.collect::<Vec<_>>())?;
@@ -204,12 +209,8 @@ pub(crate) fn lost(error: PullError) -> SinkError {
     })
 }
 
-/// A [`Part`] with the position of its first row, both in the batch and among the streamed rows.
-struct Placed {
-    part: Part,
-    first: u64,
-    streamed_first: Option<u64>,
-}
+/// A loaded chunk, with the indexes of consecutive rows of the batch in it.
+type Rows = (Arc<Chunk>, Range<usize>);
 
 /// Caches the most recently loaded rows, because the next access is likely to be near them.
 #[derive(Default)]
@@ -224,7 +225,13 @@ pub struct BatchReader {
     /// The indexes of the views that have a snapshot in this batch, even if the sink receives the
     /// snapshot as ordinary changes.
     snapshot_of: Vec<u32>,
+    key: BatchKey,
+    /// Whether the rows that are settled through this reader count for later attempts.
+    is_tracked: bool,
+    attempt: Attempt,
     parts: Vec<Placed>,
+    /// The number of deletes at the start of a shared target's batch.
+    deletes: u64,
     /// The next row to pull.
     position: u64,
     resync_of: Vec<u32>,
@@ -260,56 +267,113 @@ impl BatchReader {
         self.parts
             .retain(|placed| !(placed.part.is_streamed() && is_replaced(&placed.part.view())));
         self.resync_of = resync_of;
-        self.renumber();
+        self.reorder();
     }
 
-    /// Updates the positions after parts were removed or reordered.
+    /// Returns the positions of the rows that are streamed from Materialize.
+    pub(crate) fn streamed_rows(&self) -> Vec<Range<u64>> {
+        let parts = self.parts.iter();
+        let streamed = parts.filter(|placed| placed.part.is_streamed() && placed.rows() > 0);
+        streamed
+            .map(|placed| placed.first..placed.first + placed.rows())
+            .collect()
+    }
+
+    /// Updates all positions after whole parts were removed or reordered.
+    fn reorder(&mut self) {
+        self.renumber();
+        for placed in &mut self.parts {
+            placed.origin = placed.first;
+        }
+    }
+
+    /// Updates the sink's positions.
     fn renumber(&mut self) {
         self.info.rows = 0;
         for placed in &mut self.parts {
             placed.first = self.info.rows;
-            self.info.rows += placed.part.rows() as u64;
+            self.info.rows += placed.rows();
         }
+    }
+
+    /// Returns the index of the part that holds `row`, or the number of parts if none does.
+    fn part_at(&self, row: u64) -> usize {
+        self.parts
+            .partition_point(|placed| placed.first + placed.rows() <= row)
     }
 
     /// Finds the part that holds the accessed row, and the row's index in that part. Returns `None`
     /// if the row is beyond the end of the batch.
     fn locate(&mut self, access: Access) -> Option<(&Placed, u64, &mut Loaded, &Prepare)> {
-        let (row, loaded) = match access {
-            Access::Next(_) => (self.position, &mut self.pulls),
-            Access::Reject(row) => (row, &mut self.rejects),
+        let row = match access {
+            Access::Next(_) => self.position,
+            Access::Reject(row) => row,
         };
-        let at = self
-            .parts
-            .partition_point(|placed| placed.first + placed.part.rows() as u64 <= row);
-        let placed = self.parts.get(at)?;
-        Some((placed, row - placed.first, loaded, &self.prepare))
+        let placed = self.parts.get(self.part_at(row))?;
+        let loaded = match access {
+            Access::Next(_) => &mut self.pulls,
+            Access::Reject(_) => &mut self.rejects,
+        };
+        let index = placed.range.start + row - placed.first;
+        Some((placed, index, loaded, &self.prepare))
     }
 
-    /// Loads the chunk that holds the accessed row, and returns it with the row's index in it.
-    /// Fails instead of waiting if a streamed row has not arrived yet.
-    fn load(&mut self, access: Access) -> Result<Option<(Arc<Chunk>, usize)>, PullError> {
+    /// Loads the accessed row, and those that follow it in the same chunk. Fails instead of waiting
+    /// if a streamed row has not arrived yet.
+    fn load(&mut self, access: Access) -> Result<Option<Rows>, PullError> {
         let Some((placed, row, loaded, prepare)) = self.locate(access) else {
             return Ok(None);
         };
-        if let Some(first) = placed.streamed_first {
+        let (chunk, start) = if let Some(first) = placed.streamed_first {
             let unready = || {
                 Err(PullError::Limit(
                     "a streamed snapshot needs `poll_ready` on this runtime".into(),
                 ))
             };
-            return loaded
-                .streamed
-                .get(first + row)
-                .unwrap_or_else(unready)
-                .map(Some);
-        }
-        let chunk = match loaded.part.take() {
-            Some((first, chunk)) if first == placed.first => chunk,
-            _ => load(&placed.part, &prepare.spill)?,
+            loaded.streamed.get(first + row).unwrap_or_else(unready)?
+        } else {
+            let chunk = match loaded.part.take() {
+                Some((origin, chunk)) if origin == placed.origin => chunk,
+                _ => load(&placed.part, &prepare.spill)?,
+            };
+            loaded.part = Some((placed.origin, chunk.clone()));
+            (chunk, row as usize)
         };
-        loaded.part = Some((placed.first, chunk.clone()));
-        Ok(Some((chunk, row as usize)))
+        let end = chunk.rows().min(start + (placed.range.end - row) as usize);
+        Ok(Some((chunk, start..end)))
+    }
+
+    /// Reads the next rows of one view: at least one, and at most `max_rows` or about `max_bytes`.
+    fn read(&mut self, max_bytes: usize, max_rows: u64) -> Result<Option<Arc<Chunk>>, PullError> {
+        let (last, access) = (
+            self.position.saturating_add(max_rows),
+            Access::Next(max_bytes),
+        );
+        let Some(mut next) = self.load(access)? else {
+            return Ok(None);
+        };
+        let (view, mut bytes, mut pieces) = (next.0.view, 0, Vec::new());
+        // Join consecutive parts up to `max_bytes`, because a part has only about 1 MiB and sinks
+        // send one request per chunk. If the next part cannot be read, the next call returns the
+        // error.
+        while next.0.view == view {
+            let (part, Range { start, end }) = next;
+            let fitting = part.end_within(start, max_bytes.saturating_sub(bytes));
+            let end = end.min(fitting.max(start + usize::from(pieces.is_empty())));
+            let rows = ((end - start) as u64).min(last - self.position);
+            if rows == 0 {
+                break;
+            }
+            let rows = start..start + rows as usize;
+            bytes += part.bytes_of(rows.clone());
+            self.position += rows.len() as u64;
+            pieces.push((part, rows));
+            match self.load(access) {
+                Ok(Some(rows)) => next = rows,
+                _ => break,
+            }
+        }
+        Ok(Some(concat(&pieces)))
     }
 
     /// Blocks until the accessed row is available, for native sinks that do not call `poll_ready`.
@@ -360,33 +424,17 @@ impl BatchRows for BatchReader {
     }
 
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
-        let (at, access) = (self.position, Access::Next(max_bytes));
-        self.block_until_ready(access);
-        let Some((part, row)) = self.load(access)? else {
+        let (first, max_rows) = (self.position, self.begin_pull());
+        self.block_until_ready(Access::Next(max_bytes));
+        let Some(chunk) = self.read(max_bytes, max_rows)? else {
             return Ok(None);
         };
-        // Return at least one row, even if that row is larger than `max_bytes`.
-        let end = part.end_within(row, max_bytes).max(row + 1);
-        let (view, mut bytes) = (part.view, part.bytes_of(row..end));
-        let mut pieces = vec![(part, row..end)];
-        self.position += (end - row) as u64;
-        // Join consecutive parts up to `max_bytes`, because a part has only about 1 MiB and sinks
-        // send one request per chunk. If the next part cannot be read, the next call returns the
-        // error.
-        while let Ok(Some((part, row))) = self.load(access) {
-            let end = part.end_within(row, max_bytes.saturating_sub(bytes));
-            if part.view != view || end == row {
-                break;
-            }
-            bytes += part.bytes_of(row..end);
-            pieces.push((part, row..end));
-            self.position += (end - row) as u64;
-        }
-        Ok(Some((at, concat(&pieces))))
+        self.end_pull(first, &chunk);
+        Ok(Some((first, chunk)))
     }
 
     fn acknowledge(&mut self, rows: Range<u64>) {
-        self.prepare.acknowledged.delivered(rows);
+        self.settle(rows, Acknowledged::delivered);
     }
 
     fn seek(&mut self, row: u64) -> Result<(), PullError> {
@@ -411,19 +459,19 @@ impl BatchRows for BatchReader {
         server_message: Option<&str>,
     ) -> Result<u64, PullError> {
         self.block_until_ready(Access::Reject(row));
-        if let Some((chunk, index)) = self.load(Access::Reject(row))?
+        if let Some((chunk, rows)) = self.load(Access::Reject(row))?
             && let Some(view) = self.views.get(chunk.view as usize)
         {
             let refused = Refused {
                 is_snapshot: self.snapshot_of.contains(&chunk.view),
-                ..refused(view, &chunk, index, category, message)
+                ..refused(view, &chunk, rows.start, category, message)
             };
             let letters = &self.prepare.dead_letters;
             let bytes = blocking(|| letters.keep_with_server_message(&refused, server_message))
                 .map_err(|e| {
                     PullError::NotKept(format!("the dead-letter log cannot be written: {e}"))
                 })?;
-            self.prepare.acknowledged.insert(row..row + 1);
+            self.settle(row..row + 1, Acknowledged::insert);
             return Ok(bytes);
         }
         Err(PullError::Limit(format!(

@@ -18,6 +18,7 @@ use mz_sink_core::types::{Frontier, View};
 
 use crate::checkpoint_store::CheckpointStore;
 use crate::lease::{Lease, LeaseTerms};
+use crate::piece_size::Meter;
 use crate::sink::{Page, ReadBack, Retire, Sink};
 use crate::state::SinkState;
 
@@ -156,6 +157,28 @@ impl<S: Sink, C: CheckpointStore> Sink for Checkpointed<S, C> {
 
     fn checks_checkpoint_first(&self) -> bool {
         self.uses_store()
+    }
+
+    fn is_leased(&self) -> bool {
+        self.lease.is_some()
+    }
+
+    async fn write_piece(
+        &mut self,
+        rows: Box<dyn BatchRows>,
+        expected: Option<String>,
+        next: String,
+    ) -> Result<(), SinkError> {
+        let (Some(lease), Some(store)) = (&mut self.lease, self.keeper.store()) else {
+            return self.write(rows, expected, next).await;
+        };
+        lease
+            .deliver(&mut self.sink, store, rows, expected.as_deref(), &next)
+            .await
+    }
+
+    fn meter(&self) -> Option<Meter> {
+        self.sink.meter()
     }
 
     fn state(&self) -> Option<Arc<dyn SinkState>> {

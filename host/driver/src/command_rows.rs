@@ -13,6 +13,7 @@ use mz_sink_core::replay::events::EventKind;
 use mz_sink_core::session::SessionConfig;
 use mz_sink_core::types::{Envelope, Op, View};
 
+use crate::batch::filtered;
 use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
 
@@ -75,18 +76,12 @@ impl Rows {
         &self.chunks
     }
 
-    /// Keeps the rows that `is_kept` selects in each chunk.
-    pub(crate) fn retain(&mut self, is_kept: impl Fn(&Chunk) -> Vec<bool>) {
-        for chunk in &mut self.chunks {
-            let (is_kept, mut kept) = (is_kept(chunk), chunk.empty_like());
-            if is_kept.contains(&false) {
-                (0..chunk.rows())
-                    .filter(|row| is_kept[*row])
-                    .for_each(|row| kept.push_from(chunk, row));
-                self.info.rows -= (chunk.rows() - kept.rows()) as u64;
-                *chunk = kept.into();
-            }
+    /// Keeps the rows that `is_kept` selects, which has one list for each chunk.
+    pub(crate) fn retain(&mut self, is_kept: &[Vec<bool>]) {
+        for (chunk, is_kept) in self.chunks.iter_mut().zip(is_kept) {
+            *chunk = filtered(chunk, is_kept);
         }
+        self.info.rows = self.chunks.iter().map(|chunk| chunk.rows() as u64).sum();
         self.chunks.retain(|chunk| chunk.rows() > 0);
         self.rewind();
     }

@@ -90,22 +90,7 @@ impl Lease {
         // the same `BatchInfo`.
         let is_applied = info.committed != Some(info.upper) && self.applied.as_ref() == Some(&info);
         if has_effects && !is_applied {
-            self.acquired(info.epoch);
-            self.wait().await;
-            let expiry = Instant::now() + self.terms.validity;
-            store.prepare(expected, next).await?;
-            let written = self
-                .guard(
-                    sink.write(rows, None, next.to_owned()),
-                    store,
-                    expected,
-                    expiry,
-                )
-                .await;
-            if written.is_err() {
-                self.not_before = Instant::now() + self.terms.duration;
-            }
-            written?;
+            self.deliver(sink, store, rows, expected, next).await?;
             self.applied = Some(info.clone());
         }
         store.replace(expected, next).await?;
@@ -116,6 +101,31 @@ impl Lease {
         self.acquired(info.epoch);
         self.stored = Some(next.to_owned());
         Ok(())
+    }
+
+    /// Writes rows under the lease, and leaves the checkpoint `expected` as it is.
+    pub(crate) async fn deliver(
+        &mut self,
+        sink: &mut impl Sink,
+        store: &mut impl CheckpointStore,
+        rows: Box<dyn BatchRows>,
+        expected: Option<&str>,
+        next: &str,
+    ) -> Result<(), SinkError> {
+        self.stored = None;
+        self.acquired(rows.info().epoch);
+        self.wait().await;
+        let expiry = Instant::now() + self.terms.validity;
+        let found = store.read().await?;
+        if found.as_deref() != expected {
+            return Err(SinkError::Conflict(found));
+        }
+        let write = sink.write(rows, None, next.to_owned());
+        let written = self.guard(write, store, expected, expiry).await;
+        if written.is_err() {
+            self.not_before = Instant::now() + self.terms.duration;
+        }
+        written
     }
 
     /// Releases the lease, unless a request from this worker or a previous one may still reach the

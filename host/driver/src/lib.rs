@@ -31,6 +31,8 @@ mod names;
 mod open;
 #[doc(hidden)]
 pub mod other_rows;
+mod piece_size;
+mod pieces;
 mod progress;
 mod replay;
 mod retire;
@@ -59,6 +61,8 @@ pub use lease::LeaseTerms;
 pub use live::{LiveFailure, tail};
 #[doc(hidden)]
 pub use names::NameWatch;
+#[doc(hidden)]
+pub use piece_size::{Meter, Traffic};
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 #[doc(hidden)]
 pub use progress::{SinkEvent, Staleness, StoppedSource};

@@ -3,7 +3,7 @@
 mod reporter;
 mod services;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mz_sink_core::recovery::{Keyword, SinkSpec};
@@ -19,6 +19,7 @@ use crate::batch::{Acknowledged, Prepare};
 use crate::dead_letter::{Counted, DeadLetters};
 use crate::disk::Disk;
 use crate::ledger::Ledger;
+use crate::piece_size::PieceSize;
 use crate::progress::Progress;
 use crate::sink::Sink;
 use crate::sink_task::{self, SinkTask};
@@ -126,8 +127,9 @@ impl<B: RowBlock> Run<B> {
         let pairs_rows = spec.declares(Keyword::PreviousRows);
         let ledger = services.ledger.take().filter(|_| spec.keeps_ledger());
         let policy = &spec.settings().schema;
-        let ledger =
-            ledger.map(|ledger| Ledger::new(ledger, &config, pairs_rows, seed).for_target(policy));
+        let ledger = ledger.map(|ledger| {
+            Ledger::new(ledger, &config, pairs_rows, seed).for_target(policy, sink.is_leased())
+        });
         let (requests, row_requests) = mpsc::unbounded_channel();
         let prepare = Prepare {
             requests,
@@ -136,7 +138,9 @@ impl<B: RowBlock> Run<B> {
             memory: config.memory_bytes,
             pairs_rows,
             shares_target: policy.shares_target(),
-            is_netted: config.netted,
+            sink_tracks_progress: spec.declares(Keyword::TracksProgress),
+            piece_size: Arc::new(Mutex::new(PieceSize::new(sink.meter()))),
+            progress: progress.clone(),
             dead_letters: Arc::new(Counted {
                 kept_by: options.dead_letters,
                 progress: progress.clone(),

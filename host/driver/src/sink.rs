@@ -7,6 +7,7 @@ use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::types::{Frontier, View};
 
+use crate::piece_size::Meter;
 use crate::state::SinkState;
 
 /// A sink: a component in the sandbox, or native code in a test.
@@ -36,6 +37,31 @@ pub trait Sink: Send + 'static {
     #[doc(hidden)]
     fn checks_checkpoint_first(&self) -> bool {
         false
+    }
+
+    /// Whether the host fences the sink with a lease, and so may call [`Self::write_piece`].
+    /// Internal.
+    #[doc(hidden)]
+    fn is_leased(&self) -> bool {
+        false
+    }
+
+    /// Writes some rows of a batch while the checkpoint is `expected`. A leased sink leaves the
+    /// checkpoint as it is. Internal.
+    #[doc(hidden)]
+    fn write_piece(
+        &mut self,
+        rows: Box<dyn BatchRows>,
+        expected: Option<String>,
+        next: String,
+    ) -> impl Future<Output = Result<(), SinkError>> + Send {
+        self.write(rows, expected, next)
+    }
+
+    /// Returns a function that reads the sink's request counters, if it has any. Internal.
+    #[doc(hidden)]
+    fn meter(&self) -> Option<Meter> {
+        None
     }
 
     /// Returns the state that the host stores for this sink, such as its ledger and dead letters.

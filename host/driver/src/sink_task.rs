@@ -82,7 +82,11 @@ impl SinkTask {
             event,
             Some(
                 Event::Ledger(
-                    Report::Opened(_) | Report::AddedColumns(_) | Report::Prepared { .. }
+                    Report::Opened(_)
+                        | Report::AddedColumns(_)
+                        | Report::Loading(_)
+                        | Report::Prepared { .. }
+                        | Report::Advanced
                 ) | Event::State(Ok(_))
             )
         );
@@ -152,8 +156,30 @@ async fn open(
         report(Event::Ledger(Report::AddedColumns(
             ledger.views_with_added_columns(views),
         )));
+        report(Event::Ledger(Report::Loading(ledger.inspected_load())));
     }
     Ok(stored)
+}
+
+/// Updates the record of settled rows after a write. Returns whether the write has failed after
+/// settling rows that a retry skips.
+fn end_attempt(prepare: &Prepare, written: &Result<(), WriteError>) -> bool {
+    let acknowledged = &prepare.acknowledged;
+    let Err(error) = written else {
+        acknowledged.reset();
+        prepare.progress.set_delivery(None);
+        return false;
+    };
+    let is_deferred =
+        matches!(error, WriteError::Sink(SinkError::Retryable(failure)) if failure.is_deferral());
+    if !is_deferred {
+        prepare.piece_size().throttle();
+    }
+    let has_advanced = acknowledged.end_attempt(is_deferred || prepare.sink_tracks_progress);
+    if matches!(error, WriteError::Sink(SinkError::Trapped(_))) {
+        acknowledged.unpin();
+    }
+    has_advanced && prepare.progress.delivery().is_some()
 }
 
 /// Converts a call's result into the event for the session. `of_sink` wraps the sink's own result.
@@ -227,7 +253,11 @@ pub(crate) fn spawn<S: Sink>(
                             .await
                     };
                     let written = written.instrument(commit_span(&sink_id, &batch));
-                    event(written.await, Event::Written)
+                    let written = written.await;
+                    if end_attempt(&prepare, &written) {
+                        report(Event::Ledger(Report::Advanced));
+                    }
+                    event(written, Event::Written)
                 }
                 Command::Maintain { committed } => {
                     Event::Maintained(writer.maintain(committed).await)

@@ -9,7 +9,7 @@
 //!
 //! Workers and commands access their sink only through a [`Writer`], which never exposes it.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::{CatalogError, ObjectName};
@@ -28,14 +28,19 @@ use tracing::field::display;
 use crate::batch::Prepare;
 use crate::command_rows::Rows;
 use crate::disk::blocking;
-use crate::ledger::{Ledger, check_checkpoint};
+use crate::ledger::{Error, Ledger, check_checkpoint, withhold_all_deletes};
 use crate::other_rows::objections;
+use crate::pieces;
 use crate::sink::{Page, ReadBack, Retire, Sink};
 use crate::state::{Identity, Intent, Opening, SinkState};
 
 /// The maximum number of attempts in [`Writer::find_state`]. An attempt can fail if a running
 /// worker replaces the checkpoint meanwhile.
 const FIND_ATTEMPTS: usize = 20;
+
+/// Why a command cannot write to a sink that depends on its ledger.
+pub(crate) const NO_LEDGER: &str = "the sink's ledger is not available here, so nothing was written; \
+    run this command where the sink runs, or run the sink until it has rebuilt its ledger";
 
 /// The rows of a write.
 pub(crate) enum Payload<'a> {
@@ -142,12 +147,11 @@ impl<'a, S: Sink> Writer<'a, S> {
     /// writer has no ledger, because the ledger already counts dead letters as delivered.
     pub(crate) fn for_command(sink: &'a mut S, config: &SessionConfig, seed: u64) -> Self {
         let state = sink.state().filter(|_| config.envelope == Envelope::Upsert);
-        let ledger = state.and_then(|state| state.ledger());
-        Self::new(
-            sink,
-            ledger.map(|options| Ledger::new(options, config, false, seed)),
-        )
-        .with_intent(Intent::Repair)
+        let ledger = state.and_then(|state| {
+            let ledger = Ledger::new(state.ledger()?, config, false, seed);
+            Some(ledger.for_target(&state.spec().settings().schema, sink.is_leased()))
+        });
+        Self::new(sink, ledger).with_intent(Intent::Repair)
     }
 
     pub(crate) fn policy(&self) -> SchemaPolicy {
@@ -283,8 +287,10 @@ impl<'a, S: Sink> Writer<'a, S> {
             .await
     }
 
-    /// Records the sink's owner in the checkpoint that a command is about to write.
+    /// Records the sink's owner in the checkpoint that a command is about to write. An unfinished load
+    /// starts again after a command, which may have changed the target.
     pub(crate) fn annotate(&self, next: &mut Checkpoint) {
+        ledger::forget_load(next);
         if let Some(identity) = &self.identity {
             identity.claim.annotate(next);
         }
@@ -311,16 +317,10 @@ impl<'a, S: Sink> Writer<'a, S> {
             Some(_)
                 if config.guarantee == Guarantee::AtLeastOnce || self.policy().shares_target() =>
             {
-                if self
-                    .checkpoint()
-                    .await
-                    .is_ok_and(|latest| latest.as_deref() == Some(stored))
-                {
-                    return Err(SessionError::Ledger(
-                        "the sink's ledger is not available here, so nothing was written; run this \
-                         command where the sink runs, or run the sink until it has rebuilt its ledger"
-                            .into(),
-                    ));
+                let latest = self.checkpoint().await;
+                let latest = latest.map_err(|error| SessionError::of_sink("checkpoint", error))?;
+                if latest.as_deref() == Some(stored) {
+                    return Err(SessionError::Ledger(NO_LEDGER.into()));
                 }
             }
             _ => ledger::remove_tag(claim),
@@ -339,7 +339,10 @@ impl<'a, S: Sink> Writer<'a, S> {
             self.check_target(expected, next).await?;
         }
         self.observe(expected).await?;
-        let texts = (expected.map(str::to_owned), next.to_owned());
+        let mut unstamped = None;
+        if let Some(ledger) = &mut self.ledger {
+            unstamped = ledger.load_unstamped().await;
+        }
         match (payload, &mut self.ledger) {
             (
                 Payload::Batch {
@@ -369,34 +372,21 @@ impl<'a, S: Sink> Writer<'a, S> {
                     None if is_unchecked => check_checkpoint(self.sink, expected).await?,
                     None => {}
                 }
-                let rows = prepare
-                    .batch(batch)?
-                    .for_target(|chunk| vec![true; chunk.rows()])?;
-                let written = self.sink.write(Box::new(rows), texts.0, texts.1);
-                written.instrument(tracing::info_span!("write")).await?;
+                let sink_id = ledger.as_ref().map_or("", |ledger| &ledger.sink_id);
+                write_unrecorded(self.sink, prepare, batch, sink_id).await?;
             }
-            (Payload::Command(rows), None) => self.sink.write(rows, texts.0, texts.1).await?,
-            (Payload::Command(mut rows), Some(ledger)) => {
-                ledger
-                    .doubt(self.sink, expected, &self.views, rows.chunks())
-                    .await?;
-                rows.retain(|chunk| ledger.deliverable(&self.views, chunk));
-                let (chunks, refused) = (rows.chunks().to_vec(), rows.refused());
-                self.sink.write(rows, texts.0, texts.1).await?;
-                let rejected = refused
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .keys()
-                    .copied()
-                    .collect();
-                ledger
-                    .track_replayed_puts(&self.views, &chunks, &rejected)
-                    .await;
+            (Payload::Command(rows), None) => {
+                let expected = expected.map(str::to_owned);
+                self.sink.write(rows, expected, next.to_owned()).await?;
+            }
+            (Payload::Command(rows), Some(ledger)) => {
+                let written = ledger.write_command(self.sink, &self.views, rows, (expected, next));
+                written.await?;
             }
         }
         self.observe(Some(next)).await?;
-        if let Some(ledger) = &mut self.ledger {
-            ledger.restamp(self.sink, next).await;
+        if let Some((ledger, loaded)) = self.ledger.as_mut().zip(unstamped) {
+            ledger.restamp(loaded).await;
         }
         Ok(())
     }
@@ -455,6 +445,39 @@ impl<'a, S: Sink> Writer<'a, S> {
         }
         Ok(())
     }
+}
+
+/// Writes a batch that no ledger records. Its progress then lasts only as long as this worker.
+async fn write_unrecorded(
+    sink: &mut impl Sink,
+    prepare: &Prepare,
+    batch: &Write,
+    sink_id: &str,
+) -> Result<(), WriteError> {
+    let netted = Write {
+        info: batch.info.clone(),
+        views: batch.views.clone(),
+        segments: batch.segments.clone(),
+        net: batch.net || prepare.shares_target,
+        expected: None,
+        next: String::new(),
+    };
+    let mut reader = prepare.batch(&netted)?.for_target()?;
+    reader.begin_attempt(batch.info.rows);
+    withhold_all_deletes(&reader, sink_id);
+    let span = tracing::info_span!("write");
+    if sink.is_leased() {
+        let written = pieces::write(sink, reader, None, batch).instrument(span);
+        return written.await.map_err(|error| match error {
+            Error::Sink(error) => error.into(),
+            error => SessionError::Ledger(error.to_string()).into(),
+        });
+    }
+    if sink.checks_checkpoint_first() {
+        reader.resume_events();
+    }
+    let written = sink.write(Box::new(reader), batch.expected.clone(), batch.next.clone());
+    Ok(written.instrument(span).await?)
 }
 
 impl<S: ReadBack> Writer<'_, S> {

@@ -159,6 +159,10 @@ impl<S: Sink> Sink for Watched<S> {
         maintained
     }
 
+    fn meter(&self) -> Option<mz_sink_driver::Meter> {
+        self.sink.meter()
+    }
+
     async fn close(&mut self) {
         self.sink.close().await;
     }

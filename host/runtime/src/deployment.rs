@@ -199,6 +199,7 @@ impl Deployment {
             ("mz:key-violations", Keyword::KeyViolations),
             (previous_rows::PREVIOUS_ROWS, Keyword::PreviousRows),
             ("mz:stores-state", Keyword::StoresState),
+            ("mz:tracks-progress", Keyword::TracksProgress),
             ("mz:volatile", Keyword::Volatile),
         ];
         let declared = keywords.into_iter().filter(|(name, _)| self.declares(name));
@@ -290,6 +291,9 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
     if is_leased {
         policy.settings.bind_to_target(config.target_addresses());
         policy.other_rows = other_rows;
+        // A shared target is never cleared: a snapshot arrives as puts and deletes, which any sink
+        // can apply.
+        policy.sink_follows |= policy.shares_target();
     }
     // Record the previous-rows setting in the checkpoint, so that it cannot change between two
     // deliveries of one change. A paired update and a plain insert of its new row have the same

@@ -44,14 +44,24 @@ impl SinkLedger {
         }
     }
 
+    async fn manifest(&mut self, checkpoint: &str) -> Option<Manifest> {
+        let tag = ledger::tag(checkpoint);
+        let stored = self.store.load(tag.as_deref()).await.ok()??;
+        Manifest::parse(&stored.json).ok()
+    }
+
     /// Returns whether a resync from `checkpoint` could use the ledger.
     pub async fn matches(&mut self, checkpoint: &str) -> bool {
         let tag = ledger::tag(checkpoint);
-        let stored = self.store.load(tag.as_deref()).await.ok().flatten();
-        let manifest = stored.and_then(|stored| Manifest::parse(&stored.json).ok());
-        manifest.is_some_and(|manifest| {
+        self.manifest(checkpoint).await.is_some_and(|manifest| {
             !manifest.tables.is_empty() && manifest.belongs_to(tag.as_deref())
         })
+    }
+
+    /// Returns how many rows of the unfinished batch after `checkpoint` are delivered, and how many it
+    /// has.
+    pub async fn progress(&mut self, checkpoint: &str) -> Option<(u64, u64)> {
+        self.manifest(checkpoint).await?.progress_after(checkpoint)
     }
 
     /// Returns the error, if any, that would keep an event sink from starting with this ledger and

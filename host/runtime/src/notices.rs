@@ -27,6 +27,7 @@ pub fn logger(
     state: State,
 ) -> impl FnMut(&Notice) + Send + use<> {
     let resyncs = spec.preferred(Cause::HistoryLost(History::Held)) == Recovery::Resync;
+    let shares_target = spec.settings().schema.shares_target();
     let mut retries = VecDeque::new();
     let mut suppressed = 0_u32;
     let log = move |notice: &Notice| match notice {
@@ -77,6 +78,14 @@ pub fn logger(
         ),
         Notice::Claimed { epoch, frontier } => {
             tracing::info!(%sink_id, epoch, frontier, "claimed the sink");
+            if shares_target && frontier.is_none() {
+                tracing::warn!(
+                    %sink_id,
+                    "the target is shared, so later deletes depend on this sink's checkpoint and on its \
+                     ledger, {}; keep both on durable storage",
+                    state.ledger_location()
+                );
+            }
         }
         Notice::Subscribing { object, start } => match start {
             Start::Snapshot => tracing::info!(%sink_id, %object, "subscribing, with a snapshot"),

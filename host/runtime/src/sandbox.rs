@@ -1,11 +1,13 @@
 //! Adapts a sandboxed component to the driver's sink traits.
 
+use std::sync::Arc;
+
 use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::types::{Frontier, View};
-use mz_sink_driver::{Page, ReadBack, Retire};
+use mz_sink_driver::{Meter, Page, ReadBack, Retire, Traffic};
 use mz_sink_http::HttpClient;
-use mz_sink_sandbox::PluginSink;
+use mz_sink_sandbox::{PluginSink, RequestOutcome};
 
 /// The page size for the `list` calls that check whether a target is empty.
 const PROBE_ROWS: u32 = 100;
@@ -17,6 +19,14 @@ const MAX_EMPTY_PAGES: usize = 1000;
 /// The error codes that the SDKs use for HTTP status 404. A collection may not exist before the
 /// first write, so these mean that the target is empty.
 const NOT_FOUND: [&str; 2] = ["http-404", "status-404"];
+
+/// The outcomes of the requests that may have reached the target.
+const SENT: [RequestOutcome; 4] = [
+    RequestOutcome::Accepted,
+    RequestOutcome::Rejected,
+    RequestOutcome::ServerError,
+    RequestOutcome::NoAnswer,
+];
 
 /// A sandboxed component that implements the driver's sink traits.
 pub struct Sandboxed(pub PluginSink);
@@ -46,6 +56,14 @@ impl mz_sink_driver::Sink for Sandboxed {
         next: String,
     ) -> Result<(), SinkError> {
         self.0.write(rows, expected, next).await
+    }
+
+    fn meter(&self) -> Option<Meter> {
+        let usage = self.0.usage();
+        Some(Arc::new(move || Traffic {
+            requests: SENT.map(|sent| usage.traffic.requests(sent)).iter().sum(),
+            throttled: usage.throttled_time(),
+        }))
     }
 
     async fn occupancy(&mut self, view: u32) -> Result<Occupancy, SinkError> {

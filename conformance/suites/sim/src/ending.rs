@@ -19,9 +19,7 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         Some(Outcome::Failed(error)) => error,
         Some(Outcome::ShutDown) if has(Mark::ShutDown) => return Ok(()),
         None => return Ok(()),
-        Some(Outcome::Finished) if state.targets[worker.target].frontier == Some(CLOSED) => {
-            return Ok(());
-        }
+        Some(Outcome::Finished) if has(Mark::SawEnd) => return Ok(()),
         Some(other) => return Err(format!("worker {id} ended without a reason: {other:?}")),
     };
     let target = &state.targets[worker.target];
@@ -70,6 +68,8 @@ pub(crate) fn explain(state: &State, id: WorkerId) -> Result<(), String> {
         }
         "server-error" => has(Mark::InvalidId),
         "fenced" => target.writer.is_some_and(|writer| writer != id),
+        // The lease of a paused worker expires although no call has failed.
+        "sink-trapped" if state.profile.is_leased() && error.to_string().contains("lease") => true,
         "sink-retryable" | "sink-unknown" | "sink-trapped" => {
             worker.sink_failures + worker.claims_lost > budget
         }

@@ -12,8 +12,8 @@ use mz_sink_core::session::{Notice, OnKeyViolation, Outcome, ReadPlan, SessionCo
 use mz_sink_core::steer::{Operator, SteerError, ask_for_snapshot};
 use mz_sink_driver::budget::BudgetPools;
 use mz_sink_driver::{
-    Checkpointed, DeadLetters, HistoryHolds, Keeper, NameWatch, Services, SharedCatalog,
-    SpillStore, replay, run_spec, steer,
+    Checkpointed, DeadLetters, HistoryHolds, Keeper, LeaseTerms, NameWatch, Services,
+    SharedCatalog, SpillStore, replay, run_spec, steer,
 };
 use tokio::sync::watch;
 
@@ -63,18 +63,18 @@ impl Starting {
             let state = sim.state();
             (state.profile.kind, state.profile.stored)
         };
-        let keeper = match kind {
-            Kind::AtLeastOnce if stored => {
-                Keeper::Host(ModelStore::new(sim.clone(), id, target, dice.fork()))
-            }
-            Kind::AtLeastOnce => Keeper::SinkToBeSeen,
-            _ => Keeper::Sink,
+        let mut store = || ModelStore::new(sim.clone(), id, target, dice.fork());
+        let sink = match (kind, stored) {
+            (Kind::AtLeastOnce, true) => Checkpointed::new(sink, Keeper::Host(store())),
+            (Kind::AtLeastOnce, false) => Checkpointed::new(sink, Keeper::SinkToBeSeen),
+            (_, true) => Checkpointed::leased(sink, store(), LeaseTerms::default()),
+            (_, false) => Checkpointed::new(sink, Keeper::Sink),
         };
         Self {
             id,
             dice,
             config,
-            sink: Checkpointed::new(sink, keeper),
+            sink,
             asked,
         }
     }

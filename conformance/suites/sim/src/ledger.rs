@@ -137,7 +137,9 @@ pub(crate) fn tamper(state: &mut State, fault: Fault, dice: &mut Dice) -> Option
             let backup = target.ledger_backup.replace(ledger.backup())?;
             let manifest = Manifest::parse(&backup.manifest()?.json).ok()?;
             // A backup from after the last commit lacks only marks, which nothing can detect.
-            if manifest.belongs_to(target.checkpoint.as_deref().and_then(tag).as_deref()) {
+            // The same holds for a backup from an unfinished load.
+            let tag = target.checkpoint.as_deref().and_then(tag);
+            if manifest.belongs_to(tag.as_deref()) || manifest.load.is_some() {
                 return None;
             }
             ledger.restore(&backup);

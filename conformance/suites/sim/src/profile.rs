@@ -51,7 +51,7 @@ pub(crate) struct Profile {
     pub(crate) kind: Kind,
     pub(crate) envelope: Envelope,
     pub(crate) netted: bool,
-    /// Whether the host keeps the checkpoint. Only sinks for events need this.
+    /// Whether the host keeps the checkpoint. Only sinks for events and leased sinks need this.
     pub(crate) stored: bool,
     pub(crate) faults: Faults,
     /// The probability that a command gets a fault, in thousandths.
@@ -134,7 +134,15 @@ impl Profile {
         profile.draw_added_columns(&mut dice);
         // With a name watch, a worker whose views have ended would wait for a replacement.
         profile.watches_names = profile.constant == 0 && dice.chance(400);
+        if profile.kind == Kind::Convergent && profile.ledgers.is_some() && dice.chance(400) {
+            profile.lease(&mut dice);
+        }
         profile
+    }
+
+    /// Whether the sink has no compare-and-set, so that the host fences it with a lease.
+    pub(crate) fn is_leased(&self) -> bool {
+        self.kind == Kind::Convergent && self.stored
     }
 
     fn without_ledger(seed: u64) -> Self {

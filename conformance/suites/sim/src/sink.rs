@@ -2,6 +2,7 @@
 
 mod convergent;
 mod events;
+mod leased;
 mod link;
 mod pull;
 mod store;
@@ -128,7 +129,7 @@ impl ModelSink {
 
     async fn try_write(
         &mut self,
-        rows: Box<dyn BatchRows>,
+        mut rows: Box<dyn BatchRows>,
         expected: Option<String>,
         next: String,
     ) -> Answer<()> {
@@ -162,13 +163,14 @@ impl ModelSink {
             expected,
             next,
         };
-        let changes = self.link.pull(&self.views, rows).await?;
+        let changes = self.link.pull(&self.views, &mut *rows).await?;
         point(&self.link.sim, self.link.worker, "pulled").await;
         let kind = self.link.sim.state().profile.kind;
         let written = match kind {
             Kind::Transactional => self.link.transact(commit, changes).await,
+            Kind::Convergent if self.is_stored() => self.link.overwrite(commit, changes).await,
             Kind::Convergent => self.link.converge(commit, changes).await,
-            Kind::AtLeastOnce => self.link.deliver(commit, changes).await,
+            Kind::AtLeastOnce => self.link.deliver(commit, changes, &mut *rows).await,
         };
         point(&self.link.sim, self.link.worker, "written").await;
         if written.is_ok()
@@ -276,7 +278,8 @@ impl ModelSink {
             .state()
             .texts
             .insert(next.into(), (info.clone(), resync_of.to_vec()));
-        if before.is_some() {
+        // The pieces of a leased sink's batch have the same checkpoint.
+        if before.is_some() && !self.link.sim.state().profile.is_leased() {
             self.link
                 .sim
                 .broken(format!("two attempts have the text {next}"));

@@ -16,6 +16,7 @@ use crate::ids::TargetId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mark {
     Connected,
+    SawEnd,
     SawIndex,
     SawNoObject,
     CredentialsExpired,

@@ -64,6 +64,10 @@ pub(crate) struct Annotations {
     /// ledger support drop the tag, which invalidates the ledger.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ledger: Option<String>,
+    /// The id of the [load](crate::ledger::Load) that may have begun but has not been committed.
+    /// Releases that cannot continue a load drop the id, so that the load starts again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) load: Option<String>,
     /// The views whose resync may have begun but has not been committed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) resync: BTreeSet<String>,
@@ -158,6 +162,29 @@ impl Annotations {
             accepted,
             ..self.clone()
         }
+    }
+
+    /// Returns a digest of everything that determines what a snapshot of `views` writes, and where.
+    pub(crate) fn digest_of_load(
+        &self,
+        settings: &StoredSettings,
+        views: &[ViewIdentity],
+    ) -> String {
+        let next = self.next(settings, views);
+        let views: Vec<_> = views
+            .iter()
+            .map(|view| (&view.name, fingerprint(view)))
+            .collect();
+        digest(&json!([
+            views,
+            settings.target,
+            next.component,
+            next.environment,
+            next.binding,
+            next.settings,
+            next.numbers,
+            next.target
+        ]))
     }
 
     pub(crate) fn accept(&mut self, view: &ViewIdentity) {

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::page::Corrupt;
 use super::rows::Layout;
+use crate::checkpoint::Checkpoint;
 use crate::owner::Stamp;
 use crate::types::Timestamp;
 
@@ -83,29 +84,27 @@ impl Table {
     }
 }
 
-/// A bounded set of ledger keys, stored as their hashes.
+/// A set of ledger keys, stored as their hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeySet(BTreeSet<u64>);
 
 impl KeySet {
-    /// The maximum number of keys. The set must stay small, because it is stored in the manifest
-    /// and every batch rewrites the manifest.
-    const MAX_KEYS: usize = 20_000;
-
     /// Returns whether the set contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.0.contains(&xxh3_64(key))
     }
+}
 
-    /// Adds `key` to the set. Returns false if the key is new and the set is full.
-    pub fn insert(&mut self, key: &[u8]) -> bool {
-        self.contains(key) || (self.0.len() < Self::MAX_KEYS && self.0.insert(xxh3_64(key)))
-    }
-
-    /// Removes a key, if it is there.
-    pub fn remove(&mut self, key: &[u8]) {
-        self.0.remove(&xxh3_64(key));
-    }
+/// A series of attempts at one snapshot. An attempt continues the previous one, as a resync, if the
+/// ledger has recorded an equal `Load`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Load {
+    /// The id that the checkpoint carries until the snapshot commits. A worker whose ledger lacks
+    /// the id replaces it before writing any rows, and an operator's command removes it. An equal id
+    /// therefore proves that nothing has reached the target behind this ledger's back.
+    pub id: String,
+    /// A digest of the snapshot's views and of the settings that determine its rows and its target.
+    pub digest: String,
 }
 
 /// The root record of a ledger. It lists the ledger's pages, and the tags of the checkpoints that
@@ -141,8 +140,8 @@ pub struct Manifest {
     /// the checkpoint.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
-    /// For a shared target, maps each view name to the keys that this sink never wrote, because
-    /// every put for them was rejected.
+    /// Written only by release 0.1.6: for each view of a shared target, the keys that have entries
+    /// although every put for them was rejected. The next write removes those entries.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub never_put: BTreeMap<String, KeySet>,
     /// Whether every recorded key is known to come from one of the sink's views. Older ledgers may
@@ -150,6 +149,16 @@ pub struct Manifest {
     /// the target.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_only_own_keys: bool,
+    /// The unfinished load whose delivered rows the tables describe.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<Load>,
+    /// How many rows of the uncommitted batch are delivered, and how many it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<(u64, u64)>,
+    /// For a leased sink, the time of the newest entry. Such a sink's entries are ordered by when
+    /// they were written rather than by timestamp, because its target keeps the last write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<u64>,
 }
 
 impl Manifest {
@@ -168,6 +177,9 @@ impl Manifest {
             has_only_own_keys: false,
             is_shared: false,
             never_put: BTreeMap::new(),
+            load: None,
+            progress: None,
+            sequence: None,
         }
     }
 
@@ -191,6 +203,22 @@ impl Manifest {
     /// Returns whether the ledger matches a checkpoint that has `tag`.
     pub fn belongs_to(&self, tag: Option<&str>) -> bool {
         self.tags.iter().any(|own| Some(own.as_str()) == tag)
+    }
+
+    /// Returns [`Self::progress`] if it describes a batch that follows `checkpoint`.
+    pub fn progress_after(&self, checkpoint: &str) -> Option<(u64, u64)> {
+        let stored = Checkpoint::annotations_in(checkpoint);
+        let is_next = match &self.load {
+            Some(load) => stored.load.as_ref() == Some(&load.id),
+            None => self.tags.len() > 1 && self.tags.first() == stored.ledger.as_ref(),
+        };
+        self.progress.filter(|_| is_next)
+    }
+
+    /// Returns a time for a leased sink's next entries, which is later than that of all others.
+    pub fn next_sequence(&mut self) -> Timestamp {
+        let last = self.sequence.unwrap_or(self.latest);
+        *self.sequence.insert(last.saturating_add(1))
     }
 
     /// Returns the runs of all tables.

@@ -50,6 +50,8 @@ pub enum Keyword {
     /// counting the rows before a snapshot until it has seen a duplicated row.
     RestartsSnapshots,
     StoresState,
+    /// The event sink remembers which rows of a batch it has delivered, and skips them in a retry.
+    TracksProgress,
     Volatile,
 }
 

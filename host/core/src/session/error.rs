@@ -93,6 +93,14 @@ pub enum SessionError {
         /// The committed frontier, if there is one.
         committed: Option<Frontier>,
     },
+    /// The target has asked a run-once session to wait for longer than such a session does.
+    #[doc(hidden)]
+    QuotaUsedUp {
+        /// The failure that asked for the wait.
+        last: Box<SessionError>,
+        /// The requested wait.
+        wait: std::time::Duration,
+    },
     /// The named call returned `conflict`, which only `write` is allowed to return.
     SinkConfused(&'static str),
     /// The changes of one timestamp, or between two progress rows, exceed the spill limit.
@@ -231,6 +239,7 @@ impl SessionError {
             Self::SinkLimit(_) => "sink-limit",
             Self::SinkConfused(_) => "sink-contract",
             Self::RetriesSpent { last, .. } => last.code(),
+            Self::QuotaUsedUp { .. } => "quota-used-up",
             Self::TimestampTooLarge { .. } => "timestamp-too-large",
             Self::Spill(_) => "spill",
             Self::DeadLetter(_) | Self::DeadLetterStore(_) => "dead-letter",

@@ -157,6 +157,15 @@ impl SessionError {
                 let message = last.message().append(format!(". {retries} failed"));
                 message.advise_restart(": ", format!("fix the cause, and restart; {committed}"))
             }
+            Self::QuotaUsedUp { last, wait } => {
+                let minutes = wait.as_secs().div_ceil(60);
+                let (hours, minutes) = (minutes / 60, minutes % 60);
+                last.message()
+                    .append(format!(
+                        ". The next request is allowed in {hours} h {minutes} min, so this run ends"
+                    ))
+                    .advise("Run the sink again after that time, and it continues from here")
+            }
             Self::SinkConfused(call) => Message::new(format!(
                 "the component returned `conflict` from {call}, which only `write` may do"
             ))

@@ -155,8 +155,10 @@ impl Session {
             view.object = object.label().into();
         }
         let (spec, config) = (Arc::new(spec), Arc::new(config));
+        let mut writer = Writer::new(seed, spec.clone(), config.clone());
+        writer.is_once = context.is_once;
         Self {
-            writer: Writer::new(seed, spec.clone(), config.clone()),
+            writer,
             must_reopen: false,
             reopens_to_rewind: false,
             rewound_to: None,

@@ -171,6 +171,8 @@ pub(super) struct Writer {
     /// How long after a commit a throttled target is retried, even beyond the retry budget. A
     /// target is throttled if it responds with a retry-after delay.
     pub(super) throttle_limit: Duration,
+    /// Whether the session ends when it has caught up.
+    pub(super) is_once: bool,
     spec: Arc<SinkSpec>,
     config: Arc<SessionConfig>,
 }
@@ -206,6 +208,7 @@ impl Writer {
             done_segments: Vec::new(),
             outage_limit: Duration::ZERO,
             throttle_limit: Duration::ZERO,
+            is_once: false,
             spec,
             config,
         }

@@ -8,7 +8,7 @@ use mz_sink_core::pairing::Pairs;
 use mz_sink_core::release::{CHUNK_BYTES, STREAMED, Segment};
 use mz_sink_core::types::View;
 
-use super::{Acknowledged, Part, Prepare, load};
+use super::{Part, Prepare, load};
 use crate::disk::blocking;
 use crate::ledger::is_spooled;
 
@@ -20,13 +20,8 @@ impl Prepare {
     /// Returns a copy of `self` with pairing disabled. It reads rows as Materialize sent them,
     /// which is also how the ledger records them.
     pub(crate) fn unpaired(&self) -> Self {
-        if !self.pairs_rows {
-            return self.clone();
-        }
         Self {
             pairs_rows: false,
-            // The sink acknowledges positions of paired rows, which do not apply to unpaired ones.
-            acknowledged: Acknowledged::default(),
             ..self.clone()
         }
     }

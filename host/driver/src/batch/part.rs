@@ -82,20 +82,44 @@ impl Part {
     }
 }
 
+/// The rows of a [`Part`] that the sink gets, with their positions.
+#[derive(Clone)]
+pub(super) struct Placed {
+    pub(super) part: Part,
+    /// The indexes of the rows within the part.
+    pub(super) range: Range<u64>,
+    /// The sink's position of the first row in `range`.
+    pub(super) first: u64,
+    /// The position of the part in the whole batch, which includes hidden rows.
+    pub(super) origin: u64,
+    /// The position of the part among the streamed rows.
+    pub(super) streamed_first: Option<u64>,
+}
+
+impl Placed {
+    /// Returns all rows of `part`. The reader assigns their positions.
+    pub(super) fn new(part: Part, streamed_first: Option<u64>) -> Self {
+        Self {
+            range: 0..part.rows() as u64,
+            part,
+            first: 0,
+            origin: 0,
+            streamed_first,
+        }
+    }
+
+    pub(super) fn rows(&self) -> u64 {
+        self.range.end - self.range.start
+    }
+}
+
 pub(super) fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> {
     match part {
         Part::Memory(chunk) => Ok(chunk.clone()),
         Part::Spilled { id, .. } => spill
             .read(*id)
             .map_err(|e| PullError::SourceLost(e.to_string())),
-        Part::Filtered { part, is_kept, .. } => {
-            let all = load(part, spill)?;
-            let mut kept = all.empty_like();
-            for row in (0..all.rows()).filter(|row| is_kept[*row]) {
-                kept.push_from(&all, row);
-            }
-            Ok(Arc::new(kept))
-        }
+        Part::Filtered { part, is_kept, .. } => Ok(filtered(&*load(part, spill)?, is_kept)),
         Part::Paired {
             pairs, positions, ..
         } => {
@@ -104,6 +128,15 @@ pub(super) fn load(part: &Part, spill: &Spill) -> Result<Arc<Chunk>, PullError> 
         }
         Part::Snapshot(part) => Ok(Arc::new(pairing::of_snapshot(&*load(part, spill)?))),
     }
+}
+
+/// Copies the rows of `chunk` for which `is_kept` is true.
+pub(crate) fn filtered(chunk: &Chunk, is_kept: &[bool]) -> Arc<Chunk> {
+    let mut kept = chunk.empty_like();
+    for row in (0..chunk.rows()).filter(|row| is_kept[*row]) {
+        kept.push_from(chunk, row);
+    }
+    Arc::new(kept)
 }
 
 /// Concatenates row ranges into one chunk. Text columns are allocated up front to avoid copying

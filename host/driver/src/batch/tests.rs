@@ -1,8 +1,6 @@
 //! Tests how a sink pulls rows from a [`BatchReader`].
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use std::sync::Mutex;
-
 use mz_sink_core::chunk::{Value, Values};
 use mz_sink_core::types::{Column, ColumnType, Op};
 
@@ -92,7 +90,9 @@ fn reader(letters: Arc<RejectedIds>) -> BatchReader {
         memory: usize::MAX,
         pairs_rows: false,
         shares_target: false,
-        is_netted: false,
+        sink_tracks_progress: false,
+        piece_size: Arc::new(Mutex::new(PieceSize::new(None))),
+        progress: Arc::default(),
     };
     prepare.batch(&write).unwrap()
 }
@@ -143,6 +143,34 @@ fn a_rejected_row_of_joined_parts_is_found_by_its_position() {
     }
     assert!(reader.reject(228, "test", "no such row").is_err());
     assert_eq!(*letters.0.lock().unwrap(), [0, 39, 40, 41, 147, 148, 227]);
+}
+
+#[test]
+fn a_retry_gets_the_unsettled_rows_at_consecutive_positions() {
+    let letters = Arc::new(RejectedIds::default());
+    let first = reader(letters.clone());
+    let attempt = || {
+        let mut reader = reader(letters.clone());
+        reader.prepare.acknowledged = first.acknowledged();
+        reader.begin_attempt(0);
+        reader.hide_settled();
+        let chunks = std::iter::from_fn(|| reader.next(1 << 20).unwrap());
+        let ids = |(_, chunk): (_, Arc<Chunk>)| {
+            Vec::from_iter((0..chunk.rows()).map(|row| id(&chunk, row)))
+        };
+        let ids: Vec<_> = chunks.flat_map(ids).collect();
+        assert_eq!(ids.len() as u64, reader.info.rows);
+        (reader, ids)
+    };
+    let (mut reader, _) = attempt();
+    reader.acknowledge(0..38);
+    reader.acknowledge(42..225);
+    let (mut reader, ids) = attempt();
+    assert_eq!(ids, [38, 39, 40, 41, 225, 226, 227]);
+    reader.acknowledge(3..5);
+    reader.reject(6, "test", "as planned").unwrap();
+    assert_eq!(*letters.0.lock().unwrap(), [227]);
+    assert_eq!(attempt().1, [38, 39, 40, 226]);
 }
 
 #[test]

@@ -4,6 +4,9 @@
 //! first update fences this worker. New pages are *staged*: they take effect only once the manifest
 //! lists their run.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use mz_sink_core::ledger::{Corrupt, Manifest, PageReader, PageWriter, Run, RunBuilder, Version};
 use mz_sink_core::owner::Stamp;
 
@@ -30,6 +33,10 @@ pub(super) struct Log {
     staged_bytes: u64,
     /// Whether the next update deletes the pages that the manifest does not list.
     collects: bool,
+    /// Pages that the manifest no longer lists, which the next update deletes.
+    retired: Vec<Range<u64>>,
+    /// The first key of each page that a lookup has needed, by page id.
+    pub(super) first_keys: BTreeMap<u64, Vec<u8>>,
     /// The names of the views whose tables may be evicted to stay within the quota. These views
     /// were removed from the sink, and are not in the current batch.
     pub(super) evictable: Vec<String>,
@@ -51,6 +58,8 @@ impl Log {
             unsent: Vec::new(),
             staged_bytes: 0,
             collects: false,
+            retired: Vec::new(),
+            first_keys: BTreeMap::new(),
             evictable: Vec::new(),
             has_evicted: false,
             max_bytes,
@@ -71,10 +80,17 @@ impl Log {
     pub(super) async fn peek(&mut self, tag: Option<&str>) -> Result<(), Error> {
         if !self.is_fenced_in() {
             let loaded = self.store.load(tag).await?.ok_or(Corrupt)?;
-            self.manifest = Manifest::parse(&loaded.json)?;
-            self.discard_staged();
+            self.adopt(Manifest::parse(&loaded.json)?);
         }
         Ok(())
+    }
+
+    /// Replaces the manifest, and forgets everything that refers to the page ids of the old one.
+    fn adopt(&mut self, manifest: Manifest) {
+        self.manifest = manifest;
+        self.retired.clear();
+        self.first_keys.clear();
+        self.discard_staged();
     }
 
     /// Takes ownership of the ledger by rewriting the `loaded` manifest, which fences earlier
@@ -83,7 +99,7 @@ impl Log {
         let parsed = loaded
             .as_ref()
             .and_then(|stored| Manifest::parse(&stored.json).ok());
-        self.manifest = parsed.unwrap_or_else(|| Manifest::new(self.seed));
+        self.adopt(parsed.unwrap_or_else(|| Manifest::new(self.seed)));
         if let Some((own, found)) = self.stamp.as_ref().zip(self.manifest.stamp.as_ref())
             && self.may_be_shared
             && !own.is_same_sink(found)
@@ -92,7 +108,6 @@ impl Log {
         }
         self.manifest.stamp.clone_from(&self.stamp);
         self.version = loaded.map(|stored| stored.version);
-        self.discard_staged();
         self.collects = true;
         self.commit(false).await
     }
@@ -101,9 +116,10 @@ impl Log {
     /// every checkpoint.
     pub(super) async fn clear(&mut self, keeps: impl Fn(&str) -> bool) -> Result<(), Error> {
         self.manifest.tags.clear();
+        (self.manifest.load, self.manifest.progress) = (None, None);
         self.manifest.tables.retain(|name, _| keeps(name));
         if self.manifest.tables.is_empty() {
-            self.manifest.latest = 0;
+            (self.manifest.latest, self.manifest.sequence) = (0, None);
         }
         self.discard_staged();
         self.collects = true;
@@ -116,6 +132,19 @@ impl Log {
         self.collects |= std::mem::take(&mut self.staged_bytes) > 0;
     }
 
+    /// Like [`Self::discard_staged`], but keeps the staged pages that the manifest lists already.
+    pub(super) fn discard_unlisted(&mut self) {
+        let listed = |id: &u64| self.manifest.runs().any(|run| run.pages.contains(id));
+        self.unsent.retain(|(id, _)| listed(id));
+        self.collects |= std::mem::take(&mut self.staged_bytes) > 0;
+    }
+
+    /// Makes the next update delete the pages of `runs`, which the manifest must no longer list.
+    pub(super) fn retire(&mut self, runs: &[Run]) {
+        self.retired
+            .extend(runs.iter().map(|run| run.pages.clone()));
+    }
+
     /// Stores the manifest. `listed` is the size in bytes of the staged runs that the caller has
     /// added to the manifest. Other staged pages stay staged.
     pub(super) async fn publish(&mut self, listed: u64, is_durable: bool) -> Result<(), Error> {
@@ -125,26 +154,30 @@ impl Log {
 
     /// Stores the manifest, and deletes every page that it does not list.
     pub(super) async fn publish_and_collect(&mut self, is_durable: bool) -> Result<(), Error> {
-        (self.staged_bytes, self.collects, self.has_evicted) = (0, true, false);
-        let listed = |id: &u64| self.manifest.runs().any(|run| run.pages.contains(id));
-        self.unsent.retain(|(id, _)| listed(id));
+        self.discard_unlisted();
+        (self.collects, self.has_evicted) = (true, false);
         self.commit(is_durable).await
     }
 
     async fn commit(&mut self, is_durable: bool) -> Result<(), Error> {
         self.updates += 1;
         let version = format!("{:016x}-{}", self.seed, self.updates);
+        let mut delete = std::mem::take(&mut self.retired);
+        if std::mem::take(&mut self.collects) {
+            delete = self.manifest.unused_pages();
+        }
+        for pages in &delete {
+            self.first_keys
+                .extract_if(pages.clone(), |_, _| true)
+                .for_each(drop);
+        }
         let update = Update {
             expected: self.version.take(),
             manifest: StoredManifest {
                 version: version.clone(),
                 json: self.manifest.encode(),
             },
-            delete: if std::mem::take(&mut self.collects) {
-                self.manifest.unused_pages()
-            } else {
-                Vec::new()
-            },
+            delete,
             pages: std::mem::take(&mut self.unsent),
             is_durable,
         };

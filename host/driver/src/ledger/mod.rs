@@ -5,6 +5,9 @@
 //!   fence ──> record the batch ──> read the checkpoint again ──> sink.write ──> confirm, merge
 //!             (a resync compares here)
 //! ```
+//!
+//! Rows are confirmed earlier if the host stores the sink's checkpoint: see `leased` for a leased
+//! sink, and `progress` for an event sink.
 
 mod buckets;
 mod compare;
@@ -12,11 +15,14 @@ mod convert;
 mod doubt;
 mod duplicates;
 mod evolve;
+mod leased;
 mod log;
+mod lookup;
 mod memory;
-mod never_put;
 mod options;
 mod own_keys;
+mod pending;
+mod progress;
 mod record;
 mod rejections;
 mod removed;
@@ -25,14 +31,14 @@ mod scan;
 mod spool;
 mod store;
 mod tee;
+mod withhold;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mz_sink_core::batch::{BatchRows, Failure, SinkError};
+use mz_sink_core::batch::{Failure, SinkError};
 use mz_sink_core::ledger::{
-    self, Corrupt, Layout, LedgerBug, Manifest, Mode, Plan, Report, RowCodec, Status, Table,
-    has_ledger_bug,
+    self, Corrupt, LedgerBug, Manifest, Mode, Plan, Report, Status, Table, has_ledger_bug,
 };
 use mz_sink_core::owner::Stamp;
 use mz_sink_core::session::{SessionConfig, Write};
@@ -43,16 +49,17 @@ pub use memory::MemoryLedger;
 pub use options::{LedgerOptions, ReadDeadLetters};
 pub(crate) use spool::is_spooled;
 pub use store::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
+pub(crate) use withhold::withhold_all_deletes;
 
 use crate::batch::Prepare;
+use crate::pieces;
 use crate::sink::Sink;
 use log::Log;
-use record::Pending;
+use pending::Pending;
 use rejections::Rejections;
-use tee::Tee;
 
 #[derive(Debug, thiserror::Error)]
-enum Error {
+pub(crate) enum Error {
     #[error("the sink failed")]
     Sink(SinkError),
     #[error(transparent)]
@@ -94,10 +101,14 @@ pub(crate) struct Ledger {
     inspected_tag: Option<String>,
     /// The ledger's tables as of the last inspection that found the ledger valid.
     inspected_tables: BTreeMap<String, Table>,
+    /// The id of the unfinished load that the ledger described at the last inspection.
+    inspected_load: Option<String>,
     dead_letters: ReadDeadLetters,
-    sink_id: String,
+    pub(crate) sink_id: String,
     envelope: Envelope,
     sends_events: bool,
+    /// Whether the sink is written in pieces.
+    is_leased: bool,
     /// Whether other writers have rows in the target.
     shares_target: bool,
     /// Whether the stored ledger marked the target as shared when the sink was last opened.
@@ -128,11 +139,13 @@ impl Ledger {
             lacks_stamp: false,
             inspected_tag: None,
             inspected_tables: BTreeMap::new(),
+            inspected_load: None,
             dead_letters: options.dead_letters,
             sink_id: config.sink_id.clone(),
             envelope: config.envelope,
             sends_events: config.guarantee == Guarantee::AtLeastOnce,
             pairs_rows,
+            is_leased: false,
             shares_target: false,
             was_shared: false,
             leased_target: None,
@@ -149,13 +162,21 @@ impl Ledger {
         self.log.stamp = Some(stamp);
     }
 
-    /// Records this sink as the ledger's owner, if the ledger lacks that stamp. `stored` must be
-    /// the caller's own checkpoint. Errors are ignored, because the next batch also writes the
-    /// stamp.
-    pub(crate) async fn restamp(&mut self, sink: &mut impl Sink, stored: &str) {
-        if std::mem::take(&mut self.lacks_stamp) {
-            let tag = ledger::tag(stored);
-            drop(self.fence(sink, Some(stored), tag.as_deref()).await);
+    /// Loads the manifest for [`Self::restamp`], if the ledger does not name this sink as its owner.
+    pub(crate) async fn load_unstamped(&mut self) -> Option<StoredManifest> {
+        if !self.lacks_stamp || self.log.is_fenced_in() {
+            return None;
+        }
+        let loaded = self.log.store.load(self.inspected_tag.as_deref());
+        loaded.await.ok().flatten()
+    }
+
+    /// Records this sink as the ledger's owner. The caller must have stored a checkpoint since the
+    /// manifest was `loaded`, which proves that it was no successor's. After an error, the next write
+    /// tries again.
+    pub(crate) async fn restamp(&mut self, loaded: StoredManifest) {
+        if self.log.is_fenced_in() || self.log.fence(Some(loaded)).await.is_ok() {
+            self.lacks_stamp = false;
         }
     }
 
@@ -194,6 +215,10 @@ impl Ledger {
             Err(StoreError::Unusable(why)) => return Ok(Status::Unavailable(why)),
         };
         self.was_shared = manifest.as_ref().is_some_and(|manifest| manifest.is_shared);
+        let load = manifest
+            .as_ref()
+            .and_then(|manifest| manifest.load.as_ref());
+        self.inspected_load = load.map(|load| load.id.clone());
         let Some(manifest) = manifest.filter(|manifest| !manifest.tables.is_empty()) else {
             return Ok(Status::Missing);
         };
@@ -209,8 +234,9 @@ impl Ledger {
     /// Confirms the pending batch in the ledger if the checkpoint `stored` shows that it was
     /// committed. If that fails, the batch's keys stay in doubt.
     pub(crate) async fn observe(&mut self, stored: Option<&str>) {
-        let is_committed =
-            |pending: &mut Pending| stored.and_then(ledger::tag).as_ref() == Some(&pending.tag);
+        let is_committed = |pending: &mut Pending| {
+            stored.and_then(ledger::tag).as_ref() == Some(&pending.plan.tag)
+        };
         if let Some(pending) = self.pending.take_if(is_committed)
             && let Err(error) = self.confirm(pending).await
         {
@@ -253,16 +279,22 @@ impl Ledger {
         let kept = self
             .pending
             .take()
-            .filter(|pending| pending.tag == plan.tag);
+            .filter(|pending| pending.plan.tag == plan.tag);
         let pending = match kept {
             Some(pending) => self.extend(pending, prepare, write, plan).await?,
             None => {
                 let tag = expected.and_then(ledger::tag);
                 self.fence(sink, expected, tag.as_deref()).await?;
+                if !write.info.snapshot_of.is_empty() {
+                    // A new comparison with the ledger can give the batch other rows.
+                    prepare.acknowledged.reset();
+                    self.rejections = None;
+                }
                 let recorded = self.record(prepare, write, plan, tag);
                 recorded.instrument(tracing::debug_span!("ledger")).await?
             }
         };
+        let plan = &pending.plan.clone();
         let rejections = self
             .rejections
             .take()
@@ -283,57 +315,37 @@ impl Ledger {
             ..prepare.clone()
         };
         let pending = self.pending.insert(pending);
-        let (mut reader, prepared) = pending.batch(&prepare, write, plan)?;
-        if self.envelope == Envelope::Diff && !plan.resync_of.is_empty() {
-            // The resync repeats changes that were in flight. Take their origin from the previous
-            // checkpoint, so that their idempotency keys stay the same.
-            reader.resync_origin.clone_from(&write.expected);
-        }
-        let teed = pending.teed.clone();
+        let (reader, prepared) = pending.batch(&prepare, write)?;
+        let (is_teed, resends_until) = (!pending.teed.is_empty(), pending.resends_until);
         report(prepared);
-        let reader = reader.for_target(|chunk| self.deliverable(&write.views, chunk))?;
+        let mut reader = reader.for_target()?;
+        reader.begin_attempt(write.info.rows);
+        let resumes_events = self.sends_events && sink.checks_checkpoint_first();
+        if self.is_leased || resumes_events {
+            self.withhold(&mut reader, write, resends_until).await?;
+        }
 
         self.check_ownership(sink, expected).await?;
-        let (expected, next) = (write.expected.clone(), write.next.clone());
-        if teed.is_empty() {
-            let written = sink.write(Box::new(reader), expected, next);
-            return Ok(written.instrument(tracing::info_span!("write")).await?);
+        if self.is_leased {
+            let written = pieces::write(sink, reader, Some(self), write);
+            return written.instrument(tracing::info_span!("write")).await;
         }
-
-        let seed = self.log.manifest.seed;
-        let layout = |index: u32| Layout::of(&write.views[index as usize], self.envelope);
-        let codec = |index: &u32| {
-            let view = &write.views[*index as usize];
-            (*index, RowCodec::new(view, &layout(*index), seed))
-        };
-        let codecs = teed.iter().map(codec).collect();
-        let tee = Tee::new(codecs, seed, compare::sort_memory(self.memory));
-        let rows = reader.info().rows;
-        let writing = async {
-            let written = sink.write(tee.wrap(reader), expected, next);
-            let written = written.instrument(tracing::info_span!("write")).await;
-            (written, tee.finish())
-        };
-        let ((written, pulled), staged) = tokio::join!(biased; writing, tee.stage(&mut self.log));
-        match (staged, &mut self.pending) {
-            (Ok(mut runs), Some(pending)) if pulled == rows => {
-                for index in std::mem::take(&mut pending.teed) {
-                    let table = Table::new(layout(index), runs.remove(&index).unwrap_or_default());
-                    let name = write.views[index as usize].name.clone();
-                    pending.replacements.insert(name, table);
-                }
-            }
-            // The snapshot was not fully recorded. If the batch has committed, the ledger is now
-            // invalid, because it does not list the batch's tag.
-            (staged, _) => {
-                self.pending = None;
-                if let Err(error) = staged {
-                    self.log.release();
-                    tracing::warn!(sink_id = %self.sink_id, "the snapshot was not recorded in the ledger: {error}");
-                }
-            }
+        let hides_rows = resumes_events && reader.resume_events();
+        if is_teed && !hides_rows {
+            let (expected, next) = (write.expected.clone(), write.next.clone());
+            let writing = |rows| sink.write(rows, expected, next);
+            return Ok(self.tee(reader, write, writing).await?);
         }
-        Ok(written?)
+        if let Some(pending) = self.pending.as_ref().filter(|_| is_teed) {
+            // The sink will not pull every row of the snapshot, so the ledger reads it separately.
+            let whole = pending.batch(&prepare, write)?.0;
+            self.tee(whole, write, tee::drain).await?;
+        }
+        if resumes_events && self.envelope == Envelope::Upsert {
+            return Ok(self.write_events(sink, reader, &prepare, write).await?);
+        }
+        let written = sink.write(Box::new(reader), write.expected.clone(), write.next.clone());
+        Ok(written.instrument(tracing::info_span!("write")).await?)
     }
 
     /// Fails if another worker has replaced the checkpoint. Call this before every batch with rows,
@@ -375,7 +387,7 @@ impl Ledger {
         self.log.fence(loaded?).await
     }
 
-    /// Maps a ledger error, which occurred before the sink was called, to a retry, a restart or a
+    /// Maps a ledger error, which occurred before the batch could commit, to a retry, a restart or a
     /// failure.
     async fn recover(
         &mut self,

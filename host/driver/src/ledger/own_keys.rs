@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use mz_sink_core::evolution::SchemaPolicy;
 use mz_sink_core::ledger::{Mode, Plan, State, Table, Version};
 use mz_sink_core::session::Write;
-use mz_sink_core::types::View;
+use mz_sink_core::types::{Envelope, View};
 
 use super::scan::Scan;
 use super::{Error, Ledger};
@@ -15,10 +15,21 @@ use crate::disk::blocking;
 const NO_LEDGER: &str = "the ledger is missing or outdated";
 
 impl Ledger {
-    pub(crate) fn for_target(mut self, policy: &SchemaPolicy) -> Self {
+    pub(crate) fn for_target(mut self, policy: &SchemaPolicy, is_leased: bool) -> Self {
+        self.is_leased = is_leased && self.envelope == Envelope::Upsert;
         self.shares_target = policy.shares_target();
         self.leased_target = policy.leased_target().map(str::to_owned);
         self
+    }
+
+    /// Whether rows may have been written or deleted without this ledger's knowledge.
+    pub(super) fn is_outdated(&self, write: &Write, plan: &Plan) -> bool {
+        let manifest = &self.log.manifest;
+        let loads = manifest.load.as_ref().zip(plan.load.as_ref());
+        plan.mode == Mode::Reset
+            && write.info.committed.is_some()
+            && !manifest.belongs_to(self.inspected_tag.as_deref())
+            && loads.is_none_or(|(recorded, planned)| recorded.id != planned.id)
     }
 
     /// Removes keys from the ledger's tables if it is uncertain that this sink wrote them to its
@@ -27,47 +38,58 @@ impl Ledger {
         &mut self,
         write: &Write,
         plan: &Plan,
+        is_outdated: bool,
     ) -> Result<bool, Error> {
-        let may_have_foreign_keys =
-            self.leased_target.is_some() && !self.log.manifest.has_only_own_keys;
-        let is_outdated = plan.mode == Mode::Reset
-            && write.info.committed.is_some()
-            && !self.log.manifest.belongs_to(self.inspected_tag.as_deref());
-        let mut rewritten = Vec::new();
-        for (view, index) in write.views.iter().zip(0..) {
-            let is_shared_snapshot = self.shares_target
-                && plan.mode != Mode::Rebuild
-                && write.info.snapshot_of.contains(&index)
-                && !plan.resync_of.contains(&index);
-            if is_shared_snapshot && is_outdated {
+        if self.shares_target && is_outdated {
+            self.log.manifest.tables.clear();
+        }
+        let mut has_rewritten = self.migrate(&write.views).await?;
+        let snapshots = write.info.snapshot_of.iter();
+        let snapshots = snapshots.filter(|view| !plan.resync_of.contains(view));
+        let is_shared = self.shares_target && plan.mode != Mode::Rebuild;
+        for index in snapshots.filter(|_| is_shared) {
+            let view = &write.views[*index as usize];
+            if is_outdated {
                 self.warn_of_leftovers(view, NO_LEDGER);
             }
-            let table = self.log.manifest.tables.get(&view.name);
-            let Some(mut table) = table
-                .filter(|_| may_have_foreign_keys || is_shared_snapshot)
-                .cloned()
-            else {
-                continue;
-            };
-            if may_have_foreign_keys {
-                self.remove_foreign_keys(view, &mut table).await?;
-            }
-            if is_shared_snapshot {
+            if let Some(mut table) = self.log.manifest.tables.get(&view.name).cloned() {
                 self.prepare_snapshot(view, &mut table).await?;
+                self.log.manifest.tables.insert(view.name.clone(), table);
             }
-            rewritten.push((view.name.clone(), table));
+            has_rewritten = true;
         }
-        let has_rewritten = !rewritten.is_empty();
-        self.log.manifest.tables.extend(rewritten);
-        self.log.manifest.has_only_own_keys |= may_have_foreign_keys;
         self.log.manifest.is_shared = self.shares_target;
-        if !self.shares_target {
-            self.log.manifest.never_put.clear();
-        }
         // Store the new pages immediately: the manifest already lists them, so a failed batch must
         // not discard them.
         self.log.flush().await?;
         Ok(has_rewritten)
+    }
+
+    /// Removes the keys that earlier releases have recorded although the sink never put them. Returns
+    /// whether any table may have been rewritten.
+    pub(super) async fn migrate(&mut self, views: &[View]) -> Result<bool, Error> {
+        let manifest = &self.log.manifest;
+        let may_have_foreign_keys = self.leased_target.is_some() && !manifest.has_only_own_keys;
+        if !may_have_foreign_keys && manifest.never_put.is_empty() {
+            return Ok(false);
+        }
+        let mut tables = manifest.tables.clone();
+        for (name, table) in &mut tables {
+            let view = views.iter().find(|view| view.name == *name);
+            if let Some(view) = view.filter(|_| may_have_foreign_keys) {
+                self.remove_foreign_keys(view, table).await?;
+            }
+            if let Some(never_put) = self.log.manifest.never_put.get(name).cloned() {
+                let is_own = |key: &[u8], _: &mut [Version]| Ok(!never_put.contains(key));
+                let own = self.log.merge(&table.runs, None, is_own).await?;
+                table.runs = Vec::from_iter(Some(own).filter(|run| run.entries > 0));
+            }
+        }
+        let manifest = &mut self.log.manifest;
+        manifest.tables = tables;
+        manifest.never_put.clear();
+        manifest.has_only_own_keys |= may_have_foreign_keys;
+        Ok(true)
     }
 
     /// Prepares `table` for a snapshot, by keeping only the keys that the sink may have written.
@@ -105,7 +127,7 @@ impl Ledger {
             }
         }
         if !unproved.is_empty() {
-            let codec = self.key_codec(view);
+            let codec = self.codec(view);
             let letters = blocking(|| (self.dead_letters)()).map_err(Error::DeadLetters)?;
             let letters = letters.iter().filter(|letter| letter.view == view.name);
             for key in letters.filter_map(|letter| codec.key_of_texts(view, letter.text.as_ref()?))

@@ -1,97 +1,20 @@
-//! The two ledger steps around a write: record the batch before the sink gets it, and confirm it
-//! after the commit.
+//! Records a batch in the ledger before the sink gets it.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
 
-use mz_sink_core::batch::BatchInfo;
 use mz_sink_core::ledger::{
-    self, Corrupt, Layout, LedgerBug, Mode, Plan, Report, Run, State, Table, Version,
-    has_ledger_bug,
+    self, Corrupt, Layout, LedgerBug, Mode, Plan, State, Table, Version, has_ledger_bug,
 };
-use mz_sink_core::release::STREAMED;
 use mz_sink_core::session::Write;
-use mz_sink_core::types::{Envelope, Frontier};
+use mz_sink_core::types::Envelope;
 
-use super::compare::{ViewRows, sort_memory};
-use super::log::Sorter;
+use super::compare::ViewRows;
+use super::pending::Pending;
 use super::spool::Spool;
 use super::{Error, Ledger};
-use crate::batch::{Acknowledged, BatchReader, Prepare};
+use crate::batch::{BatchReader, Prepare};
 use crate::disk::blocking;
-
-/// A batch that is recorded in the ledger, but not yet known to be committed.
-pub(super) struct Pending {
-    pub(super) tag: String,
-    upper: Frontier,
-    /// The runs that the batch has added to the manifest. They are unconfirmed until it commits.
-    marks: Vec<Run>,
-    /// Staged tables, by view name, that replace the current ones once the batch commits.
-    pub(super) replacements: BTreeMap<String, Table>,
-    /// The views whose snapshots are recorded while the sink pulls them, instead of before the
-    /// write.
-    pub(super) teed: Vec<u32>,
-    spool: Spool,
-    /// Whether a resync has staged a temporary copy of some buckets, which is deleted after the
-    /// commit.
-    has_selections: bool,
-    /// Whether a table was rewritten, so that its former pages are unused.
-    has_rewritten: bool,
-}
-
-impl Pending {
-    /// Builds the batch that the sink receives, and a report of the batch's size. For a resynced
-    /// view, the batch has only the differences from the ledger instead of the snapshot.
-    pub(super) fn batch(
-        &self,
-        prepare: &Prepare,
-        write: &Write,
-        plan: &Plan,
-    ) -> Result<(BatchReader, Report), Error> {
-        let is_rebuild = plan.mode == Mode::Rebuild;
-        let is_replaced = |view: &u32| is_rebuild || plan.resync_of.contains(view);
-        let mut segments = write.segments.clone();
-        // Keep the placeholder segments of streamed snapshots for now, because the positions of
-        // later streamed rows depend on them.
-        segments.retain(|segment| segment.id == STREAMED || !is_replaced(&segment.view));
-        segments.extend(self.spool.segments.iter().cloned());
-        segments.sort_by_key(|segment| segment.view);
-        let sent = || {
-            let segments = segments.iter();
-            segments.filter(|segment| segment.id != STREAMED || !is_replaced(&segment.view))
-        };
-        let (rows, bytes) = (
-            sent().map(|segment| segment.rows as u64).sum(),
-            sent().map(|segment| segment.bytes as u64).sum(),
-        );
-        let of_resync = sent().filter(|segment| is_replaced(&segment.view));
-        let differing = of_resync.map(|segment| segment.rows as u64).sum();
-
-        let mut info = BatchInfo {
-            bytes,
-            ..write.info.clone()
-        };
-        info.snapshot_of.retain(|view| !is_replaced(view));
-        if info.snapshot_of.len() < write.info.snapshot_of.len() {
-            info.lower = info.committed.unwrap_or(info.lower);
-        }
-        let mut reader = prepare.batch(&Write {
-            info,
-            views: write.views.clone(),
-            segments,
-            net: write.net,
-            expected: None,
-            next: String::new(),
-        })?;
-        reader.replace_snapshots(is_replaced, plan.resync_of.clone());
-        let report = Report::Prepared {
-            rows,
-            bytes,
-            differing,
-        };
-        Ok((reader, report))
-    }
-}
 
 /// Copies `write` without netting and without its checkpoints, so that the ledger reads every row.
 fn rows_of(write: &Write) -> Write {
@@ -117,7 +40,21 @@ impl Ledger {
         plan: &'a Plan,
         committed: Option<String>,
     ) -> Pin<Box<dyn Future<Output = Result<Pending, Error>> + Send + 'a>> {
-        Box::pin(self.record_batch(prepare, write, plan, committed))
+        Box::pin(async move {
+            if let Some(continued) = self.continuation(write, plan) {
+                tracing::info!(sink_id = %self.sink_id, "continuing an interrupted snapshot after its delivered rows");
+                self.log.discard_staged();
+                self.log.compact(0).await?;
+                let recorded = self.record_batch(prepare, write, &continued, committed.clone());
+                match recorded.await {
+                    Err(Error::CannotResync(why)) => {
+                        tracing::warn!(sink_id = %self.sink_id, "the snapshot starts again, because {why}");
+                    }
+                    recorded => return recorded,
+                }
+            }
+            self.record_batch(prepare, write, plan, committed).await
+        })
     }
 
     async fn record_batch(
@@ -128,13 +65,26 @@ impl Ledger {
         committed: Option<String>,
     ) -> Result<Pending, Error> {
         self.log.discard_staged();
+        let is_outdated = self.is_outdated(write, plan);
         self.begin(write, plan, committed.as_deref()).await?;
-        let has_rewritten = self.retain_own_keys(write, plan).await?;
+        if self.is_leased {
+            // Start the sequence before the batch's own timestamps raise `latest`.
+            self.log.manifest.next_sequence();
+        }
+        let has_rewritten = self.retain_own_keys(write, plan, is_outdated).await?;
+        let resends_until = self
+            .resends_until(write)
+            .filter(|_| plan.mode == Mode::Append);
         if self.deletes_in_snapshots() {
             self.track_removed_views(write);
         }
         let mut pending = Pending {
-            tag: plan.tag.clone(),
+            plan: plan.clone(),
+            resends_until,
+            counts_rows: self.envelope == Envelope::Diff,
+            // The ledger decides by a key's state, which says nothing about its intermediate changes.
+            net: self.is_leased && (self.shares_target || resends_until.is_some()),
+            confirmations: Vec::new(),
             upper: write.info.upper,
             marks: Vec::new(),
             replacements: BTreeMap::new(),
@@ -155,17 +105,9 @@ impl Ledger {
         removed.retain(|name| !tables.contains_key(name));
         manifest.tables.retain(|name, _| removed.contains(name));
         manifest.tables.extend(tables);
-        for (view, index) in write.views.iter().zip(0..) {
-            // Record which target each view's table describes. Skip views whose snapshot is
-            // recorded during the write (`teed`): until the commit replaces their tables, those
-            // still describe the previous target.
-            if let Some(target) = self
-                .leased_target
-                .as_ref()
-                .filter(|_| !pending.teed.contains(&index))
-            {
-                manifest.targets.insert(view.name.clone(), target.clone());
-            }
+        if let Some(target) = &self.leased_target {
+            let views = write.views.iter();
+            (manifest.targets).extend(views.map(|view| (view.name.clone(), target.clone())));
         }
         manifest.tags = committed
             .filter(|_| plan.mode == Mode::Append)
@@ -179,8 +121,13 @@ impl Ledger {
         let times = write.segments.iter().map(|segment| segment.max);
         let snapshot = (!write.info.snapshot_of.is_empty()).then(|| write.info.upper - 1);
         manifest.latest = times.chain(snapshot).fold(manifest.latest, u64::max);
-        let listed = pending.marks.iter().map(|run| run.bytes).sum();
-        self.log.publish(listed, true).await?;
+        if self.is_leased && plan.mode != Mode::Rebuild {
+            // The first piece stores the manifest, together with its own marks.
+            self.log.discard_unlisted();
+        } else {
+            let listed = pending.marks.iter().map(|run| run.bytes).sum();
+            self.log.publish(listed, true).await?;
+        }
         Ok(pending)
     }
 
@@ -199,27 +146,29 @@ impl Ledger {
         added
             .segments
             .retain(|segment| segment.min >= earlier.upper);
-        // Use a separate tracker, so that reading only the added rows does not reset the sink's
-        // acknowledgements of the whole batch.
-        let prepare = Prepare {
-            acknowledged: Acknowledged::default(),
-            ..prepare.clone()
-        };
         let committed = write.expected.as_deref().and_then(ledger::tag);
-        let mut pending = self.record(&prepare, &added, plan, committed).await?;
+        let mut pending = self.record(prepare, &added, plan, committed).await?;
         pending.marks.extend(earlier.marks);
+        pending.confirmations = earlier.confirmations;
+        pending.resends_until = pending.resends_until.max(earlier.resends_until);
         Ok(pending)
     }
 
     /// Checks that the ledger is in the state that `plan` assumes, and resets it if the plan says
     /// so.
     async fn begin(&mut self, write: &Write, plan: &Plan, tag: Option<&str>) -> Result<(), Error> {
-        let is_versioned = !plan.resync_of.is_empty()
+        // A leased sink's entries are not ordered by timestamp.
+        let is_versioned = (!plan.resync_of.is_empty() && !self.is_leased)
             || (self.sends_events
                 && self.deletes_in_snapshots()
                 && !write.info.snapshot_of.is_empty());
         let keeps_removed = self.deletes_in_snapshots();
+        let is_resync = |view: &u32| plan.resync_of.contains(view);
+        let continues_load = plan.load.is_some() && write.info.snapshot_of.iter().all(is_resync);
         let manifest = &mut self.log.manifest;
+        if !continues_load {
+            manifest.load = None;
+        }
         match plan.mode {
             Mode::Append if !manifest.belongs_to(tag) => Err(Error::Outdated(
                 "the ledger no longer matches the checkpoint",
@@ -230,8 +179,10 @@ impl Ledger {
                 ))
             }
             Mode::Append => Ok(()),
+            Mode::Reset if continues_load => Ok(()),
             // Keep the tables: `retain_own_keys` moves the entries of every view to time 0.
             Mode::Reset if self.shares_target => {
+                manifest.next_sequence();
                 manifest.latest = 0;
                 Ok(())
             }
@@ -312,18 +263,36 @@ impl Ledger {
                 .map(|keys| (keys, write.info.upper.saturating_sub(1))),
         };
         let (spool, time) = (&mut pending.spool, write.info.upper.saturating_sub(1));
+        // A leased sink's rows are marked piece by piece, so only their comparison happens here.
+        let has_pieces = self.is_leased && plan.mode != Mode::Rebuild;
         let (mut table, marks) = if plan.mode == Mode::Rebuild {
             let (mut runs, codec) = (rows.record().await?, rows.codec());
             let mut doubts = rows.sorter();
+            // In a shared target, nothing proves that the sink has ever put a rejected key.
+            let rejected = if self.shares_target {
+                Version::new(time.saturating_add(1), State::Deleted)
+            } else {
+                Version::new(time, State::Rejected)
+            };
             if self.envelope == Envelope::Upsert {
                 let letters = blocking(|| (self.dead_letters)()).map_err(Error::DeadLetters)?;
                 let of_view = letters.iter().filter(|letter| letter.view == view.name);
+                if self.shares_target && of_view.clone().next().is_some() {
+                    tracing::warn!(
+                        sink_id = %self.sink_id,
+                        view = %view.name,
+                        "possible leftovers: the rebuilt ledger does not show whether the keys of dead \
+                         letters were ever put, so they get no deletes until a put succeeds"
+                    );
+                }
                 for key in
                     of_view.filter_map(|letter| codec.key_of_texts(view, letter.text.as_ref()?))
                 {
-                    let version = Version::new(time, State::Rejected);
-                    doubts.push(&mut self.log, &key, version).await?;
+                    doubts.push(&mut self.log, &key, rejected).await?;
                 }
+            }
+            if let Some(sequence) = self.is_leased.then_some(&mut self.log.manifest.sequence) {
+                *sequence = Some(rejected.time).max(*sequence);
             }
             runs.extend(doubts.finish(&mut self.log).await?);
             // A rebuild records rows that the target already holds, so they need no later
@@ -358,7 +327,9 @@ impl Ledger {
                     .resync_by_key(&compared, (plan, is_swapped), time, spool)
                     .await?;
                 let replacement = all.map(|runs| (view.name.clone(), Table::new(layout, runs)));
-                pending.replacements.extend(replacement);
+                pending
+                    .replacements
+                    .extend(replacement.filter(|_| !has_pieces));
                 marks
             } else {
                 rows.resync_by_count(&compared, (committed, time), spool)
@@ -370,7 +341,18 @@ impl Ledger {
             // no longer match any row, so a later resync resends their keys.
             let mut table = comparable.ok_or(Corrupt)?;
             table.layout = layout;
+            if has_pieces {
+                return Ok(Some(table));
+            }
             (table, rows.record().await?)
+        } else if has_pieces {
+            let mut table = Table::new(layout, Vec::new());
+            if let Some(old) = comparable.filter(|old| deletes_in_snapshots && !old.runs.is_empty())
+            {
+                table.runs = old.runs;
+                rows.record_with_deletes(&table, time, spool).await?;
+            }
+            (table, Vec::new())
         } else if deletes_in_snapshots {
             let marks;
             let mut table = Table::new(layout, Vec::new());
@@ -397,6 +379,9 @@ impl Ledger {
             pending.teed.push(index);
             return Ok(stored);
         };
+        if has_pieces {
+            return Ok(Some(table));
+        }
         if has_ledger_bug(LedgerBug::NoMark) && plan.mode == Mode::Append {
             let runs = [table.runs.clone(), marks].concat();
             let complete = Table::new(table.layout.clone(), runs);
@@ -409,60 +394,5 @@ impl Ledger {
             pending.marks.extend(marks);
         }
         Ok(Some(table))
-    }
-
-    /// Records that the batch is committed, and merges runs if that is due.
-    pub(super) async fn confirm(&mut self, pending: Pending) -> Result<(), Error> {
-        let collects = pending.has_selections
-            || self.log.has_evicted
-            || !pending.replacements.is_empty()
-            || !pending.spool.segments.is_empty()
-            || pending.has_rewritten;
-        let mut tables = self.log.manifest.tables.clone();
-        for run in tables.values_mut().flat_map(|table| &mut table.runs) {
-            run.confirmed |= pending.marks.contains(run);
-        }
-        for (name, mut table) in pending.replacements {
-            table.runs.iter_mut().for_each(|run| run.confirmed = true);
-            let target = self
-                .leased_target
-                .clone()
-                .map(|target| (name.clone(), target));
-            self.log.manifest.targets.extend(target);
-            tables.insert(name, table);
-        }
-        let mut listed = 0;
-        // With the upsert envelope, mark rejected keys as in doubt. With the diff envelope, a
-        // rejected row counts as delivered, because replaying its dead letter will add the row.
-        if let Some(rejections) = self.rejections.take()
-            && self.envelope == Envelope::Upsert
-        {
-            for (name, table) in &mut tables {
-                let mut doubts = Sorter::new(sort_memory(self.memory));
-                let rejected = rejections.take(name);
-                if self.shares_target {
-                    let keys = rejected.iter().map(|(key, _)| key.as_slice()).collect();
-                    self.track_puts(name, table, &pending.marks, keys).await?;
-                }
-                for (key, time) in rejected {
-                    let version = Version::new(time, State::Rejected);
-                    doubts.push(&mut self.log, &key, version).await?;
-                }
-                let runs = doubts.finish(&mut self.log).await?;
-                listed += runs.iter().map(|run| run.bytes).sum::<u64>();
-                table.runs.extend(runs);
-            }
-        }
-        self.log.manifest.tables = tables;
-        self.log.manifest.tags = vec![pending.tag];
-        // Use a durable update if the ledger may have new tables, because losing them would force a
-        // rebuild. Otherwise the update only confirms the batch, and losing it only leaves keys in
-        // doubt.
-        if collects {
-            self.log.publish_and_collect(true).await?;
-        } else {
-            self.log.publish(listed, false).await?;
-        }
-        self.log.compact(pending.upper).await
     }
 }

@@ -38,6 +38,12 @@ impl Rejections {
         }
     }
 
+    /// Whether the sink has rejected the change of `key` at `time`.
+    pub(super) fn contains(&self, view: &str, key: &[u8], time: Timestamp) -> bool {
+        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        !keys.is_empty() && keys.contains(&(view.into(), key.into(), time))
+    }
+
     /// Removes and returns the rejected keys of `view`, each with the timestamp of its change.
     pub(super) fn take(&self, view: &str) -> Vec<(Vec<u8>, Timestamp)> {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);

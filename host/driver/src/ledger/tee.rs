@@ -5,20 +5,82 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use mz_sink_core::batch::{Access, BatchInfo, BatchRows, PullError};
+use mz_sink_core::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::ledger::{PageWriter, RowCodec, Run, RunBuilder};
+use mz_sink_core::ledger::{Layout, PageWriter, RowCodec, Run, RunBuilder, Table};
+use mz_sink_core::release::CHUNK_BYTES;
+use mz_sink_core::session::Write;
+use tracing::Instrument as _;
 
-use super::Error;
+use super::compare::sort_memory;
 use super::log::Log;
-use crate::batch::BatchReader;
+use super::{Error, Ledger};
+use crate::batch::{BatchReader, lost};
 
 /// The maximum number of sorted runs that are queued for the ledger store. At this limit, the sink
 /// waits for its next rows (backpressure).
 const MAX_BACKLOG: usize = 2;
+
+impl Ledger {
+    /// Passes `reader` to `consume`, and records the pending batch's snapshots as they are pulled.
+    pub(super) async fn tee<F: Future<Output = Result<(), SinkError>>>(
+        &mut self,
+        reader: BatchReader,
+        write: &Write,
+        consume: impl FnOnce(Box<dyn BatchRows>) -> F,
+    ) -> Result<(), SinkError> {
+        let (seed, envelope) = (self.log.manifest.seed, self.envelope);
+        let layout = |index: u32| Layout::of(&write.views[index as usize], envelope);
+        let codec = |index: &u32| {
+            let view = &write.views[*index as usize];
+            (*index, RowCodec::new(view, &layout(*index), seed))
+        };
+        let teed = self.pending.iter().flat_map(|pending| &pending.teed);
+        let tee = Tee::new(teed.map(codec).collect(), seed, sort_memory(self.memory));
+        let rows = reader.info().rows;
+        let consuming = consume(tee.wrap(reader)).instrument(tracing::info_span!("write"));
+        let consuming = async { (consuming.await, tee.finish()) };
+        let ((consumed, pulled), staged) =
+            tokio::join!(biased; consuming, tee.stage(&mut self.log));
+        match (staged, &mut self.pending) {
+            (Ok(mut runs), Some(pending)) if pulled == rows => {
+                for index in std::mem::take(&mut pending.teed) {
+                    let table = Table::new(layout(index), runs.remove(&index).unwrap_or_default());
+                    let name = write.views[index as usize].name.clone();
+                    pending.replacements.insert(name, table);
+                }
+            }
+            // The next attempt records the snapshot from its first row.
+            (Ok(_), Some(pending)) if consumed.is_err() && pending.replacements.is_empty() => {
+                self.log.discard_staged();
+            }
+            // The snapshot was not fully recorded. If the batch has committed, the ledger is now
+            // invalid, because it does not list the batch's tag.
+            (staged, _) => {
+                self.pending = None;
+                if let Err(error) = staged {
+                    self.log.release();
+                    tracing::warn!(sink_id = %self.sink_id, "the snapshot was not recorded in the ledger: {error}");
+                }
+            }
+        }
+        consumed
+    }
+}
+
+/// Pulls all rows, and discards them.
+pub(super) async fn drain(mut rows: Box<dyn BatchRows>) -> Result<(), SinkError> {
+    loop {
+        poll_fn(|context| rows.poll_ready(context, Access::Next(CHUNK_BYTES))).await;
+        if rows.next(CHUNK_BYTES).map_err(lost)?.is_none() {
+            return Ok(());
+        }
+    }
+}
 
 struct State {
     codecs: BTreeMap<u32, RowCodec>,
@@ -67,11 +129,11 @@ impl State {
 
 /// Turns the rows that a sink pulls into ledger runs. Clones share the same state.
 #[derive(Clone)]
-pub(super) struct Tee(Arc<Mutex<State>>);
+struct Tee(Arc<Mutex<State>>);
 
 impl Tee {
     /// Creates a tee that records only the views in `codecs`.
-    pub(super) fn new(codecs: BTreeMap<u32, RowCodec>, seed: u64, max_bytes: usize) -> Self {
+    fn new(codecs: BTreeMap<u32, RowCodec>, seed: u64, max_bytes: usize) -> Self {
         Self(Arc::new(Mutex::new(State {
             codecs,
             builder: RunBuilder::default(),
@@ -90,7 +152,7 @@ impl Tee {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn wrap(&self, reader: BatchReader) -> Box<dyn BatchRows> {
+    fn wrap(&self, reader: BatchReader) -> Box<dyn BatchRows> {
         Box::new(Teed {
             reader,
             tee: self.clone(),
@@ -98,7 +160,7 @@ impl Tee {
     }
 
     /// Ends the recording. Returns how many rows of the batch were pulled.
-    pub(super) fn finish(&self) -> u64 {
+    fn finish(&self) -> u64 {
         let mut state = self.state();
         state.is_finished = true;
         state.seal();
@@ -107,7 +169,7 @@ impl Tee {
 
     /// Stages the recorded runs in `log` until [`Self::finish`] is called, and returns them by view
     /// index.
-    pub(super) async fn stage(&self, log: &mut Log) -> Result<BTreeMap<u32, Vec<Run>>, Error> {
+    async fn stage(&self, log: &mut Log) -> Result<BTreeMap<u32, Vec<Run>>, Error> {
         let mut staged = Ok(BTreeMap::<_, Vec<_>>::new());
         // Keep draining the backlog after an error, because a full backlog would block the sink.
         while let Some((view, pages)) = poll_fn(|context| self.poll_backlog(context)).await {
@@ -167,6 +229,10 @@ impl BatchRows for Teed {
             self.tee.state().record(*first, chunk);
         }
         Ok(next)
+    }
+
+    fn acknowledge(&mut self, rows: Range<u64>) {
+        self.reader.acknowledge(rows);
     }
 
     fn rewind(&mut self) {

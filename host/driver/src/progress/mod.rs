@@ -35,6 +35,7 @@ pub use times::Distribution;
 
 use course::ProgressState;
 use events::EventLog;
+use loading::Delivery;
 use times::Histogram;
 use verification::VerificationState;
 
@@ -71,6 +72,7 @@ pub struct Progress {
     /// The progress of a streamed snapshot, as `(rows pulled, total rows, start of the current
     /// attempt)`.
     loading: Mutex<Option<(u64, u64, Instant)>>,
+    delivery: Mutex<Option<Delivery>>,
     retries: Mutex<BTreeMap<&'static str, u64>>,
     dead_letters: Mutex<BTreeMap<String, u64>>,
 }
@@ -140,6 +142,7 @@ impl Default for Progress {
             state: Mutex::new(ProgressState::new(now)),
             events: Mutex::default(),
             loading: Mutex::default(),
+            delivery: Mutex::default(),
             retries: Mutex::default(),
             dead_letters: Mutex::default(),
         }
@@ -248,12 +251,16 @@ impl Progress {
         lock(&self.state).gaps
     }
 
-    /// The progress of a streamed snapshot, while there is one.
+    /// The progress of a streamed snapshot, or of a long write whose delivered rows are not sent
+    /// again, while there is one.
     pub fn loading(&self) -> Option<SnapshotProgress> {
-        lock(&self.loading).map(|(rows, total, since)| SnapshotProgress {
-            rows,
-            total,
-            elapsed: since.elapsed(),
+        let delivered = lock(&self.delivery).as_ref().and_then(Delivery::shown);
+        delivered.or_else(|| {
+            lock(&self.loading).map(|(rows, total, since)| SnapshotProgress {
+                rows,
+                total,
+                elapsed: since.elapsed(),
+            })
         })
     }
 
@@ -330,6 +337,7 @@ impl Progress {
         self.unwritten_since.store(0, Relaxed);
         self.set_names_unchecked(None);
         self.set_loading(None);
+        self.set_delivery(None);
         if let Outcome::Failed(error) = outcome {
             let mut state = lock(&self.state);
             state.failed(error.code(), error.message(), Instant::now());

@@ -36,6 +36,7 @@ mod postgres_servers;
 mod postgres_sessions;
 mod proof;
 mod queues;
+mod quota;
 mod redis;
 mod registry;
 mod renewal;

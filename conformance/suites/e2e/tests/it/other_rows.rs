@@ -1,6 +1,7 @@
 //! A leased sink on a target that has the rows of other writers, lags and throttles.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod deletes;
 mod repairs;
 
 use std::sync::Arc;
@@ -182,7 +183,7 @@ async fn a_snapshot_after_a_crash_deletes_only_what_the_crashed_one_has_put() {
     let fixture = Fixture::new(Quirks::default()).await;
     fixture.add_foreign("main", "x");
     fixture.kill_in_snapshot(KEEP).await;
-    assert_eq!(fixture.keys("main"), "a b x");
+    assert_eq!(fixture.keys("main"), "a x");
     fixture.sql("DELETE FROM t WHERE k = 'a'").await;
     fixture
         .run("run --once")

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use mz_sink_core::admission::bind_component;
 use mz_sink_core::evolution::SchemaPolicy;
+use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::recovery::{Holds, Resync, Settings};
 use mz_sink_core::session::{KeyCheck, OnFailure, OnHistoryLoss, OnViewError};
-use mz_sink_core::types::Envelope;
+use mz_sink_core::types::{Envelope, Guarantee};
 
 use super::{Fault, Faults, Kind, Ledgers, Profile};
 use crate::dice::Dice;
@@ -78,6 +80,25 @@ impl Profile {
             .faults
             .without(Fault::Rejects)
             .without(Fault::KeyViolation);
+    }
+
+    /// Makes a convergent sink leased, and sometimes lets it share its target.
+    pub(super) fn lease(&mut self, dice: &mut Dice) {
+        (self.stored, self.netted) = (true, dice.chance(700));
+        let schema = &mut self.settings.schema;
+        bind_component(schema, "model", Guarantee::Convergent, true);
+        schema.settings.bind_to_target(Default::default());
+        // A lease does not protect against late requests, and its checkpoint is not in the target.
+        // The judge does not know which row of a duplicated key a resync keeps.
+        let mut excluded = vec![Fault::LateWrite, Fault::RestoredTarget, Fault::KeyViolation];
+        if dice.chance(500) {
+            schema.other_rows = Some(OtherRows::Keep);
+            // Without its ledger, the sink would leave deleted rows in the target.
+            self.ledgers = Some(Ledgers::Shared);
+            excluded.extend(TAMPERING);
+        }
+        self.faults = excluded.into_iter().fold(self.faults, Faults::without);
+        self.reloads = false;
     }
 
     /// A run in which workers often die with rows in flight, and those rows change back during the

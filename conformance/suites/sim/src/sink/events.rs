@@ -2,7 +2,7 @@
 //! checkpoint is compared before the first effect, too: a worker that lost its epoch sends nothing
 //! more.
 
-use mz_sink_core::batch::SinkError;
+use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::types::Envelope;
 
 use super::link::{Answer, Link, failure, replace};
@@ -13,7 +13,12 @@ use crate::target::{Change, Commit, Effect, Store, Subject};
 use crate::wire;
 
 impl Link {
-    pub(super) async fn deliver(&mut self, commit: Commit, changes: Vec<Change>) -> Answer<()> {
+    pub(super) async fn deliver(
+        &mut self,
+        commit: Commit,
+        changes: Vec<Change>,
+        rows: &mut dyn BatchRows,
+    ) -> Answer<()> {
         let stored = self.sim.state().profile.stored;
         // These bugs show mostly in what a worker sends that lost its epoch.
         let late = [
@@ -30,26 +35,20 @@ impl Link {
         if early {
             self.store(&commit).await?;
         }
-        let is_by_key = self.sim.state().profile.envelope == Envelope::Upsert;
-        if is_by_key {
-            self.send_states(&changes).await?;
+        if commit.info.committed.is_none() && !commit.resync_of.is_empty() {
+            self.sim.state().count("a first snapshot continued");
         }
-        let effects: Vec<_> = changes
-            .iter()
-            .filter(|change| !change.refused && !is_by_key)
-            .map(|change| {
-                let of_snapshot = commit.info.snapshot_of.contains(&(change.view as u32));
-                Effect {
-                    key: change.idempotency_key.clone(),
-                    subject: Subject::of(change, of_snapshot),
-                    of_resync: commit.resync_of.contains(&(change.view as u32)),
-                }
-            })
-            .collect();
-        let each = self.dice.pick(&[1, 4, 100]);
-        for effects in effects.chunks(each) {
-            point(&self.sim, self.worker, "effects").await;
-            self.send_effects(effects.to_vec()).await?;
+        let is_by_key = self.sim.state().profile.envelope == Envelope::Upsert;
+        let (each, mut position) = (self.dice.pick(&[1, 4, 100]), 0);
+        for changes in changes.chunks(each) {
+            if is_by_key {
+                self.send_states(changes).await?;
+            } else {
+                point(&self.sim, self.worker, "effects").await;
+                self.send_effects(effects(&commit, changes)).await?;
+            }
+            let end = position + changes.len() as u64;
+            rows.acknowledge(std::mem::replace(&mut position, end)..end);
         }
         point(&self.sim, self.worker, "effects delivered").await;
         let advances = commit.info.committed != Some(commit.info.upper);
@@ -107,4 +106,17 @@ impl Link {
         let sent = sent.await;
         self.concluded(sent)
     }
+}
+
+fn effects(commit: &Commit, changes: &[Change]) -> Vec<Effect> {
+    let effect = |change: &Change| {
+        let view = change.view as u32;
+        Effect {
+            key: change.idempotency_key.clone(),
+            subject: Subject::of(change, commit.info.snapshot_of.contains(&view)),
+            of_resync: commit.resync_of.contains(&view),
+        }
+    };
+    let accepted = changes.iter().filter(|change| !change.refused);
+    accepted.map(effect).collect()
 }

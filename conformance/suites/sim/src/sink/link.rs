@@ -1,6 +1,7 @@
 //! What an instance of the sink needs to reach its target.
 
 use mz_sink_core::batch::{Failure, SinkError};
+use mz_sink_core::types::CLOSED;
 
 use crate::bug::ModelBug;
 use crate::dice::Dice;
@@ -36,8 +37,9 @@ impl Link {
 
     /// Reads the checkpoint. It sees the latest change.
     pub(super) async fn read(&mut self) -> Answer<Option<String>> {
-        let target = self.target;
+        let (target, worker) = (self.target, self.worker);
         let found = wire::send(&self.sim, target, &mut self.dice, move |sim| {
+            note_end(sim, target, worker);
             let state = sim.state();
             let target = &state.targets[target];
             let active = match &target.store {
@@ -107,6 +109,15 @@ pub(super) fn failure(code: &str) -> Failure {
     }
 }
 
+/// Records that `worker` reads or stores the final frontier. A rival can move the frontier back before
+/// the worker ends, if a view has been replaced.
+fn note_end(sim: &Shared, target: TargetId, worker: WorkerId) {
+    let mut state = sim.state();
+    if state.targets[target].frontier == Some(CLOSED) {
+        state.workers[worker].mark(Mark::SawEnd);
+    }
+}
+
 /// Changes the checkpoint. This is the last step of a write.
 pub(super) fn replace(sim: &Shared, target: TargetId, worker: WorkerId, commit: &Commit) {
     let verdict = {
@@ -116,6 +127,7 @@ pub(super) fn replace(sim: &Shared, target: TargetId, worker: WorkerId, commit: 
         target.checkpoint = Some(commit.next.clone());
         target.committed(&state.world, worker, commit)
     };
+    note_end(sim, target, worker);
     sim.note(format_args!(
         "target {target}: worker {worker} has committed up to {}",
         commit.info.upper

@@ -19,7 +19,7 @@ impl Link {
     pub(super) async fn pull(
         &mut self,
         views: &[View],
-        mut rows: Box<dyn BatchRows>,
+        rows: &mut dyn BatchRows,
     ) -> Answer<Vec<Change>> {
         let sim = self.sim.clone();
         let lost = |error: PullError| {
@@ -36,10 +36,10 @@ impl Link {
         let most = self.dice.pick(&[1, 200, 64 << 10]);
         if self.dice.chance(100) {
             // Sometimes the sink reads the first rows, and then goes back to the beginning.
-            next(&mut *rows, most).await.map_err(lost)?;
+            next(rows, most).await.map_err(lost)?;
             rows.rewind();
         }
-        while let Some((at, chunk)) = next(&mut *rows, most).await.map_err(lost)? {
+        while let Some((at, chunk)) = next(rows, most).await.map_err(lost)? {
             if at != changes.len() as u64 {
                 let worker = self.worker;
                 self.sim

@@ -1,7 +1,7 @@
 //! The model of the store in which the host keeps a checkpoint. Its requests can be lost or late,
 //! like those of a sink.
 
-use mz_sink_core::batch::SinkError;
+use mz_sink_core::batch::{BatchInfo, SinkError};
 use mz_sink_driver::CheckpointStore;
 
 use super::link::{Answer, Link};
@@ -28,7 +28,12 @@ impl ModelStore {
 
     async fn try_replace(&mut self, expected: Option<&str>, next: &str) -> Answer<()> {
         point(&self.link.sim, self.link.worker, "replace").await;
-        let info = self.link.sim.state().texts.get(next).cloned();
+        let mut info = self.link.sim.state().texts.get(next).cloned();
+        // A leased sink is not called for the write that stores a checkpoint.
+        if self.link.sim.state().profile.is_leased() {
+            let next = serde_json::from_str(next).ok();
+            info = next.map(|next| (BatchInfo::nothing(&next), Vec::new()));
+        }
         let Some((info, resync_of)) = info else {
             let text = format!("{next} was stored, and its batch was not written");
             self.link.sim.broken(text);

@@ -69,6 +69,9 @@ impl Target {
         let Some(frontier) = stored.frontier else {
             return Ok(());
         };
+        if self.is_leased {
+            return self.check_records(world, &stored, frontier);
+        }
         for view in 0..self.expected.len() {
             let shard = stored.views.get(view).and_then(|view| view.shard.clone());
             let shard = shard.and_then(|name| world.shard_named(&name));

@@ -8,6 +8,7 @@ mod documents;
 mod effects;
 mod expected;
 mod judge;
+mod leased;
 mod resync;
 mod store;
 mod tables;

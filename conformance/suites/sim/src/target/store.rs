@@ -51,6 +51,9 @@ pub(crate) struct Target {
     pub(crate) ledgers: [MemoryLedger; 2],
     pub(crate) ledger_backup: Option<MemoryLedger>,
     pub(crate) backup: Option<Box<Target>>,
+    /// The end of the newest batch of which a leased sink has written anything.
+    pub(crate) written_until: u64,
+    pub(super) is_leased: bool,
     pub(super) has_ledger: bool,
     pub(super) upsert: bool,
     /// Whether workers watch keys for duplicates.
@@ -65,6 +68,7 @@ impl Target {
             checkpoint: None,
             store: match profile.kind {
                 Kind::Transactional => Store::Tables(Tables::new(profile.views, upsert)),
+                _ if profile.is_leased() => Store::Documents(Documents::receiver(profile.views)),
                 Kind::Convergent => Store::Documents(Documents::new(profile.views)),
                 // A receiver that ignores events older than the last one for their key.
                 Kind::AtLeastOnce if upsert => Store::Documents(Documents::receiver(profile.views)),
@@ -84,6 +88,8 @@ impl Target {
             ledgers: Default::default(),
             ledger_backup: None,
             backup: None,
+            written_until: 0,
+            is_leased: profile.is_leased(),
             has_ledger: profile.ledgers.is_some(),
             upsert,
             duplicates: profile.duplicates(),

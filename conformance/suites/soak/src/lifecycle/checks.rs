@@ -108,7 +108,7 @@ impl<T: Target> Scenario<T> {
         let missing = subtract(&view, &target).into_iter();
         let (rejected, missing): (Vec<_>, _) = missing.partition(is_rejected);
         let mut unexpected = subtract(&target, &view);
-        if traits.sends_events || traits.shares_rows {
+        if traits.sends_events || traits.shares_rows || traits.is_shared {
             // These keep the previous row of a rejected key.
             unexpected.retain(|stale| rejected.iter().all(|row| row.key != stale.key));
         }

@@ -141,6 +141,10 @@ impl<T: Target> Scenario<T> {
             self.creator.get_or_insert_with(|| self.sink.id.clone());
             (self.may_stop, self.may_differ) = (false, false);
             self.add_foreign_row(*steps_begun).await?;
+            // Another user takes over a key before the first step and before the final resync.
+            if *steps_begun == 1 || step.action == Action::Resync {
+                self.reuse_key(step).await?;
+            }
             self.apply(step).await?;
             self.settle().await?;
             self.check().await?;

@@ -2,13 +2,17 @@
 
 use anyhow::{Result, ensure};
 
+use super::plan::Step;
 use super::scenario::Scenario;
 use super::sink::Sink;
 use super::source::SECOND_VIEW;
 use super::targets::Target;
 
-/// No view has this key or a higher one.
+/// The first key of the other users' records. The view has such a key only before they do.
 pub const FIRST_FOREIGN_KEY: i64 = 1_000_000;
+
+/// The first of the keys that pass from the view to another user.
+const FIRST_REUSED_KEY: i64 = 2 * FIRST_FOREIGN_KEY;
 
 /// The target stores this key without its sign.
 const SIGNED_KEY: i64 = -700;
@@ -19,13 +23,46 @@ const COMPARISONS: usize = 10;
 impl<T: Target> Scenario<T> {
     pub async fn add_foreign_row(&mut self, number: usize) -> Result<()> {
         if self.target.traits().is_shared {
-            self.check_user_data().await?;
-            self.target
-                .add_foreign_row(&self.sink, FIRST_FOREIGN_KEY + number as i64)
-                .await?;
-            self.user_data = self.target.user_data().await?;
+            self.give_away(FIRST_FOREIGN_KEY + number as i64).await?;
         }
         Ok(())
+    }
+
+    async fn give_away(&mut self, key: i64) -> Result<()> {
+        self.check_user_data().await?;
+        self.target.add_foreign_row(&self.sink, key).await?;
+        self.user_data = self.target.user_data().await?;
+        Ok(())
+    }
+
+    /// Lets another user create a record with a key that has left the view. The sink has put and
+    /// deleted that key, or has never seen it, or its target has rejected it.
+    pub async fn reuse_key(&mut self, step: &Step) -> Result<()> {
+        if !self.target.traits().is_shared {
+            return Ok(());
+        }
+        let key = FIRST_REUSED_KEY + step.number as i64;
+        let (is_unseen, is_rejected) = (step.seed % 3 == 1, step.seed % 3 == 2);
+        self.settle_on_live_view().await?;
+        self.target.enforce_size_limit(&self.sink).await?;
+        if is_unseen {
+            self.stop().await?;
+        }
+        for is_in_view in [true, false] {
+            self.source.put(key, is_rejected);
+            self.source.retain(|row| is_in_view || row.key != key);
+            self.source.update_input()?;
+            if !is_unseen {
+                self.settle().await?;
+            }
+        }
+        self.give_away(key).await?;
+        self.settle().await?;
+        if is_rejected {
+            self.replay(false).await?;
+            self.settle().await?;
+        }
+        self.check_user_data().await
     }
 
     /// Removes leftovers as the log asks, but only after a step that gives a reason for them.

@@ -101,6 +101,10 @@ impl Writer {
         let gap = self.annotations.gap.clone();
         out.extend(gap.map(|gap| Command::Tell(Notice::EarlierGap(gap))));
         self.committed = found.and_then(|found| found.frontier);
+        self.adopt_load();
+        if self.committed.is_none() {
+            self.announce_load();
+        }
         if self.committed.is_none() && !planted::is(Planted::GenerationNotRaised) {
             // Nothing is committed yet, so a snapshot will follow. Store the snapshot's generation
             // before writing any of its rows. If this worker then crashes during the snapshot, the
@@ -128,6 +132,7 @@ impl Writer {
             self.heartbeat(out)?;
         } else {
             self.announced.extend(snapshots);
+            self.announce_load();
             self.generation += u64::from(!planted::is(Planted::GenerationNotRaisedAgain));
             self.write_empty(Purpose::Generation, out)?;
         }
@@ -240,6 +245,9 @@ impl Writer {
         }
         self.annotations.resync = self.pending_resyncs(&in_flight.info);
         let mut annotations = self.annotations.clone();
+        if !in_flight.info.snapshot_of.is_empty() {
+            annotations.load = None;
+        }
         annotations
             .snapshots
             .extend(self.counted_snapshots(&in_flight));

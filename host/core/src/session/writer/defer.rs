@@ -12,9 +12,6 @@ use crate::session::command::Command;
 use crate::session::{Now, SessionError};
 use crate::types::Frontier;
 
-/// The error code that a sink sets on a retryable error in order to defer a write.
-const DEFERRED: &str = "mz-deferred";
-
 /// How long a deferred batch may grow. Without a limit, a steady trickle of failing rows would
 /// prevent every commit.
 const GROWTH_TIME: Duration = Duration::from_secs(60);
@@ -44,7 +41,7 @@ impl Writer {
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         let first = in_flight.deferral.map_or(now, |deferral| deferral.first);
-        if failure.code != DEFERRED || now.saturating_sub(first) >= DEFERRAL_TIME {
+        if !failure.is_deferral() || now.saturating_sub(first) >= DEFERRAL_TIME {
             let error = SinkError::Retryable(failure);
             return self.retry(now, "write", error, NextCall::Write(in_flight), out);
         }

@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::{InFlight, Outcome, Purpose, State, Writer};
 use crate::batch::BatchInfo;
 use crate::duplicates::DuplicateKeys;
-use crate::ledger::{self, Gap, GapCause, LedgerBug, Mode, Plan, Report, Status, has_ledger_bug};
+use crate::ledger::{
+    self, Gap, GapCause, LedgerBug, Load, Mode, Plan, Report, Status, has_ledger_bug,
+};
 use crate::recovery::Keyword;
 use crate::session::command::{Command, Notice};
 use crate::session::{Now, SessionError};
-use crate::types::{Frontier, Timestamp};
+use crate::types::{Envelope, Frontier, Timestamp};
 
 /// Describes the views that a batch contains in full, and why they were reloaded.
 #[derive(Debug, Default)]
@@ -36,6 +38,8 @@ pub(super) struct LedgerState {
     opened: Option<Status>,
     /// The views with rows that were delivered before a column was added.
     added_columns: BTreeSet<u32>,
+    /// The id of the unfinished load that the ledger described when the sink was last opened.
+    loading: Option<String>,
     /// The ledger tag in the stored checkpoint.
     pub(super) stored_tag: Option<String>,
     /// The views whose resync may have begun. An interrupted resync is repeated until it commits.
@@ -136,6 +140,39 @@ impl Writer {
         self.ledger.stored_tag.take().is_some()
     }
 
+    /// Removes the checkpoint's id of an unfinished load, unless this worker's ledger describes that
+    /// load. Call this for a claim.
+    pub(super) fn adopt_load(&mut self) {
+        let known = self.ledger.loading.as_ref();
+        self.annotations.load.take_if(|id| Some(&*id) != known);
+    }
+
+    /// Makes sure that the next checkpoint names a load, if the sink can continue one. Call this for
+    /// the write that announces a snapshot.
+    pub(super) fn announce_load(&mut self) {
+        let is_leased = self.spec.settings.schema.leased_target().is_some();
+        let can_continue = (is_leased || self.spec.sends_events())
+            && self.config.envelope == Envelope::Upsert
+            && self.ledger.status.is_some();
+        if can_continue && self.annotations.load.is_none() {
+            self.annotations.load = Some(format!("{}-{}", self.worker, self.attempt));
+        }
+    }
+
+    /// Returns the load to which a batch's snapshots belong, if it has any.
+    fn load(&self, info: &BatchInfo, resync_of: &[u32]) -> Option<Load> {
+        let views = info.snapshot_of.iter();
+        let views = views.filter(|view| !resync_of.contains(view));
+        let views: Vec<_> = views
+            .map(|view| self.identities[*view as usize].clone())
+            .collect();
+        let settings = &self.spec.settings.schema.settings;
+        Some(Load {
+            id: (self.annotations.load.clone()).filter(|_| !views.is_empty())?,
+            digest: self.annotations.digest_of_load(settings, &views),
+        })
+    }
+
     /// Advances the ledger's newest timestamp to cover the changes below `upper`.
     pub(super) fn advance_ledger(&mut self, upper: Frontier) {
         if let Some(Status::Valid { latest }) = &mut self.ledger.status {
@@ -159,6 +196,7 @@ impl Writer {
         Some(Plan {
             tag: format!("{}-{}", self.worker, self.attempt),
             mode,
+            load: self.load(info, &reload.resync_of),
             resync_of: reload.resync_of,
             selections: reload.selections,
             duplicates: reload.duplicates,
@@ -203,6 +241,7 @@ impl Writer {
             );
         }
         for view in &in_flight.info.snapshot_of {
+            self.annotations.load = None;
             self.ledger.added_columns.remove(view);
             self.ledger.resyncing.remove(&(*view as usize));
         }
@@ -239,6 +278,9 @@ impl Writer {
         match report {
             Report::Opened(status) => self.ledger.opened = Some(status),
             Report::AddedColumns(views) => self.ledger.added_columns = views,
+            Report::Loading(id) => self.ledger.loading = id,
+            // A write that advances with each attempt will finish, however often it fails.
+            Report::Advanced => self.retries.reset(),
             Report::Prepared {
                 rows,
                 bytes,

@@ -10,7 +10,7 @@ use emulator::Server;
 use serde_json::{Value, json};
 
 use super::{Edit, Gate, OtherComponent, Row, Sink, Target, Traits, emulated, events};
-use crate::lifecycle::row::{KEY, VALUE};
+use crate::lifecycle::row::{KEY, SIZE_LIMIT, VALUE};
 use crate::lifecycle::shared::FIRST_FOREIGN_KEY;
 
 /// Who writes to the sink's indexes.
@@ -129,6 +129,12 @@ sink.url = '{origin}/{version}/{id}'",
         let own = documents.iter().filter(|document| !is_foreign(document));
         own.map(|document| Row::from_json(document, VALUE))
             .collect()
+    }
+
+    async fn enforce_size_limit(&self, sink: &Sink) -> Result<()> {
+        let limit = (self.is_shared && sink.rejects_bad_rows).then_some(SIZE_LIMIT);
+        self.indexes.state().quirks.max_document_bytes = limit;
+        Ok(())
     }
 
     async fn add_foreign_row(&self, sink: &Sink, key: i64) -> Result<()> {

@@ -57,6 +57,8 @@ pub(super) struct Details<'a> {
     letters: Option<Vec<Entry>>,
     /// The rows in the target by view, if they were counted.
     rows: Vec<(String, u64)>,
+    /// How many rows of an unfinished batch are delivered, and how many it has.
+    delivered: Option<(u64, u64)>,
     /// The report of the process that runs the sink, if it is on this machine.
     worker: Option<&'a WorkerReport>,
 }
@@ -102,6 +104,9 @@ impl<'a> Details<'a> {
                 && SinkLedger::locate(deployment)?.matches(stored).await;
             let next = check::next_start(deployment, found, is_valid).await;
             status.recovery = next.map_err(|error| checkpoint_ops::session_failure(&error))?;
+        }
+        if let Some(stored) = standing.stored.as_ref().filter(|_| sink.uses_store()) {
+            status.delivered = SinkLedger::locate(deployment)?.progress(stored).await;
         }
         if counts_rows && !lacks_view {
             let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
@@ -184,6 +189,7 @@ impl<'a> Details<'a> {
             recovery: Recovery::Resume,
             letters: dead_letters::list(&deployment.state()?.config())?,
             rows: Vec::new(),
+            delivered: None,
             worker: None,
         })
     }
@@ -244,6 +250,10 @@ impl<'a> Details<'a> {
         let waiting: Vec<_> = waiting.map(|view| view.name.as_str()).collect();
         if !waiting.is_empty() {
             rows.push(("new snapshot", one_line(&waiting.join(", "))));
+        }
+        if let Some((done, total)) = self.delivered {
+            let text = format!("{done} of {total} rows of an unfinished batch");
+            rows.push(("delivered", text));
         }
         for (view, count) in &self.rows {
             rows.push(("rows", one_line(&format!("{count} in {view}"))));
@@ -314,6 +324,7 @@ impl<'a> Details<'a> {
             "lag_ms": self.lag.map(|lag| lag.as_millis() as u64),
             "history_margin_ms": self.margin_ms.map(|ms| ms.clamp(i64::MIN.into(), i64::MAX.into()) as i64),
             "history_left_ms": self.history_left_ms.and_then(|ms| i64::try_from(ms).ok()),
+            "unfinished_batch": self.delivered.map(|(delivered, rows)| json!({ "delivered": delivered, "rows": rows })),
             "last_gap": found.and_then(Gap::last),
             "epoch": found.map(|f| f.epoch),
             "generation": found.map(|f| f.generation),

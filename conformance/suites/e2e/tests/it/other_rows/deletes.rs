@@ -1,0 +1,98 @@
+//! In a shared target, a delete goes out only for a key that the sink may have put.
+
+use e2e::indexes::Quirks;
+use serde_json::json;
+
+use super::{Fixture, KEEP};
+
+const REPLAY: &str = "dlq replay --all --yes --other-rows keep";
+
+/// A fixture whose target rejects the row `c` of its view.
+async fn with_rejected_row() -> Fixture {
+    let fixture = Fixture::new(Quirks {
+        max_document_bytes: Some(200),
+        ..Quirks::default()
+    })
+    .await;
+    let insert = format!("INSERT INTO t VALUES ('c', '{}')", "x".repeat(200));
+    fixture.sql(&insert).await;
+    fixture.run(KEEP).await.assert(0, &["dead letters"]);
+    fixture
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_row_that_comes_and_goes_between_two_runs_deletes_nothing() {
+    let fixture = Fixture::new(Quirks::default()).await;
+    let first = fixture.run(KEEP).await;
+    first.assert(0, &["later deletes depend on", "ledger, file:"]);
+    fixture.add_foreign("main", "x");
+    fixture.sql("INSERT INTO t VALUES ('x', 'brief')").await;
+    fixture.sql("DELETE FROM t WHERE k <> 'b'").await;
+    fixture.run(KEEP).await.assert_clean();
+    assert_eq!(fixture.keys("main"), "b x");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_replay_leaves_the_record_that_has_taken_a_rejected_rows_key() {
+    let fixture = with_rejected_row().await;
+    fixture.sql("DELETE FROM t WHERE k = 'c'").await;
+    fixture.run(KEEP).await.assert_clean();
+    fixture.add_foreign("main", "c");
+    fixture.tick().await;
+    fixture.run(KEEP).await.assert_clean();
+    fixture.run(REPLAY).await.assert(0, &["1 dead letter"]);
+    assert_eq!(fixture.keys("main"), "a b c");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_rejected_row_that_is_accepted_later_is_deleted_with_its_row() {
+    let fixture = with_rejected_row().await;
+    fixture.indexes.state().quirks.max_document_bytes = None;
+    fixture.tick().await;
+    fixture.run(KEEP).await.assert_clean();
+    fixture.run(REPLAY).await.assert_clean();
+    assert_eq!(fixture.keys("main"), "a b c");
+    fixture.sql("DELETE FROM t WHERE k = 'c'").await;
+    fixture.run(KEEP).await.assert_clean();
+    assert_eq!(fixture.keys("main"), "a b");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_missing_or_outdated_ledger_proves_nothing() {
+    for has_backup in [false, true] {
+        let fixture = Fixture::new(Quirks::default()).await;
+        let (ledger, backup) = (fixture.world.file("ledger"), fixture.world.file("backup"));
+        fixture.run(KEEP).await.assert_clean();
+        std::fs::copy(&ledger, &backup).unwrap();
+        fixture.sql("DELETE FROM t WHERE k = 'a'").await;
+        fixture.run(KEEP).await.assert_clean();
+        fixture.add_foreign("main", "a");
+        fixture.sql("DELETE FROM t").await;
+        std::fs::remove_file(&ledger).unwrap();
+        if has_backup {
+            std::fs::rename(&backup, &ledger).unwrap();
+            let resnapshot = fixture.run("resnapshot --yes --other-rows keep").await;
+            resnapshot.assert_clean();
+        }
+        fixture.run(KEEP).await.assert(0, &["possible leftovers"]);
+        assert_eq!(fixture.keys("main"), "a b");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_second_record_with_a_key_of_the_view_fails_verify() {
+    let fixture = Fixture::new(Quirks::default()).await;
+    fixture.run(KEEP).await.assert_clean();
+    for value in ["one", "stale"] {
+        fixture.indexes.edit("main", "t", |documents| {
+            documents.insert("second".into(), json!({ "k": "a", "v": value }));
+        });
+        let verify = fixture.run("verify --other-rows keep").await;
+        verify.assert(1, &["only in the target"]);
+    }
+}

@@ -1,0 +1,173 @@
+//! Decides how many rows a sink gets before the host records its progress.
+//!
+//! A failure or a crash repeats one *piece* of rows, so a piece should take few requests. Small
+//! pieces, however, prevent batching and concurrency. A piece may therefore take a fixed share of the
+//! requests that have succeeded in a row, which bounds the repeated requests by that share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A piece may take one request for this many that have succeeded since the last failure or pause.
+const SUCCESSES_PER_REQUEST: u64 = 16;
+/// A piece may always take this many times the requests of a single row.
+const MIN_FACTOR: u64 = 8;
+/// Replaces [`MIN_FACTOR`] after a failure or a pause, because the next one may come soon.
+const MIN_FACTOR_THROTTLED: u64 = 2;
+const MAX_REQUESTS: u64 = 1024;
+/// The largest factor by which a piece exceeds the previous one.
+const MAX_GROWTH: u64 = 8;
+/// The SDKs pass rows to a sink in groups of this size, and a remainder would cost a request.
+const GROUP_ROWS: u64 = 1000;
+
+/// The request counters of a sink.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// The number of requests that were sent.
+    pub requests: u64,
+    /// The total length of the pauses that a quota has caused.
+    pub throttled: Duration,
+}
+
+/// Reads the current [`Traffic`] of a sink.
+pub type Meter = Arc<dyn Fn() -> Traffic + Send + Sync>;
+
+pub(crate) struct PieceSize {
+    meter: Option<Meter>,
+    rows: u64,
+    /// The counters when the current piece began.
+    start: Traffic,
+    /// The requests that the last piece of a single row took, which is the overhead of any piece.
+    overhead: u64,
+    rows_per_request: f64,
+    successes: u64,
+    min_factor: u64,
+}
+
+impl PieceSize {
+    pub(crate) fn new(meter: Option<Meter>) -> Self {
+        Self {
+            meter,
+            rows: 1,
+            start: Traffic::default(),
+            overhead: 1,
+            rows_per_request: 0.0,
+            successes: 0,
+            min_factor: MIN_FACTOR,
+        }
+    }
+
+    /// Returns the sink's counters, if it has any.
+    pub(crate) fn traffic(&self) -> Option<Traffic> {
+        self.meter.as_ref().map(|meter| meter())
+    }
+
+    /// Starts a piece, and returns its maximum number of rows.
+    pub(crate) fn begin(&mut self) -> u64 {
+        self.start = self.traffic().unwrap_or_default();
+        self.rows
+    }
+
+    /// Records that the current piece was delivered, with `rows` rows.
+    pub(crate) fn delivered(&mut self, rows: u64) {
+        let now = self.traffic().unwrap_or_default();
+        let requests = now.requests.saturating_sub(self.start.requests);
+        if requests == 0 {
+            return self.resize(u64::MAX, rows);
+        }
+        self.successes += requests;
+        if now.throttled > self.start.throttled {
+            // The requests include the refused ones, so they say nothing about the cost of a row.
+            return self.throttle();
+        }
+        if rows == 1 {
+            self.overhead = requests;
+        }
+        // A piece that the end of a batch has cut short understates how many rows fit in a request.
+        let measured = rows as f64 / requests as f64;
+        if rows >= self.rows || measured > self.rows_per_request {
+            self.rows_per_request = measured;
+        }
+        self.resize(self.affordable(), rows);
+    }
+
+    /// Records that the sink reads ahead of its requests, so that small pieces gain nothing.
+    pub(crate) fn outrun(&mut self) {
+        self.resize(u64::MAX, self.rows);
+    }
+
+    /// Records a failure or a pause.
+    pub(crate) fn throttle(&mut self) {
+        (self.successes, self.min_factor) = (0, MIN_FACTOR_THROTTLED);
+        self.resize(self.affordable(), 0);
+    }
+
+    fn affordable(&self) -> u64 {
+        let earned = (self.successes / SUCCESSES_PER_REQUEST).min(MAX_REQUESTS);
+        let requests = earned.max(self.min_factor * self.overhead);
+        (requests as f64 * self.rows_per_request).round() as u64
+    }
+
+    /// Sets the size to `wanted`, but grows only to a multiple of the `delivered` rows.
+    fn resize(&mut self, wanted: u64, delivered: u64) {
+        let rows = wanted.clamp(1, self.rows.max(delivered.saturating_mul(MAX_GROWTH)));
+        self.rows = if rows > GROUP_ROWS {
+            rows - rows % GROUP_ROWS
+        } else {
+            rows
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+    use super::*;
+
+    /// Delivers 100,000 rows to a sink that needs `cost` requests for a piece, and whose target fails
+    /// every request beyond `quota` in a window. Returns the numbers of pieces and accepted requests.
+    fn load(cost: fn(u64) -> u64, quota: u64) -> (u64, u64) {
+        let sent = Arc::new(AtomicU64::new(0));
+        let counter = sent.clone();
+        let mut size = PieceSize::new(Some(Arc::new(move || Traffic {
+            requests: counter.load(Relaxed),
+            throttled: Duration::ZERO,
+        })));
+        let (mut left, mut window, mut pieces) = (100_000, quota, 0);
+        while left > 0 {
+            let rows = size.begin().min(left);
+            sent.fetch_add(cost(rows).min(window), Relaxed);
+            pieces += 1;
+            if cost(rows) > window {
+                size.throttle();
+                window = quota;
+            } else {
+                size.delivered(rows);
+                (left, window) = (left - rows, window - cost(rows));
+            }
+        }
+        (pieces, sent.load(Relaxed))
+    }
+
+    #[test]
+    fn a_quota_repeats_few_requests() {
+        for quota in [40, 60, 100, 1000, 15_000] {
+            let (_, requests) = load(|rows| rows, quota);
+            assert!(requests <= 105_000, "{requests} with a quota of {quota}");
+        }
+    }
+
+    #[test]
+    fn a_sink_that_batches_keeps_its_large_requests() {
+        assert!(load(|rows| rows.div_ceil(1000), u64::MAX).1 <= 104);
+        assert!(load(|rows| rows.div_ceil(100), 60).1 <= 1100);
+        // The sink polls five times for the result of each piece.
+        assert!(load(|rows| 5 + rows.div_ceil(1000), 30).1 <= 300);
+    }
+
+    #[test]
+    fn an_unthrottled_load_has_few_pieces() {
+        assert!(load(|rows| rows, u64::MAX).0 < 200);
+        assert!(load(|_| 0, u64::MAX).0 < 10);
+    }
+}
