@@ -33,6 +33,7 @@ mod drain;
 mod embeddings;
 mod languages;
 mod latency;
+mod leased;
 mod native;
 mod opensearch;
 mod postgres;
@@ -79,6 +80,8 @@ enum Command {
     Distance(distance::Arguments),
     /// Measure a resync beside a snapshot, and the cost of the ledger.
     Resync(resync::Arguments),
+    /// Measure the snapshot of a leased sink, and its deletes in a shared target.
+    Leased(leased::Arguments),
     /// Measure a view far above the result limit, into PostgreSQL while it changes.
     Scale(postgres::scale::Arguments),
     /// Measure a reload that duplicates every key, into PostgreSQL.
@@ -153,6 +156,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Redis(arguments) => redis::measure(&arguments).await,
         Command::Distance(arguments) => distance::measure(&arguments).await,
         Command::Resync(arguments) => resync::measure(&arguments).await,
+        Command::Leased(arguments) => leased::measure(&arguments).await,
         Command::Native(arguments) => native::run(arguments).await,
         Command::Path(path) => measure(&path).await,
         Command::Turbopuffer(arguments) => turbopuffer::measure(&arguments).await,

@@ -43,6 +43,9 @@ const SUBSCRIBE: &str = "subscribe";
 /// With this one, a resync is compared with a snapshot.
 const RESYNC: &str = "resync";
 
+/// The benchmark of a leased sink in a shared target.
+const LEASED: &str = "leased";
+
 /// With this one, many sinks run in one process.
 const TENANTS: &str = "tenants";
 
@@ -121,6 +124,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
             alone(first, POSTGRES, others)?
         }
         Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,
+        Some((first, others)) if first == LEASED => alone(LEASED, "minimal-rust", others)?,
         Some((first, others)) if first == VERIFY => verify(others)?,
         Some((first, others)) if first == NEIGHBOURS => neighbours(others)?,
         _ => of_sink("path", TURBOPUFFER, arguments)?,

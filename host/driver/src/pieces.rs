@@ -25,7 +25,8 @@ pub(crate) async fn write(
     let delivered = deliver(sink, &mut reader, ledger.as_deref_mut(), write).await;
     if let (Some(ledger), Err(Error::Sink(_))) = (ledger, &delivered) {
         // No further mark follows, which would have stored the last confirmations.
-        ledger.store_progress(reader.progress()).await?;
+        let stored = ledger.store_progress(reader.progress()).await;
+        stored.unwrap_or_else(|error| ledger.abandon_progress(&error));
     }
     delivered?;
     let nothing = Box::new(reader.piece(Vec::new(), Vec::new()));
@@ -79,7 +80,11 @@ async fn deliver(
         let written = written.await;
         if let Some((ledger, marks)) = ledger.as_mut().zip(marks) {
             let rejected = ledger.take_rejected();
-            ledger.settle(marks, rejected, written.is_ok()).await?;
+            match ledger.settle(marks, rejected, written.is_ok()).await {
+                // The sink's error comes first, because it may have ended the sink's instance.
+                Err(error) if written.is_err() => ledger.abandon_progress(&error),
+                settled => settled?,
+            }
         }
         written?;
         reader

@@ -37,7 +37,7 @@ use crate::{Built, median_of};
 use target::Target;
 
 /// The name of the table, in Materialize and in PostgreSQL.
-const TABLE: &str = "bench";
+pub const TABLE: &str = "bench";
 
 /// Where things are, and how much to measure.
 #[derive(clap::Args)]

@@ -60,8 +60,21 @@ impl Ledger {
 
     /// Stores the confirmations so far, with the batch's `progress`.
     pub(crate) async fn store_progress(&mut self, progress: (u64, u64)) -> Result<(), Error> {
+        if !self.log.is_fenced_in() {
+            return Err(Error::Displaced);
+        }
         self.set_progress(progress);
         self.log.publish(0, false).await
+    }
+
+    /// Gives up the confirmations that are not stored yet, because of `error`. Their marks are
+    /// stored, so those keys only stay in doubt.
+    pub(crate) fn abandon_progress(&mut self, error: &Error) {
+        self.pending = None;
+        self.log.release();
+        if !matches!(error, Error::Displaced) {
+            tracing::warn!(sink_id = %self.sink_id, "delivered rows were not recorded in the ledger: {error}");
+        }
     }
 
     /// Writes an event sink's batch, and confirms its rows as the sink acknowledges them.
@@ -102,14 +115,7 @@ impl Ledger {
             }
         };
         let (written, confirmed) = tokio::join!(biased; writing, confirming);
-        if let Err(error) = confirmed {
-            // The batch's marks are stored, so the ledger is still right.
-            self.pending = None;
-            self.log.release();
-            if !matches!(error, Error::Displaced) {
-                tracing::warn!(sink_id = %self.sink_id, "delivered rows were not recorded in the ledger: {error}");
-            }
-        }
+        confirmed.unwrap_or_else(|error| self.abandon_progress(&error));
         written
     }
 
