@@ -20,6 +20,11 @@ const IDLE_TURNS = 100;
 
 export const timers = new TimerQueue();
 
+/** The signals of `AbortSignal.timeout`, each with its delay in milliseconds. */
+export const timeouts = /** @type {WeakMap<AbortSignal, number>} */ (new WeakMap());
+
+export const timeoutError = () => new DOMException('The operation timed out.', 'TimeoutError');
+
 let isEnabled = false;
 let idleTurns = 0;
 /** @type {Poller | undefined} */

@@ -1,7 +1,7 @@
 // Queues the requests of `fetch`, so that any number of them stays within the host's limits.
 
 import { retryable } from './error.js';
-import { setPoller, wake } from './event_loop.js';
+import { setPoller, timeoutError, timeouts, wake } from './event_loop.js';
 import { start } from './http.js';
 import { admit, open, record } from './requests.js';
 
@@ -66,7 +66,9 @@ class Job {
    */
   constructor(request, signal) {
     admit();
-    this.signal = signal;
+    // The host applies a timeout from the moment when it sends the request, so queueing does not count.
+    this.timeoutMs = signal && !signal.aborted ? timeouts.get(signal) : undefined;
+    this.signal = this.timeoutMs === undefined ? signal : undefined;
     /** @type {Promise<Answer>} */
     this.response = new Promise((resolve, reject) => Object.assign(this, { resolve, reject }));
     this.abort = () => {
@@ -74,7 +76,7 @@ class Job {
       this.cancel(signal?.reason);
     };
     open.add(this);
-    signal?.addEventListener('abort', this.abort);
+    this.signal?.addEventListener('abort', this.abort);
     if (request instanceof Promise) {
       request.then(this.queue.bind(this), this.cancel.bind(this));
     } else {
@@ -99,7 +101,7 @@ class Job {
   start() {
     waiting.delete(this);
     try {
-      this.exchange = start(/** @type {QueuedRequest} */ (this.request));
+      this.exchange = start({ .../** @type {QueuedRequest} */ (this.request), timeoutMs: this.timeoutMs });
       started.add(this);
     } catch (thrown) {
       this.cancel(thrown);
@@ -110,7 +112,9 @@ class Job {
     try {
       this.resolve(/** @type {Answer} */ (this.exchange?.wait()));
     } catch (thrown) {
-      this.reject(thrown);
+      // The contract has no separate case for a timeout, so only its text tells.
+      const isTimeout = this.timeoutMs !== undefined && / within \d/.test(String(thrown));
+      this.reject(isTimeout ? timeoutError() : thrown);
     }
     this.close();
   }

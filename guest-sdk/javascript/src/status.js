@@ -33,7 +33,7 @@ export function statusError(request, status, retryAfterMs) {
 }
 
 /**
- * The pause that a response asks for, in milliseconds.
+ * The pause that a response asks for, in milliseconds. The host rewrites dates as seconds.
  *
  * @param {HeaderLookup} header
  * @returns {number | undefined}
@@ -41,11 +41,7 @@ export function statusError(request, status, retryAfterMs) {
 export function retryAfterOf(header) {
   const [milliseconds, after] = [header('retry-after-ms') ?? '', header('retry-after') ?? ''];
   if (/^\d+$/.test(milliseconds)) return Number(milliseconds);
-  if (/^\d+$/.test(after)) return Number(after) * 1000;
-  // Both dates are of the server's clock, because others may differ.
-  const date = (/** @type {string} */ text) => (text.endsWith(' GMT') ? Date.parse(text) : NaN);
-  const pause = date(after) - date(header('date') ?? '');
-  return Number.isNaN(pause) ? undefined : Math.max(pause, 0);
+  return /^\d+$/.test(after) ? Number(after) * 1000 : undefined;
 }
 
 /**

@@ -61,21 +61,6 @@ test('a status stands for an error that names neither path nor body', () => {
   assert.equal(http.send({ url }).expect(404).status, 404);
 });
 
-test('a date to retry after is read by the clock of the server', () => {
-  const date = 'Wed, 21 Oct 2015 07:28:00 GMT';
-  for (const [after, expected] of [
-    ['Wed, 21 Oct 2015 07:28:30 GMT', 30_000],
-    ['Wed, 21 Oct 2015 07:27:00 GMT', 0],
-    ['Wed, 32 Oct 2015 07:28:00 GMT', undefined],
-    ['soon', undefined],
-  ]) {
-    fakeHttp(({ method }) => ({
-      headers: { 'retry-after': after, ...(method === 'GET' && { date }) },
-    }));
-    assert.equal(http.send({ url }).retryAfterMs, expected, after);
-    assert.equal(http.send({ url, method: 'POST' }).retryAfterMs, undefined, after);
-  }
-});
 
 test('without an answer, the error says whether the request may have arrived', () => {
   const failing = (thrown) =>

@@ -74,13 +74,12 @@ class TransportTest(unittest.TestCase):
                 self.assertEqual(len(http.requests), 1)
 
     def test_statuses_are_mapped_alike(self) -> None:
-        date = {"date": "Wed, 21 Oct 2026 07:28:00 GMT"}
         for status, headers, kind, pause in (
             (400, {}, Permanent, None),
             (408, {}, Retryable, None),
             (425, {"retry-after": "soon"}, Retryable, None),
             (429, {"Retry-After": "2"}, Retryable, 2000),
-            (503, {"retry-after": "Wed, 21 Oct 2026 07:28:03 GMT", **date}, Retryable, 3000),
+            (503, {"retry-after": "3"}, Retryable, 3000),
         ):
             reply = Reply(status, headers, "canary")
             FakeHttp(lambda _, reply=reply: reply)

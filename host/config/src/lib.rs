@@ -72,6 +72,8 @@ pub use limits::Limits;
 pub use materialize::Materialize;
 pub use postgres::PostgresConnection;
 pub use rate::HttpRate;
+#[doc(hidden)]
+pub use rate::RequestQuota;
 pub use registry::{ComponentPlace, Image, Registry};
 pub use secrets::from_file as password_from_file;
 pub use secrets::{FileVersion, SecretSource, SecretValue};
@@ -165,6 +167,7 @@ pub struct Config {
     /// Selects the defaults of `source`.
     version: i64,
     identity_rules: BTreeMap<String, IdentityRule>,
+    request_quotas: Vec<RequestQuota>,
     has_placeholder_secrets: bool,
     /// The value that the host has put into `dead_letter.path`.
     default_dead_letters: Option<PathBuf>,
@@ -233,11 +236,19 @@ impl Config {
         let deprecations = deprecated::upgrade(&mut file);
         let config = Self::new(file, path, url_from_environment, env)
             .map_err(|error| notes.explain(error, text))?;
+        let (quotas, _): (rate::QuotasOnly, _) = parse::read_trusted(text, path, env)?;
         Ok(Self {
+            request_quotas: quotas.into_quotas(),
             deprecations,
             notes,
             ..config
         })
+    }
+
+    /// The quotas in `limits.http_rate`. Internal.
+    #[doc(hidden)]
+    pub fn request_quotas(&self) -> &[RequestQuota] {
+        &self.request_quotas
     }
 
     /// A warning for each deprecated setting in the file.
@@ -302,6 +313,7 @@ impl Config {
             secret_sources: file.secrets,
             signing: file.signing.keys,
             identity_rules: file.signing.identities,
+            request_quotas: Vec::new(),
             has_placeholder_secrets: false,
             postgres: file.postgres,
             registries: file.registries,

@@ -58,6 +58,8 @@ pub struct Limits {
     #[schemars(with = "crate::json_schema::Duration")]
     pub http_timeout: Duration,
     /// Rate limits for the sink's HTTP traffic.
+    #[serde(deserialize_with = "crate::rate::per_second")]
+    #[schemars(with = "crate::rate::SinkRate")]
     pub http_rate: HttpRate,
     /// Concurrent HTTP exchanges. Additional ones are queued.
     pub http_in_flight: usize,

@@ -10,7 +10,7 @@ use mz_sink_core::types::View;
 use mz_sink_kit::{DeclaredTable, Facts, Target};
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::previous_rows::{envelope, pairs_rows};
-use mz_sink_runtime::{Failure, Sandboxed, checkpoints, load};
+use mz_sink_runtime::{Failure, Sandboxed, capabilities, checkpoints, load};
 use mz_sink_sandbox::interpose::Interposer;
 use mz_sink_sandbox::{Capabilities, Limits, PluginOptions, PluginSink, SinkComponent};
 
@@ -139,9 +139,13 @@ impl Target for SinkUnderTest {
             connection.idle_timeout = connection.idle_timeout.min(TRANSACTION);
             connection.statement_timeout = connection.statement_timeout.min(STATEMENT);
         }
+        let mut capabilities = capabilities::configure(&config).map_err(refused)?;
+        if self.is_leased {
+            capabilities::retry_throttled(&mut capabilities);
+        }
         Ok(RunTarget {
             run: run.into(),
-            capabilities: mz_sink_runtime::capabilities::configure(&config).map_err(refused)?,
+            capabilities,
             config,
             servers: Arc::new(servers),
         })

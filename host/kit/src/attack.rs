@@ -280,6 +280,12 @@ impl<T: Target> Arena<T> {
         if scenario.changes_schema() && !self.target.schema_policy().sink_follows {
             return Some("sinks with \"mz:schema-changes\": true in their configuration schema");
         }
+        // Any other sink repeats its whole batch, which may never fit into a window.
+        let resumes =
+            self.target.is_leased() || self.target.facts().guarantee == Guarantee::AtLeastOnce;
+        if scenario.quota.is_some() && !resumes {
+            return Some("leased sinks and sinks that send events");
+        }
         let can_share = self.target.is_leased() && self.target.facts().envelope == Envelope::Upsert;
         (scenario.is_shared && !can_share).then_some("leased sinks with a key")
     }

@@ -25,6 +25,7 @@ mod keep;
 mod mask;
 mod materialize;
 mod problem;
+mod quota;
 mod random;
 mod record;
 mod responses;

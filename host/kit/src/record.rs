@@ -8,6 +8,7 @@ use mz_sink_sandbox::Hazard;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::fault::{Fault, Point};
+use crate::quota::Quota;
 use crate::responses::ItemError;
 use crate::scenario::Scenario;
 
@@ -39,6 +40,7 @@ pub(crate) struct Delivery {
 pub(crate) struct Log {
     pub(crate) calls: u64,
     pub(crate) looks: u64,
+    pub(crate) quota: Option<Quota>,
     pub(crate) points: Vec<Point>,
     /// Those of them that have struck.
     pub(crate) struck: Vec<Point>,
@@ -101,6 +103,7 @@ impl Record {
         let record = Self {
             log: Arc::new(Mutex::new(Log {
                 points: points.to_vec(),
+                quota: scenario.quota.map(Quota::new),
                 ..Log::default()
             })),
             strikes,

@@ -31,6 +31,9 @@ rules! {
     FULL_CALL = "full-call",
         "write batches of any size",
         "one call can have 1,000 rows or more: send every page of them, and keep no more than `limits.http_exchanges` requests open at once";
+    QUOTA = "quota",
+        "finish a batch through a rate limit",
+        "after a 429, return the response or throw, and the host waits and continues; in the full interface, acknowledge each event that was accepted, so that a retry skips it";
     SECRETS = "secrets",
         "put a secret's placeholder only where the host replaces it",
         "send `{{secret:NAME}}` in a header, or as the whole user name or password of Basic authentication; in a URL or body it stays as it is, because a row could name a secret there";

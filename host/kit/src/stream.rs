@@ -88,6 +88,7 @@ impl Scenario {
             has_faults: true,
             may_reject: true,
             is_shared: false,
+            quota: None,
             is_recorded: true,
             item_errors: Vec::new(),
             views: vec![reading.view],

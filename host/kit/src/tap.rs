@@ -326,6 +326,11 @@ impl Interposer for Tap {
         request.response.take()
     }
 
+    fn exhausted_quota(&self) -> Option<Duration> {
+        let mut log = self.record.log();
+        log.quota.as_mut().filter(|_| self.worker > 0)?.take()
+    }
+
     fn warned(&self, hazard: Hazard, text: &str) {
         if !self.is_dead() && self.record.warns(hazard, text) {
             self.note(&format!("warning: {text}"));

@@ -6,6 +6,8 @@
 //! | idle | the guest makes no progress with its rows | `limits.idle_timeout` |
 //! | call | the call lasts | `limits.call_timeout` |
 //!
+//! The idle and call clocks stand still while a request waits in the host's queue.
+//!
 //! Progress in a snapshot also restarts the CPU and call clocks, unless their limits were lowered.
 //!
 //! They are checked whenever the guest yields, which is every [`TICK`](crate::TICK) while it
@@ -31,10 +33,13 @@ pub(crate) struct Clocks {
     usage: Arc<Usage>,
     /// The other fields are nanoseconds since this.
     start: Instant,
+    /// When the call began and when it last made progress, by [`Self::unqueued`].
     began: AtomicU64,
     progress: AtomicU64,
     /// What rates had made the sink wait until then.
     waited: AtomicU64,
+    /// The time that requests of earlier instances were queued.
+    queued_before: Duration,
     /// When a thread last began to work on the call; 0 while the call waits.
     taken_up: AtomicU64,
     /// CPU time before that.
@@ -53,6 +58,7 @@ impl Clocks {
                 (Limit::Idle, limits.idle_timeout),
                 (Limit::Call, limits.call_timeout),
             ],
+            queued_before: usage.queued.elapsed(),
             usage,
             start: Instant::now(),
             began: AtomicU64::new(0),
@@ -70,6 +76,16 @@ impl Clocks {
         (self.start.elapsed().as_nanos() as u64).max(1)
     }
 
+    /// Like [`Self::now`], on a clock that stands still while a request is queued.
+    fn unqueued(&self) -> u64 {
+        let queued = self
+            .usage
+            .queued
+            .elapsed()
+            .saturating_sub(self.queued_before);
+        self.now().saturating_sub(queued.as_nanos() as u64).max(1)
+    }
+
     /// Nanoseconds since some start.
     pub(crate) fn monotonic(&self) -> u64 {
         self.now()
@@ -77,7 +93,7 @@ impl Clocks {
 
     /// The guest has made progress with its rows.
     pub(crate) fn progress(&self) {
-        self.progress.store(self.now(), Relaxed);
+        self.progress.store(self.unqueued(), Relaxed);
         self.waited.store(self.usage.waited(), Relaxed);
     }
 
@@ -89,7 +105,7 @@ impl Clocks {
             self.cpu.store(0, Relaxed);
         }
         if call >= default.call_timeout {
-            self.began.store(self.now(), Relaxed);
+            self.began.store(self.unqueued(), Relaxed);
         }
     }
 
@@ -113,7 +129,8 @@ impl Clocks {
             0 => 0,
             since => now.saturating_sub(since),
         };
-        let since = |then: &AtomicU64| now.saturating_sub(then.load(Relaxed));
+        let unqueued = self.unqueued();
+        let since = |then: &AtomicU64| unqueued.saturating_sub(then.load(Relaxed));
         // A sink cannot help it that it waits for a rate. But it must not go on like this for ever.
         let [_, (_, idle), _] = self.limits;
         let waited = self.usage.waited() - self.waited.load(Relaxed);
@@ -156,8 +173,7 @@ impl Clocks {
         &self,
         call: impl Future<Output = wasmtime::Result<T>>,
     ) -> wasmtime::Result<T> {
-        let now = self.now();
-        self.began.store(now, Relaxed);
+        self.began.store(self.unqueued(), Relaxed);
         self.progress();
         self.cpu.store(0, Relaxed);
         let mut call = pin!(call);
@@ -286,6 +302,20 @@ mod tests {
         assert_eq!(idle(), Duration::from_millis(10));
         clocks.progress();
         assert_eq!(clocks.waited.load(Relaxed), clocks.usage.waited());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_in_the_request_queue_is_no_timeout() {
+        let (clocks, wait) = (clocks(LONG, 50, 50), Duration::from_secs(3600));
+        let start = Instant::now();
+        let call = async {
+            // Two requests wait at the same time.
+            clocks.usage.record_queue_wait(wait, false);
+            clocks.usage.record_queue_wait(wait, false);
+            std::future::pending().await
+        };
+        assert_eq!(met(clocks.run(call).await), Some(Limit::Idle));
+        assert_eq!(start.elapsed().as_secs(), wait.as_secs());
     }
 
     #[tokio::test(start_paused = true)]

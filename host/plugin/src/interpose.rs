@@ -106,6 +106,13 @@ pub trait Interposer: Send + Sync + 'static {
         None
     }
 
+    /// Counts an HTTP request against a simulated quota. Returns the `Retry-After` of a 429 if the quota
+    /// is used up. Internal.
+    #[doc(hidden)]
+    fn exhausted_quota(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Called for each warning of the host about the sink, without a rate limit. Internal.
     #[doc(hidden)]
     fn warned(&self, _hazard: Hazard, _text: &str) {}

@@ -20,10 +20,10 @@ pub struct Limits {
     /// How long a call may take without progress. Progress is a row that the guest reads or rejects
     /// for the first time in this `write`. Rows that it reads again after a rewind also count, but
     /// only for the first 16 rewinds. Nothing else counts: not the end of the rows, responses of a
-    /// server, log lines, clocks or random bytes. The time for which a rate makes the guest wait is
-    /// left out, but at most as much as this limit.
+    /// server, log lines, clocks or random bytes. Time in the host's request queue is left out, and
+    /// so are the guest's own pauses after a 429, up to this limit.
     pub idle_timeout: Duration,
-    /// How long one call may take.
+    /// How long one call may take, apart from time in the host's request queue.
     pub call_timeout: Duration,
     /// HTTP exchanges that were started and not waited for.
     pub http_exchanges: usize,
@@ -229,6 +229,8 @@ pub struct Usage {
     /// How often a limit on the size of data or on CPU time was exceeded.
     overruns: AtomicU64,
     pub(crate) throttling: Throttling,
+    /// The time during which a request was waiting in the host's queue.
+    pub(crate) queued: Throttling,
     /// The HTTP requests.
     pub traffic: Traffic,
 }
@@ -266,7 +268,7 @@ impl Usage {
         self.computed.fetch_add(nanos, Relaxed);
     }
 
-    /// Returns the total length of the pauses that followed a 429.
+    /// Returns the total length of the pauses after a 429, and of long waits for a rate limit.
     #[doc(hidden)]
     pub fn throttled_time(&self) -> Duration {
         self.throttling.total()
@@ -282,6 +284,15 @@ impl Usage {
     #[doc(hidden)]
     pub fn since_throttled_progress(&self) -> Option<Duration> {
         self.throttling.since_progress()
+    }
+
+    /// Records that a request starts to wait in the host's queue, which stops the clocks of its call.
+    #[doc(hidden)]
+    pub fn record_queue_wait(&self, wait: Duration, is_throttled: bool) {
+        self.queued.record_pause(wait);
+        if is_throttled {
+            self.throttling.record_pause(wait);
+        }
     }
 
     /// Nanoseconds for which rates have made the sink wait so far. Waits at the same time add up.

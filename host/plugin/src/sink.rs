@@ -201,6 +201,9 @@ impl PluginSink {
             self.account.usage.traffic.record_unconfirmed_commit();
             self.account.warn(hazard, &warning);
         }
+        if has_effects && matches!(result, Ok(Ok(()))) {
+            self.account.usage.throttling.record_progress();
+        }
         self.end_call("write", instance, result)
     }
 
@@ -252,7 +255,11 @@ impl PluginSink {
                 }
                 Err(_) if self.account.usage.overruns() != overruns => true,
                 // A rate limit counts requests, and smaller pages need more of them.
-                Err(SinkError::Retryable(failure)) if failure.code.ends_with("-429") => false,
+                Err(SinkError::Retryable(failure))
+                    if failure.code.ends_with("-429") || failure.code == "http-limit" =>
+                {
+                    false
+                }
                 // The page may have timed out or overloaded the target. The caller decides whether to
                 // retry.
                 Err(SinkError::Retryable(_)) => {

@@ -1,4 +1,4 @@
-//! Records the pauses that a sink makes after a 429, for its status and metrics.
+//! Records a sink's pauses after a 429 or for a rate limit, for its status, metrics and timeouts.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,18 +18,34 @@ struct State {
     progressed_at: Option<Instant>,
 }
 
+impl State {
+    fn remaining(&self, now: Instant) -> Duration {
+        self.resumes_at
+            .unwrap_or(now)
+            .saturating_duration_since(now)
+    }
+}
+
 impl Throttling {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Records a pause that begins now. Overlapping pauses count once.
     pub(crate) fn record_pause(&self, pause: Duration) {
-        let mut state = self.state();
-        state.total = state.total.saturating_add(pause);
-        state.resumes_at = Instant::now().checked_add(pause);
+        let (now, mut state) = (Instant::now(), self.state());
+        let added = pause.saturating_sub(state.remaining(now));
+        state.total = state.total.saturating_add(added);
+        state.resumes_at = state.resumes_at.max(now.checked_add(pause));
     }
 
-    /// The sink has acknowledged a new row.
+    /// Returns [`Self::total`] without the rest of the current pause.
+    pub(crate) fn elapsed(&self) -> Duration {
+        let state = self.state();
+        state.total.saturating_sub(state.remaining(Instant::now()))
+    }
+
+    /// The sink has acknowledged a new row, or finished a write.
     pub(crate) fn record_progress(&self) {
         let mut state = self.state();
         state.progressed_at = state.resumes_at.map(|_| Instant::now());

@@ -1,7 +1,7 @@
 //! Registers the capabilities of this host.
 
 use mz_sink_config::Config;
-use mz_sink_http::HttpClient;
+use mz_sink_http::{HttpClient, SinkQueue};
 use mz_sink_sandbox::{Capabilities, CapabilityRegistry, Registration, SetupError};
 
 use crate::failure::Failure;
@@ -31,4 +31,11 @@ pub fn configure(config: &Config) -> Result<Capabilities, Failure> {
         })?;
     capabilities.update(|http: &mut HttpClient| http.set_trace_headers(traces::headers()));
     Ok(capabilities)
+}
+
+/// Makes the host repeat requests that get a 429, as it does for a leased sink. Internal.
+#[doc(hidden)]
+pub fn retry_throttled(capabilities: &mut Capabilities) {
+    let queue = SinkQueue::new(&[], true);
+    capabilities.update(|http: &mut HttpClient| http.set_queue(queue.into()));
 }

@@ -17,7 +17,7 @@ use mz_sink_core::session::{OnFailure, OnKeyViolation, SessionConfig, SourcePoli
 use mz_sink_core::typed::{self, ValueForm};
 use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::Checkpointed;
-use mz_sink_http::{HttpClient, RateLimiter};
+use mz_sink_http::{HttpClient, RateLimiter, SinkQueue};
 use mz_sink_sandbox::{Counts, Engine, Inspection, PluginOptions, PluginSink, SinkComponent};
 use mz_sink_scheduler::Share;
 
@@ -51,6 +51,8 @@ pub struct Deployment {
     pub(crate) known_objects: Vec<ResolvedObject>,
     state: OnceLock<State>,
     failures: OnceLock<Arc<FailureFile>>,
+    /// The quotas and pauses that the sinks of this deployment share.
+    pub(crate) http_queue: Arc<SinkQueue>,
     component: SinkComponent,
     connect: ConnectOptions,
 }
@@ -78,6 +80,9 @@ impl Deployment {
         previous_rows::check(&config, &inspection)?;
         checkpoints::check_other_rows(&config, &inspection)?;
         let connect = connect_options(&config)?;
+        // A failed write costs a leased sink a wait for its lease, so the host waits out its 429s.
+        let is_leased = checkpoints::is_leased(&inspection);
+        let http_queue = Arc::new(SinkQueue::new(config.request_quotas(), is_leased));
         Ok(Self {
             config,
             inspection,
@@ -85,6 +90,7 @@ impl Deployment {
             known_objects: Vec::new(),
             state: OnceLock::new(),
             failures: OnceLock::new(),
+            http_queue,
             component,
             connect,
         })
@@ -121,6 +127,8 @@ impl Deployment {
         );
         sink.set_pairs_rows(self.pairs_rows());
         sink.set_typed_values(self.has_typed_values());
+        sink.capabilities_mut()
+            .update(|http: &mut HttpClient| http.set_queue(self.http_queue.clone()));
         if self.declares("mz:ignores-response-bodies") {
             sink.capabilities_mut()
                 .update(HttpClient::make_bodies_optional);

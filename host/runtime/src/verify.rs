@@ -101,7 +101,10 @@ async fn compare_settled(
     is_final: fn(&[Verified]) -> bool,
 ) -> Result<Vec<Verified>, Failure> {
     let time = settle_time(&deployment.config, &deployment.inspection);
-    let pacer = Arc::new(ReadPacer::new(Arc::default()));
+    let pacer = Arc::new(ReadPacer::new(
+        Arc::default(),
+        deployment.http_queue.clone(),
+    ));
     let compare = || {
         boxed(
             deployment,

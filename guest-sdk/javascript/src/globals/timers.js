@@ -1,6 +1,6 @@
 // The global timer functions, on the SDK's event loop.
 
-import { fail, timers, wake } from '../event_loop.js';
+import { fail, timeoutError, timeouts, timers, wake } from '../event_loop.js';
 import { running } from '../running.js';
 
 /**
@@ -29,7 +29,8 @@ export function install() {
   Object.assign(globalThis, { setTimeout, setInterval, clearTimeout: clear, clearInterval: clear });
   AbortSignal.timeout = (ms) => {
     const controller = new AbortController();
-    setTimeout(() => controller.abort(new DOMException('The operation timed out.', 'TimeoutError')), ms);
+    setTimeout(() => controller.abort(timeoutError()), ms);
+    timeouts.set(controller.signal, Math.min(Math.max(1, Math.ceil(ms) || 0), 2 ** 32 - 1));
     return controller.signal;
   };
 }

@@ -7,7 +7,6 @@ never used, because they quote URLs, which may contain row values.
 from __future__ import annotations
 
 import re
-import time
 from typing import Any
 
 from mz_sink.errors import MISTAKES, Permanent, Retryable, SinkError
@@ -31,23 +30,11 @@ def status_error(status: int, subject: str, pause_ms: int | None) -> SinkError:
 
 
 def retry_after_ms(headers: Any) -> int | None:
-    """The pause that a response asks for, as a duration or as a date."""
+    """The pause that a response asks for. The host rewrites dates as seconds."""
     for name, factor in (("retry-after-ms", 1), ("retry-after", 1000)):
         if (value := str(headers.get(name, ""))).isdecimal():
             return int(value) * factor
-    if "retry-after" not in headers:
-        return None
-    # Rarely needed, and large.
-    from email.utils import parsedate_to_datetime
-
-    try:
-        until = parsedate_to_datetime(headers["retry-after"]).timestamp()
-        now = (
-            parsedate_to_datetime(headers["date"]).timestamp() if "date" in headers else time.time()
-        )
-    except (TypeError, ValueError):
-        return None
-    return max(0, round((until - now) * 1000))
+    return None
 
 
 def response_error(response: object) -> SinkError | None:

@@ -11,15 +11,15 @@ use url::Origin;
 
 use super::address::AddressRules;
 use super::exchange::Shared;
-use super::faults::PendingRequest;
 use super::keyring::Keyring;
 use super::observed::ObservedRequest;
 use super::options::{Egress, HttpOptions, TraceHeaders};
 use super::policy::Server;
+use super::queue::{PendingRequest, SinkQueue};
 use super::rate::{RateLimiter, RateLimiters};
 use super::request::{self, PreparedRequest};
 use super::route::Route;
-use super::{HttpError, Request, Response};
+use super::{HttpError, Request, Response, retry_after};
 use mz_sink_sandbox::budget::Budget;
 use mz_sink_sandbox::interpose::{Call, Interposed};
 use mz_sink_sandbox::{Hazard, OpenRequest, Reporter, RequestOutcome, ResponseHead};
@@ -35,6 +35,7 @@ pub struct HttpClient {
     pub(super) shared: Arc<Shared>,
     /// The rate limit that all sinks of the tenant share.
     tenant: RateLimiter,
+    queue: Arc<SinkQueue>,
     trace_headers: Option<TraceHeaders>,
     needs_bodies: bool,
 }
@@ -87,19 +88,21 @@ impl Exchange {
         let result = (&mut self.task).await.map_err(lost).flatten();
         if let Some((open, observed)) = self.open.take() {
             observed.finish(&result);
-            open.finish(result.as_ref().ok().map(head));
+            match &result {
+                Err(HttpError::TooFast { wait, .. }) => {
+                    open.rate_limited(retry_after::to_millis(*wait));
+                }
+                _ => open.finish(result.as_ref().ok().map(head)),
+            }
         }
         result
     }
 }
 
 fn head(response: &Response) -> ResponseHead {
-    let mut headers = response.headers.iter();
-    let retry_after = headers.find(|(name, _)| name == "retry-after");
-    let seconds = retry_after.and_then(|(_, value)| value.trim().parse::<u32>().ok());
     ResponseHead {
         status: response.status,
-        retry_after_ms: seconds.map(|seconds| seconds.saturating_mul(1000)),
+        retry_after_ms: retry_after::parse(&response.headers).map(retry_after::to_millis),
     }
 }
 
@@ -156,6 +159,7 @@ impl HttpClient {
         let slots = Semaphore::new(options.in_flight.clamp(1, Semaphore::MAX_PERMITS));
         Self {
             tenant: RateLimiter::default(),
+            queue: Arc::default(),
             trace_headers: options.trace_headers,
             needs_bodies: true,
             shared: Arc::new(Shared {
@@ -173,6 +177,12 @@ impl HttpClient {
     /// Also applies a rate limit that all sinks of a tenant share.
     pub fn set_tenant_limiter(&mut self, tenant: RateLimiter) {
         self.tenant = tenant;
+    }
+
+    /// Applies the sink's quotas and pauses. Internal.
+    #[doc(hidden)]
+    pub fn set_queue(&mut self, queue: Arc<SinkQueue>) {
+        self.queue = queue;
     }
 
     /// Replaces [`HttpOptions::trace_headers`].
@@ -269,9 +279,11 @@ impl HttpClient {
         let runtime = self.shared.runtime.clone().unwrap_or_else(Handle::current);
         let mut sending = PendingRequest {
             shared,
+            queue: self.queue.clone(),
             ready,
             limiters,
             budget,
+            interposer: interposer.clone(),
         };
         let task = match interposer {
             None => runtime.spawn(async move { sending.send().await }.instrument(span)),

@@ -15,10 +15,11 @@ use url::Url;
 use super::body::{self, Body};
 use super::keyring::Keyring;
 use super::options::HttpOptions;
-use super::rate::{RateLimiter, RateLimiters, Time};
+use super::quota::Quotas;
+use super::rate::{RateLimiter, RateLimiters, Time, Waiter};
 use super::request::{HEADER, PreparedRequest};
 use super::route::Route;
-use super::{HttpError, Response, gateway};
+use super::{HttpError, Response, gateway, retry_after};
 use mz_sink_sandbox::Limit;
 use mz_sink_sandbox::budget::{Budget, Held};
 use std::collections::HashMap;
@@ -45,32 +46,13 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// The time for waiting until a moment.
-    fn time(&self, until: Instant) -> Time {
-        Time {
-            until,
-            allowed: self.options.timeout,
-        }
-    }
-
-    /// Sends a request when its rates and other requests allow it.
+    /// Sends a request that has left the queue.
     pub(super) async fn exchange(
         &self,
         ready: &mut PreparedRequest,
-        limiters: &RateLimiters,
+        (limiters, quotas): (&RateLimiters, &Quotas),
         budget: &Budget,
     ) -> Result<Response, HttpError> {
-        let until = Instant::now() + ready.timeout;
-        let time = self.time(until);
-        limiters
-            .send(ready.body.len(), time, budget.usage())
-            .await?;
-        // The semaphore is never closed.
-        let _slot = self
-            .slots
-            .acquire()
-            .await
-            .map_err(|e| HttpError::NotSent(e.to_string()))?;
         let ends = Instant::now() + ready.timeout;
         if !ready.has_credentials() {
             return self.attempt(ready, (limiters, ends), budget).await;
@@ -88,6 +70,9 @@ impl Shared {
         match timeout_at(ends, self.replace_refused(ready)).await {
             Ok(Ok(true)) => {
                 drop(response);
+                let queued_at = Instant::now();
+                quotas.take(Waiter::new(budget.usage())).await?;
+                let ends = ends + queued_at.elapsed();
                 self.authorize(ready, ends).await?;
                 self.attempt(ready, (limiters, ends), budget).await
             }
@@ -233,7 +218,10 @@ impl Shared {
             while let Some(part) = response.chunk().await.map_err(|e| self.failure(e, url))? {
                 received += part.len();
                 usage.traffic.record_received(part.len());
-                let time = self.time(ends);
+                let time = Time {
+                    until: Some(ends),
+                    allowed: self.options.timeout,
+                };
                 limiters.receive(part.len(), received, time, usage).await?;
                 let mut part = &part[..];
                 while !part.is_empty() {
@@ -279,7 +267,8 @@ impl Shared {
             let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
             (mask.text(name.as_str().to_owned()), mask.text(value))
         });
-        let headers = headers.collect();
+        let mut headers: Vec<_> = headers.collect();
+        retry_after::normalize(&mut headers);
         Ok(Response {
             status,
             headers: Held::new(permit, headers),

@@ -2,43 +2,15 @@
 
 use std::sync::Arc;
 
-use tracing::Span;
-
-use super::exchange::Shared;
-use super::rate::RateLimiters;
-use super::request::PreparedRequest;
+use super::queue::PendingRequest;
 use super::{HttpError, Response};
-use mz_sink_sandbox::RequestOutcome;
-use mz_sink_sandbox::budget::{Budget, Held};
+use mz_sink_sandbox::budget::Held;
 use mz_sink_sandbox::interpose::{CallOutcome, FaultAction, Interposer, Pause};
 
 /// The guest's error message for a lost response.
 const RESET: &str = "connection reset by peer";
 
-/// A request that is ready to be sent.
-pub(super) struct PendingRequest {
-    pub(super) shared: Arc<Shared>,
-    pub(super) ready: PreparedRequest,
-    pub(super) limiters: RateLimiters,
-    pub(super) budget: Budget,
-}
-
 impl PendingRequest {
-    pub(super) async fn send(&mut self) -> Result<Response, HttpError> {
-        let Self {
-            shared,
-            ready,
-            limiters,
-            budget,
-        } = self;
-        let result = shared.exchange(ready, limiters, budget).await;
-        budget.usage().traffic.record(outcome(&result));
-        if let Ok(response) = &result {
-            Span::current().record("status", response.status);
-        }
-        result
-    }
-
     /// Sends it, or does not.
     pub(super) async fn through(
         mut self,
@@ -93,18 +65,5 @@ impl PendingRequest {
             headers: Held::new(self.budget.take(128)?, headers),
             body: held,
         })
-    }
-}
-
-fn outcome(result: &Result<Response, HttpError>) -> RequestOutcome {
-    match result {
-        Ok(response) => match response.status {
-            ..400 => RequestOutcome::Accepted,
-            400..500 => RequestOutcome::Rejected,
-            500.. => RequestOutcome::ServerError,
-        },
-        // A limit that was met before the request was sent counts as refused.
-        Err(HttpError::MaybeSent(_) | HttpError::Limit(_)) => RequestOutcome::NoAnswer,
-        Err(_) => RequestOutcome::NotSent,
     }
 }

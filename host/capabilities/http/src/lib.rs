@@ -1,8 +1,8 @@
 //! Outgoing HTTP, limited to what the operator granted.
 //!
 //! ```text
-//!   Request ──> request: reading, policy, headers, secrets ──> exchange: rates, signing
-//!                                                                  │
+//!   Request ──> request: reading, policy, headers, secrets ──> queue: rates, pauses ──> exchange: signing
+//!                                                                  ┌───────────────────────────┘
 //!   Response <── mask: secrets taken out again <── body <── route: checked addresses
 //! ```
 //!
@@ -32,14 +32,18 @@ mod mask;
 mod message;
 mod observed;
 mod options;
+mod pause;
 mod placeholder;
 mod policy;
 mod private_range;
 mod proxy;
+mod queue;
+mod quota;
 mod rate;
 mod reading;
 mod request;
 mod resolver;
+mod retry_after;
 mod roots;
 mod route;
 mod secrets;
@@ -70,6 +74,8 @@ pub use policy::{HttpGrant, HttpPolicy};
 #[doc(hidden)]
 pub use private_range::{is_metadata, private_range};
 pub use proxy::{EgressProxy, proxy};
+#[doc(hidden)]
+pub use queue::SinkQueue;
 pub use rate::{HttpRate, RateLimiter};
 pub use resolver::{Found, Resolver};
 pub use roots::Roots;

@@ -41,9 +41,9 @@ pub enum HttpError {
     MaybeSent(String),
     /// A limit of the host.
     Limit(Exceeded),
-    /// The sink is faster than the operator allows.
+    /// The sink is faster than the operator or the server allows.
     TooFast {
-        /// The rate that is used up.
+        /// The setting of the rate that is used up, or the origin that has responded with 429.
         setting: String,
         /// How long it would have to wait.
         wait: Duration,

@@ -1,8 +1,7 @@
 //! Rate limits for requests and bytes.
 //!
 //! A request keeps to the rate of its grant, of its sink and of its tenant. It waits where one of them
-//! is used up, unless this would take longer than the request may. Answers are read as fast as the
-//! rates allow.
+//! is used up. Responses are read as fast as the rates allow, within the request's timeout.
 
 use std::num::NonZeroU32;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -19,6 +18,12 @@ use mz_sink_sandbox::Usage;
 
 /// Large amounts are taken in parts of this share of a second, so that small ones come in between.
 const SHARE: u32 = 8;
+
+/// The longest wait for a quota or after a 429. A longer one fails the call, which the host retries.
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(5 * 60);
+
+/// A request that is queued for this long makes its sink count as throttled.
+const LONG_WAIT: Duration = Duration::from_secs(1);
 
 /// Limits per second. `None` is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,9 +85,30 @@ pub(super) struct RateLimiters(pub(super) [(&'static str, RateLimiter); 3]);
 /// The time for waiting.
 #[derive(Clone, Copy)]
 pub(super) struct Time {
-    pub(super) until: Instant,
+    /// `None` while the request is queued, because its timeout has not started.
+    pub(super) until: Option<Instant>,
     /// The time that a request has in all.
     pub(super) allowed: Duration,
+}
+
+/// Accounts for the waits of one request.
+#[derive(Clone, Copy)]
+pub(super) struct Waiter<'a> {
+    usage: &'a Usage,
+    since: Instant,
+}
+
+impl<'a> Waiter<'a> {
+    pub(super) fn new(usage: &'a Usage) -> Self {
+        let since = Instant::now();
+        Self { usage, since }
+    }
+
+    pub(super) async fn sleep(self, wait: Duration) {
+        let is_long = self.since.elapsed() + wait >= LONG_WAIT;
+        self.usage.record_queue_wait(wait, is_long);
+        tokio::time::sleep(wait).await;
+    }
 }
 
 /// Why an amount is not let through.
@@ -96,14 +122,17 @@ impl RateLimiters {
     /// Waits until a request with so many bytes may be sent.
     ///
     /// # Errors
-    /// [`HttpError::TooFast`] at once if this would not be in time, and [`HttpError::NeverFits`] if it
-    /// could never be.
+    /// Returns [`HttpError::NeverFits`] if the body alone would take longer than `timeout`.
     pub(super) async fn send(
         &self,
         bytes: usize,
-        time: Time,
-        usage: &Usage,
+        timeout: Duration,
+        waiter: Waiter<'_>,
     ) -> Result<(), HttpError> {
+        let time = Time {
+            until: None,
+            allowed: timeout,
+        };
         for (setting, limiter) in &self.0 {
             let limiters = limiter.limiters();
             for (of, limiter, amount) in [
@@ -111,7 +140,7 @@ impl RateLimiters {
                 ("sent_per_second", &limiters.sent, bytes),
             ] {
                 if let Some(limiter) = limiter {
-                    let taken = limiter.take(amount, amount, time, usage).await;
+                    let taken = limiter.take(amount, amount, time, waiter).await;
                     taken.map_err(|refused| refused.told(setting, of))?;
                 }
             }
@@ -122,7 +151,7 @@ impl RateLimiters {
     /// Waits until so many more bytes of a response may be read, which then are `received` in all.
     ///
     /// # Errors
-    /// As [`RateLimiters::send`].
+    /// As [`RateLimiters::send`], and [`HttpError::TooFast`] at once if this would not be in time.
     pub(super) async fn receive(
         &self,
         bytes: usize,
@@ -132,7 +161,9 @@ impl RateLimiters {
     ) -> Result<(), HttpError> {
         for (setting, limiter) in &self.0 {
             if let Some(limiter) = &limiter.limiters().received {
-                let taken = limiter.take(bytes, received, time, usage).await;
+                let taken = limiter
+                    .take(bytes, received, time, Waiter::new(usage))
+                    .await;
                 taken.map_err(|refused| refused.told(setting, "received_per_second"))?;
             }
         }
@@ -178,7 +209,7 @@ impl Limiter {
         amount: usize,
         whole: usize,
         time: Time,
-        usage: &Usage,
+        waiter: Waiter<'_>,
     ) -> Result<(), Refused> {
         let per_second = self.per_second.get();
         let most = (per_second / SHARE).max(1);
@@ -192,16 +223,17 @@ impl Limiter {
             let wait = not_yet.wait_time_from(self.clock.now());
             let rest = (left - u64::from(part.get())) as f64 / f64::from(per_second);
             let in_all = wait + Duration::from_secs_f64(rest);
-            if Instant::now() + in_all > time.until {
-                // The first second is free.
-                let least = (whole as f64 / f64::from(per_second) - 1.0).max(0.0);
+            // The first second is free.
+            let least = (whole as f64 / f64::from(per_second) - 1.0).max(0.0);
+            let ever_fits = least <= time.allowed.as_secs_f64();
+            let is_late = |until| Instant::now() + in_all > until;
+            if time.until.map_or(!ever_fits, is_late) {
                 return Err(Refused {
                     wait: in_all,
-                    ever_fits: least <= time.allowed.as_secs_f64(),
+                    ever_fits,
                 });
             }
-            usage.has_waited(wait);
-            tokio::time::sleep(wait).await;
+            waiter.sleep(wait).await;
         }
         Ok(())
     }
@@ -234,13 +266,16 @@ mod tests {
     fn a_minute() -> Time {
         let allowed = Duration::from_secs(60);
         Time {
-            until: Instant::now() + allowed,
+            until: Some(Instant::now() + allowed),
             allowed,
         }
     }
 
     async fn send(limiters: &RateLimiters, bytes: usize) -> Result<(), HttpError> {
-        limiters.send(bytes, a_minute(), &Usage::default()).await
+        let usage = Usage::default();
+        limiters
+            .send(bytes, a_minute().allowed, Waiter::new(&usage))
+            .await
     }
 
     fn took(start: Instant, seconds: f64) {
@@ -274,17 +309,30 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn queued_requests_wait_beyond_their_timeout_and_count_as_throttled() {
+        let rates = [rate(1, 0), rate(0, 0), rate(0, 0)];
+        let limiters = RateLimiters(rates.map(|rate| ("sink", RateLimiter::new(rate))));
+        let (usage, start) = (Usage::default(), Instant::now());
+        let sends = (0..70).map(|_| limiters.send(0, a_minute().allowed, Waiter::new(&usage)));
+        futures::future::try_join_all(sends).await.unwrap();
+        took(start, 69.0);
+        assert!((67..=69).contains(&usage.throttled_time().as_secs()));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn who_would_wait_too_long_is_told_at_once_how_long() {
         let limiter = RateLimiter::new(rate(0, 1000));
         let limiters = RateLimiters(["a", "b", "c"].map(|name| (name, limiter.clone())));
         // The first second is used up.
-        send(&limiters, 1000).await.unwrap();
+        let usage = Usage::default();
+        let receive = |bytes| limiters.receive(bytes, bytes, a_minute(), &usage);
+        receive(1000).await.unwrap();
         let start = Instant::now();
-        match send(&limiters, 60_900).await {
+        match receive(60_900).await {
             Err(HttpError::TooFast { setting, wait }) => {
                 assert_eq!(
                     (setting.as_str(), wait.as_secs()),
-                    ("a.sent_per_second", 60)
+                    ("a.received_per_second", 60)
                 );
             }
             other => panic!("{other:?}"),

@@ -25,7 +25,7 @@ use crate::limits::Limits;
 use crate::materialize::{Materialize, SharedMaterialize};
 use crate::parse;
 use crate::postgres::PostgresConnection;
-use crate::rate::HttpRate;
+use crate::rate::{HttpRate, QuotasOnly, RequestQuota};
 use crate::registry::Registry;
 use crate::secrets::SecretSource;
 use crate::signing::{SigningRule, SigningSection};
@@ -161,6 +161,9 @@ pub struct Tenant {
     /// The rules in `[signing]` that have a cloud identity.
     #[serde(skip)]
     pub(super) identity_rules: BTreeMap<String, IdentityRule>,
+    /// The quotas in `limits.http_rate`.
+    #[serde(skip)]
+    pub(super) request_quotas: Vec<RequestQuota>,
     /// The PostgreSQL connections, by name.
     #[serde(default)]
     pub postgres: BTreeMap<String, PostgresConnection>,
@@ -295,6 +298,8 @@ impl Tenant {
             token.start_at(folder);
         }
         tenant.capabilities.start_at(folder);
+        let (quotas, _): (QuotasOnly, _) = parse::read_trusted(&file.text, &file.path, env)?;
+        tenant.request_quotas = quotas.into_quotas();
         let (SigningOnly { signing }, _) = parse::read_trusted(&file.text, &file.path, env)?;
         tenant.identity_rules = signing.identities;
         for rule in tenant.identity_rules.values_mut() {

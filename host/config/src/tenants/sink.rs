@@ -295,6 +295,7 @@ impl SinkFile {
         Ok(Config {
             runner: mz_sink_core::recovery::Runner::Supervisor,
             allowed_objects: Some(tenant.objects),
+            request_quotas: tenant.request_quotas,
             ..Config::new(file, path, false, env)?
         })
     }

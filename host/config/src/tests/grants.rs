@@ -76,3 +76,27 @@ fn the_password_of_the_proxy_is_not_given_to_the_sink() {
     let error = error(&format!("{text}secrets.p.hosts = ['https://a']"));
     assert!(error.contains("the sink can send over HTTP"), "{error}");
 }
+
+#[test]
+fn a_rate_can_be_a_quota_for_a_period() {
+    let parsed = |rate: &str| parse(&format!("{LEAST}limits.http_rate = {rate}"));
+    for (rate, expected) in [
+        ("'60/min'", &[(60, 60)][..]),
+        ("'5/s, 15000 / day'", &[(5, 1), (15_000, 86_400)]),
+        (
+            "{ quota = '9/hour', requests_per_second = 1 }",
+            &[(9, 3600)],
+        ),
+        ("{}", &[]),
+    ] {
+        let config = parsed(rate).unwrap();
+        let quotas = config.request_quotas().iter();
+        let quotas = quotas.map(|quota| (quota.requests.get(), quota.period.as_secs()));
+        assert_eq!(quotas.collect::<Vec<_>>(), expected, "{rate}");
+    }
+    for rate in ["'0/min'", "'60'", "'60/week'", "''", "60", "{ quota = '' }"] {
+        let error = parsed(rate).unwrap_err().to_string();
+        assert!(error.contains("limits.http_rate"), "{error}");
+        assert!(error.contains("60/min"), "{error}");
+    }
+}

@@ -407,6 +407,11 @@ spec:
                   http_rate:
                     description: Rate limits for the sink's HTTP traffic.
                     properties:
+                      quota:
+                        description: >-
+                          The most requests in any second, minute, hour or day, such as "60/min,
+                          15000/day".
+                        type: string
                       received_per_second:
                         description: Bytes of response bodies, as sent by the server.
                         maxLength: 1024

@@ -17,6 +17,7 @@ pub(super) fn all() -> Vec<Scenario> {
         "deletes",
         "many-rows",
         "full-call",
+        "quota",
         "restart",
         "key-change",
         "key-swap",

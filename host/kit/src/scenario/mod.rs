@@ -95,6 +95,8 @@ pub struct Scenario {
     pub(crate) may_reject: bool,
     /// Whether snapshots arrive as ordinary changes, as with `target.other_rows = "keep"`.
     pub(crate) is_shared: bool,
+    /// How many HTTP requests the target accepts in each window.
+    pub(crate) quota: Option<u32>,
     /// Whether its rows are from a real object, so that exceptions must not be shown.
     pub(crate) is_recorded: bool,
     /// How the target reports failed items, if the kit does not know its API.

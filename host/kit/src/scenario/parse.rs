@@ -59,6 +59,7 @@ impl Scenario {
             has_faults: false,
             may_reject: false,
             is_shared: false,
+            quota: None,
             is_recorded: false,
             item_errors: Vec::new(),
             views: Vec::new(),
@@ -104,6 +105,10 @@ impl Scenario {
             "faults" => self.has_faults = true,
             "shared" => self.is_shared = true,
             "may-reject" => self.may_reject = true,
+            "quota" => {
+                let requests = rest.parse().ok().filter(|requests| *requests > 0);
+                self.quota = Some(requests.ok_or("expected quota REQUESTS, such as quota 10")?);
+            }
             "item-error" => {
                 let (path, body) = rest
                     .split_once(' ')

@@ -20,6 +20,9 @@ impl fmt::Display for Scenario {
         if self.may_reject {
             writeln!(f, "may-reject")?;
         }
+        if let Some(requests) = self.quota {
+            writeln!(f, "quota {requests}")?;
+        }
         for error in &self.item_errors {
             writeln!(f, "item-error {} {}", error.path, error.body)?;
         }

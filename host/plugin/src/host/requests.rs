@@ -78,7 +78,21 @@ pub struct ResponseHead {
 enum Cause {
     Status(ResponseHead),
     NoResponse,
+    /// The host has refused the request, which may be repeated after this many milliseconds.
+    RateLimited(u32),
     Dropped,
+}
+
+impl Cause {
+    /// The delay in milliseconds, if the request was throttled.
+    fn retry_after_ms(self) -> Option<u32> {
+        match self {
+            Self::Status(head) if head.status == 429 => Some(head.retry_after_ms.unwrap_or(0)),
+            Self::Status(head) if head.status == 503 => head.retry_after_ms,
+            Self::RateLimited(wait) => Some(wait),
+            _ => None,
+        }
+    }
 }
 
 struct FailedRequest {
@@ -192,7 +206,7 @@ impl Requests {
         };
         let outcome = match cause {
             Cause::Status(head) => format!("status {}", head.status),
-            Cause::NoResponse => "no response".into(),
+            Cause::NoResponse | Cause::RateLimited(_) => "no response".into(),
             Cause::Dropped => {
                 let text = "the sink committed a batch while a request was still open, so rows \
                             may be lost; its author should look for a missing `await`";
@@ -206,8 +220,27 @@ impl Requests {
         Some((Hazard::RequestFailed, text))
     }
 
-    /// Classifies an unclassified error by the responses that preceded it.
+    /// Classifies an error by the responses that preceded it, and adds the delay that they ask for unless
+    /// the sink has chosen one.
     pub(crate) fn classify(&self, error: SinkError) -> SinkError {
+        let mut error = self.classify_exception(error);
+        if let SinkError::Retryable(failure) | SinkError::Unknown(failure) = &mut error {
+            failure.retry_after_ms = failure.retry_after_ms.or_else(|| self.retry_after_ms());
+        }
+        error
+    }
+
+    /// The longest delay of the unresolved failures, if the last of them was throttled.
+    fn retry_after_ms(&self) -> Option<u32> {
+        let audit = self.audit();
+        let causes = audit.failures.iter().rev().map(|failed| failed.cause);
+        let causes = causes.filter(|cause| !matches!(cause, Cause::Dropped));
+        let mut delays = causes.map(Cause::retry_after_ms);
+        let last = delays.next()??;
+        Some(delays.flatten().fold(last, u32::max))
+    }
+
+    fn classify_exception(&self, error: SinkError) -> SinkError {
         let (SinkError::Retryable(failure)
         | SinkError::Permanent(failure)
         | SinkError::Unknown(failure)) = &error
@@ -223,6 +256,13 @@ impl Requests {
         let cause = causes.find(|cause| !matches!(cause, Cause::Dropped));
         let head = match (cause, audit.client_error) {
             (Some(Cause::Status(head)), _) | (None, Some((head, _))) => head,
+            (Some(Cause::RateLimited(_)), _) => {
+                return SinkError::Unknown(Failure {
+                    code: "http-limit".into(),
+                    message: format!("{}; a rate limit is exhausted", failure.message),
+                    retry_after_ms: None,
+                });
+            }
             (Some(_), _) => {
                 return SinkError::Unknown(Failure {
                     code: "no-answer".into(),
@@ -260,6 +300,13 @@ impl OpenRequest {
     /// Records that the request is on its way.
     pub fn sent(&mut self, id: RequestId) {
         self.id = Some(id);
+    }
+
+    /// Records that a rate limit has refused the request, for this many milliseconds.
+    pub fn rate_limited(mut self, wait_ms: u32) {
+        if let Some(id) = self.id.take() {
+            self.requests.audit().fail(id, Cause::RateLimited(wait_ms));
+        }
     }
 
     /// Records the response, or that there is none.
@@ -401,6 +448,45 @@ mod tests {
         for (sent, expected) in cases {
             assert_eq!(classified(&after(sent), "exception"), expected, "{sent:?}");
             assert_eq!(classified(&after(sent), "own"), "unchanged own");
+        }
+    }
+
+    #[test]
+    fn any_failure_after_throttling_carries_the_delay() {
+        let delay = |requests: &Requests, code: &str| {
+            let error = SinkError::Retryable(Failure {
+                code: code.into(),
+                message: String::new(),
+                retry_after_ms: None,
+            });
+            match requests.classify(error) {
+                SinkError::Retryable(failure) | SinkError::Unknown(failure) => {
+                    failure.retry_after_ms
+                }
+                other => panic!("{other:?}"),
+            }
+        };
+        for code in ["own", "exception"] {
+            for (status, retry_after_ms, expected) in [
+                (429, Some(7), Some(7)),
+                (429, None, Some(0)),
+                (503, Some(7), Some(7)),
+                (503, None, None),
+            ] {
+                let requests = Requests::default();
+                let head = ResponseHead {
+                    status,
+                    retry_after_ms,
+                };
+                start(&requests, 1, 0).finish(Some(head));
+                drop(start(&requests, 2, 0));
+                assert_eq!(delay(&requests, code), expected, "{status}");
+            }
+            let requests = after(&[(1, 0, 429)]);
+            start(&requests, 2, 0).rate_limited(9000);
+            assert_eq!(delay(&requests, code), Some(9000));
+            assert_eq!(delay(&after(&[(1, 0, 429), (1, 0, 200)]), code), None);
+            assert_eq!(delay(&after(&[(1, 0, 429), (2, 0, 0)]), code), None);
         }
     }
 

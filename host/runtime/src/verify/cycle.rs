@@ -304,6 +304,7 @@ impl Cycle {
     fn deployment(&self) -> Result<Deployment, Failure> {
         let mut deployment = Deployment::with(self.loaded.clone(), Config::clone(&self.config))?;
         deployment.accounting.clone_from(&self.accounting);
+        deployment.http_queue = self.pacer.http_queue.clone();
         deployment.known_objects = self.progress.subscribed_objects();
         Ok(deployment)
     }

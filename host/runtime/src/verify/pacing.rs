@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use mz_sink_driver::Progress;
+use mz_sink_http::SinkQueue;
 
 /// The minimum and the maximum pause between page reads, in milliseconds, that is set when the
 /// target is overloaded.
@@ -15,6 +16,10 @@ const PAUSE_MS: (u64, u64) = (250, 8000);
 /// over from one round to the next.
 pub(super) struct ReadPacer {
     progress: Arc<Progress>,
+    /// The queue that the comparison's requests share with the worker's.
+    pub(super) http_queue: Arc<SinkQueue>,
+    /// The queue's retry count at the last check.
+    queue_retries: AtomicU64,
     pause_ms: AtomicU64,
     /// The worker's retry count at the last check, used to detect new retries.
     retries: AtomicU64,
@@ -23,8 +28,10 @@ pub(super) struct ReadPacer {
 }
 
 impl ReadPacer {
-    pub(super) fn new(progress: Arc<Progress>) -> Self {
+    pub(super) fn new(progress: Arc<Progress>, http_queue: Arc<SinkQueue>) -> Self {
         Self {
+            queue_retries: http_queue.retries().into(),
+            http_queue,
             progress,
             pause_ms: 0.into(),
             retries: 0.into(),
@@ -37,6 +44,7 @@ impl ReadPacer {
     pub(super) fn begin_round(&self) {
         self.retries
             .store(self.progress.snapshot().retries, Relaxed);
+        self.queue_retries.store(self.http_queue.retries(), Relaxed);
         if self.overloads.swap(0, Relaxed) == 0 {
             self.pause_ms
                 .store(self.pause_ms.load(Relaxed) / 2, Relaxed);
@@ -68,7 +76,12 @@ impl ReadPacer {
         }
     }
 
-    fn check_worker(&self) {
+    /// Slows down if the worker or the host has had to repeat a request since the last check.
+    pub(super) fn check_worker(&self) {
+        let queue_retries = self.http_queue.retries();
+        if self.queue_retries.swap(queue_retries, Relaxed) < queue_retries {
+            self.slow_down();
+        }
         let retries = self.progress.snapshot().retries;
         if self.retries.swap(retries, Relaxed) < retries
             && self

@@ -111,7 +111,10 @@ impl Verifier {
                 progress: progress.clone(),
                 shutdown: shutdown.clone(),
                 is_stopped: false,
-                pacer: Arc::new(ReadPacer::new(progress.clone())),
+                pacer: Arc::new(ReadPacer::new(
+                    progress.clone(),
+                    deployment.http_queue.clone(),
+                )),
             },
             can_read_back: deployment.can_read_back(),
             is_starting: checks_at_start(deployment),

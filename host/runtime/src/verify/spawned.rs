@@ -49,6 +49,7 @@ impl<S: ReadBack> ReadBack for SpawnedReadBack<S> {
         let read = Box::pin(read.in_current_span());
         match tokio::task::spawn_blocking(|| Handle::current().block_on(read)).await {
             Ok(Some(page)) => {
+                self.pacer.check_worker();
                 if let Err(SinkError::Retryable(_)) = &page {
                     self.pacer.slow_down();
                 }

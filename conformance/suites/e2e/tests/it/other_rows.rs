@@ -1,6 +1,7 @@
 //! A leased sink on a target that has the rows of other writers, lags and throttles.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod quotas;
 mod repairs;
 
 use std::sync::Arc;
@@ -103,6 +104,22 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
             .unwrap()
             .compact("t", u64::MAX)
             .unwrap();
+    }
+
+    /// Responds to the next puts and deletes with 429.
+    fn throttle_writes(&self, times: u64, retry_after_s: u64) {
+        self.server.add_faults([FaultRule {
+            matches: Match {
+                method: Some("POST".into()),
+                ..Match::default()
+            },
+            times,
+            ..FaultRule::next(Fault {
+                status: Some(429),
+                retry_after_s: Some(retry_after_s),
+                ..Fault::default()
+            })
+        }]);
     }
 
     /// Applies the next put or delete, and withholds its response.

@@ -253,9 +253,10 @@ async fn the_host_signs_the_requests_of_aws_clients() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components and their compilers"]
 async fn the_failures_of_fetch_become_errors_of_the_contract() {
+    // The host would wait out a shorter delay itself.
     let status = |code| Fault::Status {
         code,
-        retry_after_s: None,
+        retry_after_s: Some(600),
     };
     for (fault, granted_path, code, is_permanent) in [
         (status(400), "", "http-400", true),

@@ -185,7 +185,8 @@ async fn a_comparison_during_which_writes_are_throttled_is_reported_and_postpone
     let run = "run --other-rows keep --set verify.interval=24h --set verify.settle_time=30s";
     let mut host = start(&fixture.world, run);
     logged(&mut host, "to list its latest changes").await;
-    fixture.indexes.state().quirks.throttles_writes = Some(1);
+    // The host would wait out a shorter delay without failing the write.
+    fixture.throttle_writes(u64::MAX, 600);
     fixture.sql("INSERT INTO t VALUES ('c', 'three')").await;
     logged(&mut host, "reads more slowly").await;
     until(&mut host, async |_| {
