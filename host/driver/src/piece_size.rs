@@ -22,7 +22,7 @@ const GROUP_ROWS: u64 = 1000;
 /// The request counters of a sink.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Traffic {
-    /// The number of requests that were sent.
+    /// The number of requests that were sent, without those that the host repeated after a 429.
     pub requests: u64,
     /// The total length of the pauses that a quota has caused.
     pub throttled: Duration,
@@ -76,8 +76,7 @@ impl PieceSize {
         }
         self.successes += requests;
         if now.throttled > self.start.throttled {
-            // The requests include the refused ones, so they say nothing about the cost of a row.
-            return self.throttle();
+            (self.successes, self.min_factor) = (0, MIN_FACTOR_THROTTLED);
         }
         if rows == 1 {
             self.overhead = requests;
@@ -95,8 +94,8 @@ impl PieceSize {
         self.resize(u64::MAX, self.rows);
     }
 
-    /// Records a failure or a pause.
-    pub(crate) fn throttle(&mut self) {
+    /// Records a failure.
+    pub(crate) fn failed(&mut self) {
         (self.successes, self.min_factor) = (0, MIN_FACTOR_THROTTLED);
         self.resize(self.affordable(), 0);
     }
@@ -139,7 +138,7 @@ mod tests {
             sent.fetch_add(cost(rows).min(window), Relaxed);
             pieces += 1;
             if cost(rows) > window {
-                size.throttle();
+                size.failed();
                 window = quota;
             } else {
                 size.delivered(rows);
@@ -163,6 +162,24 @@ mod tests {
         assert!(load(|rows| rows.div_ceil(100), 60).1 <= 1100);
         // The sink polls five times for the result of each piece.
         assert!(load(|rows| 5 + rows.div_ceil(1000), 30).1 <= 300);
+    }
+
+    #[test]
+    fn pieces_grow_although_every_request_waits() {
+        let sent = Arc::new(AtomicU64::new(0));
+        let counter = sent.clone();
+        let mut size = PieceSize::new(Some(Arc::new(move || Traffic {
+            requests: counter.load(Relaxed),
+            throttled: Duration::from_secs(counter.load(Relaxed)),
+        })));
+        let mut left = 100_000;
+        while left > 0 {
+            let rows = size.begin().min(left);
+            sent.fetch_add(rows.div_ceil(1000), Relaxed);
+            size.delivered(rows);
+            left -= rows;
+        }
+        assert!(sent.load(Relaxed) <= 115, "{sent:?}");
     }
 
     #[test]

@@ -173,7 +173,7 @@ fn end_attempt(prepare: &Prepare, written: &Result<(), WriteError>) -> bool {
     let is_deferred =
         matches!(error, WriteError::Sink(SinkError::Retryable(failure)) if failure.is_deferral());
     if !is_deferred {
-        prepare.piece_size().throttle();
+        prepare.piece_size().failed();
     }
     let has_advanced = acknowledged.end_attempt(is_deferred || prepare.sink_tracks_progress);
     if matches!(error, WriteError::Sink(SinkError::Trapped(_))) {

@@ -47,6 +47,7 @@ pub struct Traffic {
     sent: AtomicU64,
     received: AtomicU64,
     unconfirmed_commits: AtomicU64,
+    repeated: AtomicU64,
 }
 
 impl Traffic {
@@ -73,6 +74,17 @@ impl Traffic {
 
     pub(crate) fn record_unconfirmed_commit(&self) {
         self.unconfirmed_commits.fetch_add(1, Relaxed);
+    }
+
+    /// Returns how many requests got a 429 and were repeated by the host. Internal.
+    #[doc(hidden)]
+    pub fn repeated(&self) -> u64 {
+        self.repeated.load(Relaxed)
+    }
+
+    #[doc(hidden)]
+    pub fn record_repeated(&self) {
+        self.repeated.fetch_add(1, Relaxed);
     }
 
     /// Counts a finished request.

@@ -60,9 +60,12 @@ impl mz_sink_driver::Sink for Sandboxed {
 
     fn meter(&self) -> Option<Meter> {
         let usage = self.0.usage();
-        Some(Arc::new(move || Traffic {
-            requests: SENT.map(|sent| usage.traffic.requests(sent)).iter().sum(),
-            throttled: usage.throttled_time(),
+        Some(Arc::new(move || {
+            let sent: u64 = SENT.map(|sent| usage.traffic.requests(sent)).iter().sum();
+            Traffic {
+                requests: sent.saturating_sub(usage.traffic.repeated()),
+                throttled: usage.throttled_time(),
+            }
         }))
     }
 

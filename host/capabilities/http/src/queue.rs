@@ -83,6 +83,7 @@ impl PendingRequest {
                 let asked = retry_after::parse(&refusal.headers);
                 if ticket.as_mut().is_some_and(|ticket| ticket.refused(asked)) {
                     self.queue.retries.fetch_add(1, Relaxed);
+                    self.budget.usage().traffic.record_repeated();
                     continue;
                 }
             } else if let Some(ticket) = ticket {
