@@ -70,6 +70,10 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
 }
 
 async fn play(deployment: &mut Deployment, case: &Path) -> Result<()> {
+    if case.ends_with("meilisearch-shared") {
+        // Only the first row is larger.
+        deployment.indexes.state().quirks.max_document_bytes = Some(220);
+    }
     let mut host = deployment.run()?;
     if case.ends_with("webhook-failure") {
         host.end(PATIENCE).await?.assert(1, &["403"]);

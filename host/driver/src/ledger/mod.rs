@@ -257,7 +257,8 @@ impl Ledger {
         plan: &Plan,
         report: impl FnOnce(Report),
     ) -> Result<Result<(), SinkError>, Report> {
-        match self.try_write(sink, prepare, write, plan, report).await {
+        // Without the box, the futures of callers would exceed the compiler's default depth limit.
+        match Box::pin(self.try_write(sink, prepare, write, plan, report)).await {
             Ok(()) => Ok(Ok(())),
             Err(Error::Sink(error)) => Ok(Err(error)),
             Err(error) => self.recover(sink, write, plan, error).await,

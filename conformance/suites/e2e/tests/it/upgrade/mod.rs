@@ -133,6 +133,16 @@ cases! {
     partition_of_87fa72b_is_found: state::partition("87fa72b");
     last_failure_of_87fa72b_is_shown: state::last_failure("87fa72b");
     failed_repair_of_87fa72b_is_not_repeated: state::failed_repair("87fa72b");
+
+    tenant_of_0834897_resumes: upgrade(&fixtures("0834897").join("turbopuffer-serve"), &component().unwrap());
+    redis_of_0834897_resumes: views("0834897", "redis");
+    webhook_of_0834897_resumes: webhook("0834897");
+    dead_letter_table_of_0834897_replays: postgres("0834897", "table");
+    example_config_of_0834897_loads: example_config("0834897");
+    default_ledger_of_0834897_resyncs: state::keyed_ledger("0834897", "turbopuffer-views");
+    debezium_ledger_in_postgres_of_0834897_resyncs: state::envelope("0834897", "debezium", "");
+    shared_ledger_of_0834897_proves_only_own_keys: state::shared_ledger("0834897");
+    recorded_endpoint_of_0834897_is_compared: state::recorded_endpoint("0834897");
 }
 
 async fn start(component: &Path) -> Deployment {
@@ -252,7 +262,7 @@ async fn upgrade(case: &Path, component: &Path) -> String {
     ];
     let has_violation = !without_bids.iter().any(|name| case.ends_with(name));
     if has_violation
-        && ["8e1675f", "87fa72b"]
+        && ["8e1675f", "87fa72b", "0834897"]
             .iter()
             .any(|commit| case.starts_with(fixtures(commit)))
     {

@@ -74,6 +74,11 @@ fn restrictions_since(commit: &str) -> Vec<String> {
 }
 
 #[test]
+fn resources_of_0834897_stay_valid() {
+    assert_eq!(restrictions_since("0834897"), [""; 0]);
+}
+
+#[test]
 fn resources_of_87fa72b_stay_valid() {
     assert_eq!(restrictions_since("87fa72b"), [""; 0]);
 }

@@ -296,3 +296,29 @@ pub async fn failed_repair(commit: &str) {
         5
     );
 }
+
+/// The release's target has refused the first row, whose key another writer then takes.
+pub async fn shared_ledger(commit: &str) {
+    let mut deployment = restore_case(commit, "meilisearch-shared").await;
+    assert_dead_letter(&deployment, json!({ "auction_id": "1" })).await;
+    let foreign = json!({ "auction_id": 1, "item": "foreign" });
+    (deployment.indexes).insert("main", "auction_board", "auction_id", foreign);
+    let leave = "DELETE FROM market.auction_board WHERE auction_id IN (1, 4)";
+    deployment.execute(&[leave]).await.unwrap();
+    let mut host = deployment.run().unwrap();
+    deployment.caught_up(&mut host).await.unwrap();
+    assert_contains(&host.output(), "resuming from the last commit");
+    let documents = deployment.indexes.documents("main", "auction_board");
+    let items = sorted(documents.iter().map(|it| it["item"].to_string()));
+    assert_eq!(items, [r#""foreign""#, r#""lamp""#, "null"]);
+}
+
+pub async fn recorded_endpoint(commit: &str) {
+    let mut deployment = restore_case(commit, "turbopuffer-views").await;
+    let path = deployment.path("mz-wasm-sink.toml");
+    let setting = format!("endpoint = \"{}", deployment.embeddings.url());
+    let config = fs::read_to_string(&path).unwrap();
+    fs::write(&path, edited(&config, &setting, &format!("{setting}/v2"))).unwrap();
+    let log = run_until(&mut deployment, "resuming from the last commit").await;
+    assert_contains(&log, "the embeddings endpoint of `meaning` has changed");
+}
