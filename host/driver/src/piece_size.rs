@@ -2,17 +2,18 @@
 //!
 //! A failure or a crash repeats one *piece* of rows, so a piece should take few requests. Small
 //! pieces, however, prevent batching and concurrency. A piece may therefore take a fixed share of the
-//! requests that have succeeded in a row, which bounds the repeated requests by that share.
+//! requests that have succeeded in a row, which bounds the repeated requests by that share. Under a
+//! quota, a piece also stops growing once it takes a whole window, since that gains no speed.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A piece may take one request for this many that have succeeded since the last failure or pause.
+/// A piece may take one request for this many that have succeeded since the last failure.
 const SUCCESSES_PER_REQUEST: u64 = 16;
 /// A piece may always take this many times the requests of a single row.
 const MIN_FACTOR: u64 = 8;
-/// Replaces [`MIN_FACTOR`] after a failure or a pause, because the next one may come soon.
-const MIN_FACTOR_THROTTLED: u64 = 2;
+/// Replaces [`MIN_FACTOR`] after a failure, because the next one may come soon.
+const MIN_FACTOR_AFTER_FAILURE: u64 = 2;
 const MAX_REQUESTS: u64 = 1024;
 /// The largest factor by which a piece exceeds the previous one.
 const MAX_GROWTH: u64 = 8;
@@ -40,6 +41,9 @@ pub(crate) struct PieceSize {
     overhead: u64,
     rows_per_request: f64,
     successes: u64,
+    /// The successes since the last pause, and those between the last two pauses.
+    window: u64,
+    last_window: u64,
     min_factor: u64,
 }
 
@@ -52,6 +56,8 @@ impl PieceSize {
             overhead: 1,
             rows_per_request: 0.0,
             successes: 0,
+            window: 0,
+            last_window: 0,
             min_factor: MIN_FACTOR,
         }
     }
@@ -75,8 +81,9 @@ impl PieceSize {
             return self.resize(u64::MAX, rows);
         }
         self.successes += requests;
+        self.window += requests;
         if now.throttled > self.start.throttled {
-            (self.successes, self.min_factor) = (0, MIN_FACTOR_THROTTLED);
+            self.last_window = std::mem::take(&mut self.window);
         }
         if rows == 1 {
             self.overhead = requests;
@@ -96,13 +103,14 @@ impl PieceSize {
 
     /// Records a failure.
     pub(crate) fn failed(&mut self) {
-        (self.successes, self.min_factor) = (0, MIN_FACTOR_THROTTLED);
+        (self.successes, self.min_factor) = (0, MIN_FACTOR_AFTER_FAILURE);
         self.resize(self.affordable(), 0);
     }
 
     fn affordable(&self) -> u64 {
         let earned = (self.successes / SUCCESSES_PER_REQUEST).min(MAX_REQUESTS);
-        let requests = earned.max(self.min_factor * self.overhead);
+        let useful = earned.min(self.window.max(self.last_window));
+        let requests = useful.max(self.min_factor * self.overhead);
         (requests as f64 * self.rows_per_request).round() as u64
     }
 
@@ -164,22 +172,37 @@ mod tests {
         assert!(load(|rows| 5 + rows.div_ceil(1000), 30).1 <= 300);
     }
 
-    #[test]
-    fn pieces_grow_although_every_request_waits() {
+    /// Delivers 100,000 rows through a quota whose pauses the host waits out. Returns the requests of
+    /// each piece.
+    fn paused_load(rows_per_request: u64, quota: u64) -> Vec<u64> {
         let sent = Arc::new(AtomicU64::new(0));
         let counter = sent.clone();
         let mut size = PieceSize::new(Some(Arc::new(move || Traffic {
             requests: counter.load(Relaxed),
-            throttled: Duration::from_secs(counter.load(Relaxed)),
+            throttled: Duration::from_secs(counter.load(Relaxed) / quota),
         })));
-        let mut left = 100_000;
+        let (mut left, mut pieces) = (100_000, Vec::new());
         while left > 0 {
             let rows = size.begin().min(left);
-            sent.fetch_add(rows.div_ceil(1000), Relaxed);
+            let requests = rows.div_ceil(rows_per_request);
+            sent.fetch_add(requests, Relaxed);
+            pieces.push(requests);
             size.delivered(rows);
             left -= rows;
         }
-        assert!(sent.load(Relaxed) <= 115, "{sent:?}");
+        pieces
+    }
+
+    #[test]
+    fn a_piece_grows_to_about_one_window() {
+        let pieces = paused_load(1, 200);
+        assert!(pieces.len() < 600, "{}", pieces.len());
+        assert!(pieces.iter().all(|requests| *requests <= 400));
+    }
+
+    #[test]
+    fn requests_are_filled_although_each_one_waits() {
+        assert!(paused_load(1000, 1).iter().sum::<u64>() <= 110);
     }
 
     #[test]
