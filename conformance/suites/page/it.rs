@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
+use mz_sink_admin::health::DeadLetterCount;
 use mz_sink_admin::recovery::{Command, CommandResult};
 use mz_sink_admin::{
     Access, Admin, DeadLetter, Fleet, Name, Operations, Problem, RecentLog, Record, Scope, Setting,
@@ -64,9 +65,6 @@ impl Operations for Hostile {
             Ok(json!({ "message": message.await? }))
         })
     }
-    fn has_dead_letters(&self, sink: &Record) -> bool {
-        sink.name.sink == "orders-7"
-    }
     fn replay(&self, _: Name, ids: Vec<String>) -> Work<'_> {
         Box::pin(async move { Ok(format!("{} written: {}", ids.len(), ATTACKS[0])) })
     }
@@ -104,6 +102,16 @@ fn fleet(sinks: usize) -> Fleet {
         if let Some(attack) = ATTACKS.get(sink) {
             record.progress.mention(attack, attack);
             record.progress.record_warning("attack", *attack);
+        }
+        if sink == 7 {
+            let (stored, undelivered) = (5, 2);
+            record.progress.set(Some(u64::MAX), None, 0, 0);
+            record.is(Activity::Running);
+            record.set_target("the index orders".into());
+            record.set_dead_letters(DeadLetterCount {
+                stored,
+                undelivered,
+            });
         }
         fleet.add(record);
     }

@@ -39,11 +39,11 @@ try {
   const paint = await page.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0]?.startTime);
   console.log(`first paint after ${Math.round(paint)} ms`);
 
-  assert.match(await page.$eval("#summary", (node) => node.textContent), /of 1,?000 delivering, \d+ stuck/);
+  assert.match(await page.$eval("#summary", (node) => node.textContent), /1 degraded, 100 failed/);
   const first = await page.$eval("#sinks tbody tr .state", (node) => node.textContent);
   assert.equal(first, "failed", "those in trouble come first");
   const warned = await page.$$eval("tr:has([data-look=warn])", (rows) => rows.map((row) => row.cells[0].textContent));
-  assert.deepEqual(warned, ["tenant-7/orders-7Has dead letters: some earlier changes were rejected."]);
+  assert.deepEqual(warned, ["tenant-7/orders-7to the index ordersIt has 2 dead letters that the target still lacks."]);
   await page.screenshot({ path: join(folder, "wide.png") });
 
   // With the keyboard alone: filter, open a sink, look at everything, ask for something.
@@ -93,7 +93,14 @@ try {
   // A status token sees no keys, and is offered no action.
   await page.evaluate((value) => sessionStorage.setItem("token", value), statusToken);
   await page.reload();
-  await (await page.waitForSelector("#sinks tbody button")).click();
+  await (await page.waitForSelector("#sinks tbody a")).click();
+  await page.waitForSelector("#detail[open]");
+  // A link opens its sink.
+  const linked = await page.$eval("#detail-name", (node) => node.textContent);
+  await page.reload();
+  await page.waitForSelector("#detail[open]");
+  assert.equal(await page.$eval("#detail-name", (node) => node.textContent), linked);
+  assert.match(await page.$eval("#process", (node) => node.textContent), /in the process .+:\d+/);
   await page.click("#letters summary");
   await page.waitForFunction(() => document.querySelectorAll("#letters td").length === 15);
   assert.doesNotMatch(await page.$eval("#detail", (node) => node.textContent), /customer/);

@@ -17,9 +17,9 @@ try {
   /** @type {Record<string, unknown>} */
   const shown = {};
   for (const row of await page.$$("#sinks tbody tr")) {
-    const name = await row.$eval("button", (button) => {
-      button.click();
-      return button.textContent;
+    const name = await row.$eval("a", (link) => {
+      link.click();
+      return link.textContent;
     });
     await page.waitForFunction(() => document.querySelector("#detail[open] #lag output")?.textContent);
     shown[name] = await row.evaluate((tr) => new Promise((resolve) => {

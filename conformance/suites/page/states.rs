@@ -32,6 +32,8 @@ enum Step {
     Begin,
     /// It resumes from a commit that is [`LAG`] old.
     Resume,
+    /// It commits, without catching up.
+    Commit,
     Snapshot,
     /// A quarter of the snapshot is written.
     Load,
@@ -65,8 +67,8 @@ struct Case {
     stuck: Option<&'static str>,
     is_ready: bool,
     has_lag: bool,
-    /// The label on the page, and its colour.
-    page: (&'static str, &'static str),
+    /// The state that people see.
+    health: &'static str,
     /// The reason of `Ready`, and the other condition that is true besides `Accepted`.
     kubernetes: (&'static str, Option<&'static str>),
     /// The problem and the next step, which the CLI and the page show exactly once.
@@ -80,31 +82,33 @@ const STALLED: Option<&str> = Some("Stalled");
 fn cases() -> Vec<Case> {
     use Activity::{Failed, Finished, Paused, Restarting, Starting};
     use Step::*;
-    let base = Case { name: "", steps: &[], age: 0, state: "", stuck: None, is_ready: false, has_lag: true, page: ("", ""), kubernetes: ("", None), says: &[] };
+    let base = Case { name: "", steps: &[], age: 0, state: "", stuck: None, is_ready: false, has_lag: true, health: "", kubernetes: ("", None), says: &[] };
     vec![
-        Case { name: "waiting", state: "waiting", has_lag: false, page: ("waiting", "busy"), kubernetes: ("Waiting", RECONCILING), ..base },
-        Case { name: "crowded", age: 60, state: "waiting", stuck: Some("crowded"), has_lag: false, page: ("waiting, crowded", "bad"), kubernetes: ("Crowded", STALLED), says: &["no capacity", "in serve.toml"], ..base },
-        Case { name: "starting", steps: &[Is(Starting)], state: "starting", has_lag: false, page: ("starting", "busy"), kubernetes: ("Starting", RECONCILING), ..base },
-        Case { name: "queued", steps: &[Begin, Resume, Queue], age: 3600, state: "queued", page: ("queued", "busy"), kubernetes: ("Queued", RECONCILING), ..base },
-        Case { name: "snapshot", steps: &[Begin, Snapshot, Load], state: "snapshot", has_lag: false, page: ("snapshot 25%", "busy"), kubernetes: ("Snapshot", RECONCILING), ..base },
-        Case { name: "running", steps: &[Begin, Resume], state: "running", is_ready: true, page: ("running", "good"), kubernetes: ("Ready", None), ..base },
-        Case { name: "retrying", steps: &[Begin, Resume, Retry], age: 59, state: "running", is_ready: true, page: ("running, retrying", "warn"), kubernetes: ("Ready", None), says: &[ERROR, ADVICE], ..base },
-        Case { name: "failing", steps: &[Begin, Resume, Retry], age: 60, state: "running", stuck: Some("failing"), page: ("running, failing", "bad"), kubernetes: ("Failing", STALLED), says: &[ERROR, ADVICE], ..base },
-        Case { name: "silent", steps: &[Begin, Resume], age: 300, state: "running", stuck: Some("silent"), page: ("running, silent", "bad"), kubernetes: ("Silent", STALLED), says: &["sent nothing", "has a replica"], ..base },
-        Case { name: "slow", steps: &[Begin, Resume, Buffer], age: 600, state: "running", stuck: Some("slow"), page: ("running, slow", "bad"), kubernetes: ("Slow", STALLED), says: &["committed nothing", "check its target"], ..base },
-        Case { name: "standing-by", steps: &[Begin, Resume, StandBy], age: 3600, state: "standing-by", page: ("standing-by", "quiet"), kubernetes: ("StandingBy", RECONCILING), ..base },
-        Case { name: "paused", steps: &[Begin, Resume, Is(Paused)], age: 3600, state: "paused", page: ("paused", "quiet"), kubernetes: ("Paused", None), ..base },
-        Case { name: "restarting", steps: &[Begin, Resume, Fail, Is(Restarting)], state: "restarting", stuck: Some("failing"), page: ("restarting", "bad"), kubernetes: ("Restarting", STALLED), says: &[ERROR, ADVICE], ..base },
-        Case { name: "exhausted", steps: &[Begin, Resume, ExhaustRetries, Is(Restarting)], state: "restarting", stuck: Some("failing"), page: ("restarting", "bad"), kubernetes: ("Restarting", STALLED), says: &[ERROR, "recovers by itself"], ..base },
-        Case { name: "restarted", steps: &[Begin, Resume, Fail, Is(Restarting), AutomaticRestart, Begin, Resume], state: "running", stuck: Some("failing"), page: ("running, failing", "bad"), kubernetes: ("Failing", STALLED), says: &[ERROR, ADVICE], ..base },
-        Case { name: "failed", steps: &[Begin, Resume, Fail, Is(Failed)], state: "failed", stuck: Some("failed"), page: ("failed", "bad"), kubernetes: ("Failed", STALLED), says: &[ERROR, ADVICE, "restart it"], ..base },
-        Case { name: "failed-snapshot", steps: &[Begin, Snapshot, Load, Fail, Is(Failed)], state: "failed", stuck: Some("failed"), has_lag: false, page: ("failed", "bad"), kubernetes: ("Failed", STALLED), says: &[ERROR, ADVICE], ..base },
-        Case { name: "lost", steps: &[Begin, Resume, FailWithoutHistory, Is(Failed)], state: "failed", stuck: Some("history-lost"), page: ("history lost", "bad"), kubernetes: ("HistoryLost", STALLED), says: &["has lost its history", "mz-wasm-sink resnapshot acme/lost"], ..base },
-        Case { name: "lost-restarted", steps: &[Begin, Resume, FailWithoutHistory, Is(Failed), OperatorRestart, Begin, Resume], state: "running", stuck: Some("history-lost"), page: ("running, history lost", "bad"), kubernetes: ("HistoryLost", STALLED), says: &["has lost its history", "resnapshot acme/lost-restarted"], ..base },
-        Case { name: "lost-snapshot", steps: &[Begin, Resume, Expire, FailWithoutHistory, Is(Failed), OperatorRestart, Begin, Snapshot], age: 120, state: "snapshot", page: ("snapshot", "busy"), kubernetes: ("Snapshot", RECONCILING), ..base },
-        Case { name: "expired", steps: &[Begin, Resume, Expire, Is(Paused)], state: "paused", stuck: Some("history-lost"), page: ("paused, history lost", "bad"), kubernetes: ("HistoryLost", STALLED), says: &["last commit is lost", "resnapshot acme/expired"], ..base },
-        Case { name: "expired-resyncs", steps: &[CloseGaps, Begin, Resume, Expire, Is(Paused)], state: "paused", page: ("paused", "quiet"), kubernetes: ("Paused", None), ..base },
-        Case { name: "finished", steps: &[Begin, Resume, Is(Finished)], age: 3600, state: "finished", is_ready: true, has_lag: false, page: ("finished", "good"), kubernetes: ("Ready", None), ..base },
+        Case { name: "waiting", state: "waiting", has_lag: false, health: "behind", kubernetes: ("Waiting", RECONCILING), ..base },
+        Case { name: "crowded", age: 60, state: "waiting", stuck: Some("crowded"), has_lag: false, health: "stuck", kubernetes: ("Crowded", STALLED), says: &["no capacity", "in serve.toml"], ..base },
+        Case { name: "starting", steps: &[Is(Starting)], state: "starting", has_lag: false, health: "behind", kubernetes: ("Starting", RECONCILING), ..base },
+        Case { name: "queued", steps: &[Begin, Resume, Queue], age: 3600, state: "queued", health: "behind", kubernetes: ("Queued", RECONCILING), ..base },
+        Case { name: "snapshot", steps: &[Begin, Snapshot, Load], state: "snapshot", has_lag: false, health: "behind", kubernetes: ("Snapshot", RECONCILING), ..base },
+        Case { name: "running", steps: &[Begin, Resume], state: "running", is_ready: true, health: "behind", kubernetes: ("Ready", None), ..base },
+        Case { name: "retrying", steps: &[Begin, Resume, Commit, Retry], age: 59, state: "running", is_ready: true, health: "behind", kubernetes: ("Ready", None), says: &[ERROR, ADVICE], ..base },
+        Case { name: "failing", steps: &[Begin, Resume, Commit, Retry], age: 60, state: "running", stuck: Some("failing"), health: "stuck", kubernetes: ("Failing", STALLED), says: &[ERROR, ADVICE], ..base },
+        Case { name: "inherited", steps: &[Begin, Resume, Retry], state: "running", stuck: Some("failing"), health: "stuck", kubernetes: ("Failing", STALLED), says: &[ERROR, ADVICE], ..base },
+        Case { name: "taken-over", steps: &[Begin, Resume, Commit, Retry, StandBy], age: 60, state: "standing-by", stuck: Some("failing"), health: "stuck", kubernetes: ("Failing", STALLED), says: &[ERROR, ADVICE], ..base },
+        Case { name: "silent", steps: &[Begin, Resume], age: 300, state: "running", stuck: Some("silent"), health: "stuck", kubernetes: ("Silent", STALLED), says: &["sent nothing", "has a replica"], ..base },
+        Case { name: "slow", steps: &[Begin, Resume, Buffer], age: 600, state: "running", stuck: Some("slow"), health: "stuck", kubernetes: ("Slow", STALLED), says: &["committed nothing", "check its target"], ..base },
+        Case { name: "standing-by", steps: &[Begin, Resume, StandBy], age: 3600, state: "standing-by", health: "running", kubernetes: ("StandingBy", RECONCILING), ..base },
+        Case { name: "paused", steps: &[Begin, Resume, Is(Paused)], age: 3600, state: "paused", health: "paused", kubernetes: ("Paused", None), ..base },
+        Case { name: "restarting", steps: &[Begin, Resume, Fail, Is(Restarting)], state: "restarting", stuck: Some("failing"), health: "stuck", kubernetes: ("Restarting", STALLED), says: &[ERROR, ADVICE], ..base },
+        Case { name: "exhausted", steps: &[Begin, Resume, ExhaustRetries, Is(Restarting)], state: "restarting", stuck: Some("failing"), health: "stuck", kubernetes: ("Restarting", STALLED), says: &[ERROR, "recovers by itself"], ..base },
+        Case { name: "restarted", steps: &[Begin, Resume, Fail, Is(Restarting), AutomaticRestart, Begin, Resume], state: "running", stuck: Some("failing"), health: "stuck", kubernetes: ("Failing", STALLED), says: &[ERROR, ADVICE], ..base },
+        Case { name: "failed", steps: &[Begin, Resume, Fail, Is(Failed)], state: "failed", stuck: Some("failed"), health: "failed", kubernetes: ("Failed", STALLED), says: &[ERROR, ADVICE, "restart it"], ..base },
+        Case { name: "failed-snapshot", steps: &[Begin, Snapshot, Load, Fail, Is(Failed)], state: "failed", stuck: Some("failed"), has_lag: false, health: "failed", kubernetes: ("Failed", STALLED), says: &[ERROR, ADVICE], ..base },
+        Case { name: "lost", steps: &[Begin, Resume, FailWithoutHistory, Is(Failed)], state: "failed", stuck: Some("history-lost"), health: "failed", kubernetes: ("HistoryLost", STALLED), says: &["has lost its history", "mz-wasm-sink resnapshot acme/lost"], ..base },
+        Case { name: "lost-restarted", steps: &[Begin, Resume, FailWithoutHistory, Is(Failed), OperatorRestart, Begin, Resume], state: "running", stuck: Some("history-lost"), health: "stuck", kubernetes: ("HistoryLost", STALLED), says: &["has lost its history", "resnapshot acme/lost-restarted"], ..base },
+        Case { name: "lost-snapshot", steps: &[Begin, Resume, Expire, FailWithoutHistory, Is(Failed), OperatorRestart, Begin, Snapshot], age: 120, state: "snapshot", health: "behind", kubernetes: ("Snapshot", RECONCILING), ..base },
+        Case { name: "expired", steps: &[Begin, Resume, Expire, Is(Paused)], state: "paused", stuck: Some("history-lost"), health: "stuck", kubernetes: ("HistoryLost", STALLED), says: &["last commit is lost", "resnapshot acme/expired"], ..base },
+        Case { name: "expired-resyncs", steps: &[CloseGaps, Begin, Resume, Expire, Is(Paused)], state: "paused", health: "paused", kubernetes: ("Paused", None), ..base },
+        Case { name: "finished", steps: &[Begin, Resume, Is(Finished)], age: 3600, state: "finished", is_ready: true, has_lag: false, health: "stopped", kubernetes: ("Ready", None), ..base },
     ]
 }
 
@@ -128,6 +132,11 @@ fn apply(record: &Record, step: Step) {
             let start = Start::Resume(committed);
             progress.told(&Notice::Subscribing { object, start });
         }
+        Step::Commit => progress.told(&Notice::Committed {
+            rows: 0,
+            bytes: 0,
+            frontier: committed,
+        }),
         Step::Snapshot => {
             let start = Start::Snapshot;
             progress.told(&Notice::Subscribing { object, start });
@@ -169,7 +178,7 @@ fn apply(record: &Record, step: Step) {
 
 /// The first column of the table in a section of the manual.
 fn documented(heading: &str) -> BTreeSet<&'static str> {
-    let (_, section) = MANUAL.split_once(&format!("\n## {heading}\n")).unwrap();
+    let (_, section) = MANUAL.split_once(&format!("## {heading}\n")).unwrap();
     let lines = section.lines().take_while(|line| !line.starts_with('#'));
     let names = lines.filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     names.collect()
@@ -226,11 +235,16 @@ async fn look(url: &str, names: &[&str]) -> Shown {
 async fn every_documented_state_reads_the_same_everywhere() {
     let mut cases = cases();
     let states: BTreeSet<_> = cases.iter().map(|case| case.state).collect();
-    assert_eq!(states, documented("States"));
+    assert_eq!(states, documented("Activities"));
     let activities = Activity::ALL.into_iter().chain([Activity::Queued]);
     assert_eq!(states, activities.map(Activity::name).collect());
+    assert!(
+        cases
+            .iter()
+            .all(|case| documented("States").contains(case.health))
+    );
     let reasons: BTreeSet<_> = cases.iter().filter_map(|case| case.stuck).collect();
-    assert_eq!(reasons, documented("When a sink is stuck"));
+    assert!(reasons.is_subset(&documented("When a sink is stuck")));
     assert_eq!(reasons, StuckReason::ALL.map(StuckReason::code).into());
 
     cases.sort_by_key(|case| std::cmp::Reverse(case.age));
@@ -283,6 +297,7 @@ impl Case {
         let mut sinks = sinks.as_array().unwrap().iter();
         let sink = sinks.find(|sink| sink["sink"] == self.name).unwrap();
         assert_eq!(sink["state"], self.state);
+        assert_eq!(sink["health"]["state"], self.health);
         assert_eq!(sink["stuck"]["code"].as_str(), self.stuck);
         assert_eq!(sink["is_ready"], self.is_ready);
         self.check_lag(sink["lag_ms"].as_f64().map(|ms| ms / 1000.0));
@@ -309,12 +324,11 @@ impl Case {
         let entry = entry.unwrap();
         let (row, problem) = entry.split_once('\n').unwrap_or((entry, ""));
         let cells: Vec<_> = row.split_whitespace().collect();
-        assert_eq!(cells[1], self.state);
+        assert_eq!(cells[1], self.health);
         assert_eq!(cells[2] != "-", self.has_lag, "{row}");
-        assert_eq!(problem.is_empty(), self.says.is_empty(), "{entry}");
         self.check_text(problem);
         if let Some(reason) = self.stuck {
-            assert!(problem.starts_with(&format!("  {reason}: ")), "{entry}");
+            assert!(problem.contains(&format!("  {reason}: ")), "{entry}");
         }
         if self.is_lost() {
             let advice = problem.replace(self.name, "");
@@ -337,6 +351,10 @@ impl Case {
             series("state"),
             [format!(",state=\"{}\"}} 1.0", self.state)]
         );
+        assert_eq!(
+            series("health"),
+            [format!(",state=\"{}\"}} 1.0", self.health)]
+        );
         let (reason, value) = self.stuck.map_or(("none", 0), |reason| (reason, 1));
         assert_eq!(
             series("stuck"),
@@ -344,13 +362,13 @@ impl Case {
         );
         let value = |family| Some(series(family).first()?.strip_prefix("} ")?.parse().unwrap());
         self.check_lag(value("lag_seconds"));
-        let ratio = self.page.0.ends_with("25%").then_some(0.25);
+        let ratio = (self.name == "snapshot").then_some(0.25);
         assert_eq!(value("snapshot_progress_ratio"), ratio);
     }
 
     fn check_page(&self, page: &Value) {
-        assert_eq!(page["label"], self.page.0);
-        assert_eq!(page["look"], self.page.1);
+        assert_eq!(page["label"], self.health);
+        assert_eq!(page["look"] == "bad", self.stuck.is_some());
         assert_eq!(page["behind"], if self.has_lag { "1 h" } else { "–" });
         let dialog = page["dialog"].as_str().unwrap();
         self.check_text(dialog);
@@ -358,7 +376,7 @@ impl Case {
             assert_eq!(dialog.matches("Next step: ").count(), 1, "{dialog}");
         }
         let has_progress = dialog.contains("250 of 1,000 rows");
-        assert_eq!(has_progress, self.page.0.ends_with("25%"), "{dialog}");
+        assert_eq!(has_progress, self.name == "snapshot", "{dialog}");
         if self.is_lost() {
             assert_eq!(page["advised"], "New snapshot");
             assert_eq!(page["history"], "gone");
@@ -373,7 +391,16 @@ impl Case {
         let holding = conditions.iter().filter(|it| it["status"] == "True");
         let holding: BTreeSet<_> = holding.filter_map(|it| it["type"].as_str()).collect();
         let ready = self.is_ready.then_some("Ready");
-        let expected = [Some("Accepted"), ready, self.kubernetes.1];
+        let healthy = conditions
+            .iter()
+            .find(|it| it["type"] == "Healthy")
+            .unwrap();
+        assert_eq!(
+            healthy["reason"].as_str().unwrap().to_lowercase(),
+            self.health
+        );
+        let healthy = (self.health == "running").then_some("Healthy");
+        let expected = [Some("Accepted"), ready, healthy, self.kubernetes.1];
         assert_eq!(
             holding,
             expected.into_iter().flatten().collect(),

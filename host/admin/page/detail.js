@@ -3,15 +3,15 @@
 import { drawChart } from "./chart.js";
 import { clock, counted, duration, element, number, withCode } from "./format.js";
 
+/** @typedef {{ code: string, summary: string, details: string[], help: string | null }} Diagnostic */
+
 /**
  * The fields of `/api/v1/sinks` that this module reads.
  * @typedef {object} Status
  * @property {string} state
- * @property {{ code: string } | null} stuck
- * @property {boolean} is_retrying
- * @property {number} failures
+ * @property {{ state: string, reason: Diagnostic, warnings: Diagnostic[] }} health
  * @property {{ code: string, ago_ms: number } | null} last_error
- * @property {{ code: string, summary: string, details: string[], help: string | null } | null} diagnostic
+ * @property {Diagnostic | null} diagnostic
  * @property {number | null} snapshot_ratio
  * @property {number | null} snapshot_rows
  * @property {number | null} snapshot_total_rows
@@ -56,26 +56,26 @@ function render(node, data, children) {
 }
 
 /**
- * Shows why a sink is stuck or retrying, or else its last error.
+ * Shows why a sink is not simply running and its warnings, or else its last error.
  * @param {HTMLElement} section
  * @param {Status} status
  */
 export function showProblem(section, status) {
-  const { diagnostic, stuck, last_error: error } = status;
-  section.hidden = !diagnostic;
-  if (!diagnostic) return;
-  section.dataset.look = stuck ? "bad" : status.is_retrying ? "warn" : "quiet";
+  const { health: { state, reason, warnings }, diagnostic, last_error: error } = status;
+  const first = state === "running" ? diagnostic : reason;
+  section.hidden = !first;
+  if (!first) return;
   const [heading, message] = section.children;
-  const title = stuck ? "Stuck"
-    : status.is_retrying ? `Retrying after ${counted(status.failures, "failure")}`
-    : "Last error";
-  const age = error?.code === diagnostic.code ? [`${duration(error.ago_ms)} ago`] : [];
-  heading.replaceChildren(...[title, diagnostic.code, ...age].map((part) => element("span", "", part)));
-  render(message, diagnostic, () => [
-    element("p", "summary", ...withCode(diagnostic.summary)),
-    ...diagnostic.details.map((detail) => element("p", "", ...withCode(detail))),
-    ...(diagnostic.help ? [element("p", "help", element("strong", "", "Next step: "), ...withCode(diagnostic.help))] : []),
-  ]);
+  const isCause = diagnostic && first.summary.includes(diagnostic.summary);
+  const cause = isCause && error && error.code === diagnostic?.code ? [error.code, `${duration(error.ago_ms)} ago`] : [];
+  const parts = new Set([...(state === "running" ? ["Last error"] : [reason.code]), ...cause]);
+  heading.replaceChildren(...[...parts].map((part) => element("span", "", part)));
+  const problems = [first, ...warnings];
+  render(message, problems, () => problems.flatMap(({ summary, details, help }) => [
+    element("p", "summary", ...withCode(summary)),
+    ...details.map((detail) => element("p", "", ...withCode(detail))),
+    ...(help ? [element("p", "help", element("strong", "", "Next step: "), ...withCode(help))] : []),
+  ]));
 }
 
 /**

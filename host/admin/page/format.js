@@ -59,3 +59,11 @@ export function element(tag, className, ...children) {
  */
 export const withCode = (message) =>
   message.split(/`([^`]+)`/).map((part, index) => (index % 2 ? element("code", "", part) : part));
+
+/**
+ * Gives a message of the server a capital and a full stop.
+ * @param {string} text
+ */
+export function sentence(text) {
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
+}

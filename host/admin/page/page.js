@@ -2,7 +2,7 @@
 // servers are only ever set as text, never as HTML.
 
 import { deadLetterKey, showHistory, showProblem, showSnapshot } from "./detail.js";
-import { bytes, clock, counted, duration, element, number } from "./format.js";
+import { bytes, clock, counted, duration, element, number, sentence } from "./format.js";
 
 const $ = (selector, within = document) => within.querySelector(selector);
 const API = "/api/v1";
@@ -16,8 +16,6 @@ const sinks = new Map();
 /** The sink that the detail shows. */
 let shown = null;
 let logReader = null;
-/** The names of the sinks that have dead letters. */
-let withDeadLetters = new Set();
 /** The lag of each sink before this page connected. */
 let earlierLags = {};
 /** What the token may do. */
@@ -74,26 +72,24 @@ function gap(last) {
   return `${duration(last.upper - last.lower)} until ${until} (${last.cause}); a ${last.resync ? "resync" : "snapshot"} wrote ${rows}`;
 }
 
-function isUnverified(status) {
-  return ["differs", "failed"].includes(status.last_verification?.result);
+/** The colour of each state of a sink's health. */
+const LOOKS = { running: "good", degraded: "warn", behind: "busy", stuck: "bad", failed: "bad" };
+
+const lookOf = (state) => LOOKS[state] ?? "quiet";
+const look = (status) => lookOf(status.health.state);
+
+function deadLetters({ stored_dead_letters: count }) {
+  if (!count) return "–";
+  const delivered = count.stored - count.undelivered;
+  return number(count.stored) + (delivered ? `, of which ${number(delivered)} delivered since` : "");
 }
 
-function look(status) {
-  if (status.stuck) return "bad";
-  if (status.is_retrying || status.refused_change || status.stale || isUnverified(status) || withDeadLetters.has(`${status.tenant}/${status.sink}`)) return "warn";
-  if (status.is_ready) return "good";
-  return ["paused", "standing-by"].includes(status.state) ? "quiet" : "busy";
+function nextRetry({ next_retry_ms: wait }) {
+  return wait === null ? "" : `Next retry in ${duration(wait)}.`;
 }
 
-/** The state, and what is wrong with it. */
-function label(status) {
-  if (status.stuck?.code === "history-lost") return status.state === "failed" ? "history lost" : `${status.state}, history lost`;
-  if (status.stuck && !["failed", "restarting"].includes(status.state)) return `${status.state}, ${status.stuck.code}`;
-  if (status.is_retrying) return `${status.state}, retrying`;
-  if (status.refused_change) return `${status.state}, previous version`;
-  if (status.stale) return `${status.state}, stale`;
-  if (status.last_verification?.result === "differs") return `${status.state}, target differs`;
-  return status.snapshot_ratio === null ? status.state : `${status.state} ${Math.floor(status.snapshot_ratio * 100)}%`;
+function standby({ health }) {
+  return health.is_standby ? `This process stands by for ${health.active_process ?? "another one"}.` : "";
 }
 
 // --- The table
@@ -106,13 +102,10 @@ function row(sink) {
     tr.append(td);
     return td;
   };
-  const name = document.createElement("button");
-  name.type = "button";
-  name.className = "name";
-  name.textContent = sink.name;
-  name.addEventListener("click", () => open(sink.name));
-  const why = document.createElement("small");
-  cell().append(name, why);
+  const name = element("a", "name", sink.name);
+  name.href = `#${encodeURIComponent(sink.name).replace("%2F", "/")}`;
+  const [target, why] = [element("span", "target"), element("small", "")];
+  cell().append(name, target, why);
   const state = document.createElement("span");
   state.className = "state";
   const bar = document.createElement("progress");
@@ -126,7 +119,7 @@ function row(sink) {
   const path = document.createElementNS("http://www.w3.org/2000/svg", "path");
   svg.append(path);
   cell("wide").append(svg);
-  return { tr, why, state, bar, behind, path, rate: cell("number wide"), left: cell("number wide") };
+  return { tr, target, why, state, bar, behind, path, rate: cell("number wide"), left: cell("number wide"), letters: cell("number wide") };
 }
 
 function set(node, text) {
@@ -135,14 +128,12 @@ function set(node, text) {
 
 function draw(sink) {
   const { status, parts } = sink;
-  const warning = status.refused_change ? `Its files were refused: ${status.refused_change.summary}`
-    : status.stale ? status.stale.text
-    : isUnverified(status) ? status.last_verification.text
-    : withDeadLetters.has(sink.name) ? "Has dead letters: some earlier changes were rejected." : "";
-  // A stale source explains the silence.
-  const isExplained = status.stale && status.stuck?.code === "silent";
-  set(parts.why, (status.stuck && !isExplained) || status.is_retrying ? status.diagnostic.summary : warning);
-  set(parts.state, label(status));
+  const { state, reason, warnings } = status.health;
+  const problems = [...(state === "running" ? [] : [reason]), ...warnings].map(({ summary }) => sentence(summary));
+  set(parts.why, [...problems, nextRetry(status), standby(status)].filter(Boolean).join(" "));
+  set(parts.target, status.target ? `to ${status.target}` : "");
+  set(parts.letters, status.stored_dead_letters?.stored ? number(status.stored_dead_letters.stored) : "–");
+  set(parts.state, state);
   showSnapshot(parts.bar, status);
   parts.state.dataset.look = look(status);
   set(parts.behind, duration(status.lag_ms));
@@ -186,6 +177,7 @@ function take(statuses) {
   clearTimeout(watchdog);
   watchdog = setTimeout(() => setOutdated(true), 10_000 + 10 * sinks.size);
   show();
+  followLink();
   loadHistory();
 }
 
@@ -196,7 +188,7 @@ function setOutdated(isOutdated) {
 
 function show() {
   const wanted = $("#filter").value.trim().toLowerCase();
-  const fits = ({ name, status }) => [name, status.state, status.component, ...status.objects]
+  const fits = ({ name, status }) => [name, status.health.state, status.health.reason.code, status.target ?? "", status.component, ...status.objects]
     .some((text) => text.toLowerCase().includes(wanted));
   const rank = { bad: 0, warn: 1, busy: 2, quiet: 3, good: 4 };
   const order = [...sinks.values()].filter(fits)
@@ -208,10 +200,11 @@ function show() {
   });
   while (body.children.length > order.length) body.lastChild.remove();
   const all = [...sinks.values()];
-  const stuck = all.filter(({ status }) => status.stuck).length;
-  const ready = all.filter(({ status }) => status.is_ready && !status.is_retrying).length;
-  const warned = withDeadLetters.size ? `, ${withDeadLetters.size} with dead letters` : "";
-  set($("#summary"), `${ready} of ${all.length} delivering${stuck ? `, ${stuck} stuck` : ""}${warned}`);
+  const states = new Map();
+  for (const { status: { health: { state } } } of all) states.set(state, (states.get(state) ?? 0) + 1);
+  const counts = [...states].sort(([a], [b]) => rank[lookOf(b)] - rank[lookOf(a)]);
+  set($("#summary"), counts.map(([state, count]) => `${number(count)} ${state}`).join(", ") || "No sinks");
+  set($("#process"), all.length ? `in the process ${all[0].status.process}` : "");
   $("#sinks").hidden = !order.length;
   $("#nothing").hidden = order.length > 0;
   if (shown) detail();
@@ -220,6 +213,16 @@ function show() {
 // --- One sink
 
 const path = () => `${API}/sinks/${shown.split("/").map(encodeURIComponent).join("/")}`;
+
+const linkedName = () => new URLSearchParams(`name=${location.hash.slice(1)}`).get("name");
+
+/** Shows the sink that the address names after `#`, once it is known. */
+function followLink() {
+  const name = linkedName();
+  if (name === shown) return;
+  if (sinks.has(name)) open(name);
+  else $("#detail").close();
+}
 
 function open(name) {
   shown = name;
@@ -236,16 +239,17 @@ function detail() {
   const sink = sinks.get(shown);
   if (!sink) return void $("#detail").close();
   const { status } = sink;
-  set($("#detail-state"), label(status));
+  set($("#detail-state"), status.health.state);
   $("#detail-state").dataset.look = look(status);
   showProblem($("#trouble"), status);
+  $("#trouble").dataset.look = look(status);
   set($("#snapshot p"), showSnapshot($("#snapshot progress"), status));
   $("#snapshot").hidden = $("#snapshot progress").hidden;
   const facts = {
-    State: `${status.state} for ${duration(status.state_for_ms)}`,
+    Process: `${status.process}. ${standby(status)}`.replace(/\. $/, ""),
     Component: [status.component, status.guarantee].filter(Boolean).join(", ") || "–",
     Reads: status.objects.join(", ") || "–",
-    ...(status.stale ? { Stale: status.stale.text } : {}),
+    Target: status.target ?? "–",
     "Last commit": status.last_commit_ago_ms === null ? "–" : `${duration(status.last_commit_ago_ms)} ago`,
     "History left": history(status),
     "Last gap": gap(status.last_gap),
@@ -253,7 +257,8 @@ function detail() {
     "Changes committed": `${number(status.changes_committed)} in ${counted(status.commits, "commit")}`,
     "Buffered changes": `${bytes(status.memory_bytes)} in memory, ${bytes(status.disk_bytes)} on disk`,
     Retries: number(status.retries),
-    "Rejected since start": number(status.dead_letters),
+    "Next retry": status.next_retry_ms === null ? "–" : `in ${duration(status.next_retry_ms)}`,
+    "Dead letters": deadLetters(status),
   };
   const list = $("#facts");
   if (list.children.length !== 2 * Object.keys(facts).length) {
@@ -278,7 +283,7 @@ function detail() {
     button.classList.toggle("primary", button.dataset.action === advised);
   }
   $("#settings").hidden = rights.tenant !== null;
-  set($("#letters summary small"), withDeadLetters.has(shown) ? "some earlier changes were rejected" : "");
+  set($("#letters summary small"), status.stored_dead_letters?.stored ? deadLetters(status) : "");
 }
 
 const HISTORY_PARTS = { lag: $("#lag"), throughput: $("#throughput"), events: $("#events") };
@@ -414,7 +419,14 @@ $("#filter").addEventListener("input", show);
 $("#yes").addEventListener("click", () => $("#confirm").close("yes"));
 $("#no").addEventListener("click", () => $("#confirm").close("no"));
 $("[data-close]").addEventListener("click", () => $("#detail").close());
-$("#detail").addEventListener("close", () => { shown = null; logReader?.abort(); });
+$("#detail").addEventListener("close", () => {
+  // The event arrives late, so another sink may be open by now.
+  if ($("#detail").open) return;
+  if (linkedName() === shown) window.history.replaceState(null, "", location.pathname);
+  shown = null;
+  logReader?.abort();
+});
+addEventListener("hashchange", followLink);
 for (const button of document.querySelectorAll("[data-action]")) {
   const { action } = button.dataset;
   button.addEventListener("click", () => act(QUESTIONS[action], `${path()}/${action}`, action === "resnapshot" ? { views: [] } : undefined));
@@ -446,7 +458,6 @@ for (;;) {
     rights = await (await ask(`${API}/token`)).json();
     earlierLags = await (await ask(`${API}/lag`)).json();
     for await (const { data } of events(`${API}/events`)) {
-      withDeadLetters = new Set(await (await ask(`${API}/dead-letters`)).json());
       take(data);
     }
   } catch (error) {

@@ -5,6 +5,7 @@ use mz_sink_health::{Activity, StuckReason};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
+use crate::health::Evidence;
 use crate::status::{Status, stuck_message};
 
 const WHILE_RETRYING: &str = "wait for the next retry, and fix the cause if the error persists";
@@ -23,6 +24,8 @@ pub struct StatusParts {
     pub last_error: Option<Message>,
     /// The result of the last comparison.
     pub last_verification: Option<Message>,
+    /// What the sink's health is judged from. Older servers do not send it.
+    pub evidence: Option<Evidence>,
 }
 
 #[doc(hidden)]
@@ -74,6 +77,7 @@ impl Status {
             diagnostic,
             last_error,
             last_verification: None,
+            evidence: None,
         }
     }
 

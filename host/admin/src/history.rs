@@ -120,7 +120,7 @@ impl History {
             let changes = written.saturating_sub(series.changes);
             series.changes = written;
             let activity = seen(&sink, &worker).activity;
-            let lag = lag(sink.progress.current_frontier(), activity);
+            let lag = lag(&sink, sink.progress.current_frontier(), activity);
             let sample = Sample {
                 lag_ms: lag.map_or(f32::NAN, |lag| lag.as_millis() as f32),
                 changes_per_second: changes as f32 / seconds,

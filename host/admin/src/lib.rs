@@ -15,6 +15,8 @@ mod advice;
 mod audit;
 mod diagnostic;
 mod fleet;
+#[doc(hidden)]
+pub mod health;
 mod history;
 mod http;
 mod logs;

@@ -7,7 +7,8 @@ use std::fmt;
 use mz_sink_core::ledger::Gap;
 use mz_sink_core::verification::Verdict;
 use mz_sink_driver::Distribution;
-use mz_sink_health::{Activity, StuckReason};
+use mz_sink_health::Activity;
+use mz_sink_health::verdict::{Reason, State};
 use mz_sink_sandbox::Limit;
 use mz_sink_sandbox::RequestOutcome;
 use prometheus_client::collector::Collector;
@@ -19,6 +20,7 @@ use prometheus_client::registry::Registry;
 
 use crate::access::Scope;
 use crate::fleet::Fleet;
+use crate::health::Evidence;
 use crate::record::Record;
 use crate::status::{lag, seen};
 
@@ -81,10 +83,13 @@ const fn each(
 
 /// All metrics. The names have the prefix `mz_sink_`, and those of counters the suffix `_total`.
 #[rustfmt::skip]
-const FAMILIES: [Family; 38] = [
-    each(("state", "state"), false, "State of the sink: 1 for the current state, absent for the others", |s| s.state.iter().map(|state| (state.name().to_owned(), 1.0)).collect()),
-    each(("stuck", "reason"), false, "1 if the sink is not delivering and is unlikely to recover soon on its own, labeled with the reason; otherwise 0", |s| vec![(s.stuck.map_or("none", StuckReason::code).to_owned(), f64::from(s.stuck.is_some()))]),
+const FAMILIES: [Family; 41] = [
+    each(("health", "state"), false, "Health of the sink, as `status` shows it: 1 for the current state, absent for the others", |s| s.health.iter().map(|state| (state.name().to_owned(), 1.0)).collect()),
+    each(("state", "state"), false, "Activity of this process's worker: 1 for the current one, absent for the others", |s| s.state.iter().map(|state| (state.name().to_owned(), 1.0)).collect()),
+    each(("stuck", "reason"), false, "1 if the sink is stuck or has failed, labeled with the reason; otherwise 0", |s| vec![(s.stuck.map_or("none", Reason::code).to_owned(), f64::from(s.stuck.is_some()))]),
     gauge("change_refused", "1 if the sink runs a previous version because its current files failed; otherwise 0", |s| Some(f64::from(s.is_change_refused))),
+    gauge("undelivered_dead_letters", "Stored dead letters whose rows have not been delivered since; absent until they are counted", |s| s.undelivered),
+    gauge("clock_skew_seconds", "How far the machine's clock is ahead of Materialize's; 0 if they differ by less than 15 seconds", |s| Some(s.clock_skew)),
     gauge("lag_seconds", "Lag of the committed frontier behind the wall clock", |s| s.lag),
     gauge("history_left_seconds", "How long the sink could be stopped and still resume from its last commit; negative if it could not resume", |s| s.history_left),
     gauge("snapshot_progress_ratio", "Fraction of a streamed snapshot that the sink has read; absent if none is in progress", |s| s.snapshot_unread.map(|unread| 1.0 - unread)),
@@ -147,7 +152,10 @@ struct Sample {
     sink: String,
     /// `None` for several sinks.
     state: Option<Activity>,
-    stuck: Option<StuckReason>,
+    health: Option<State>,
+    stuck: Option<Reason>,
+    undelivered: Option<f64>,
+    clock_skew: f64,
     is_change_refused: bool,
     lag: Option<f64>,
     history_left: Option<f64>,
@@ -212,6 +220,9 @@ impl Sample {
         let progress = &record.progress;
         let worker = progress.snapshot();
         let seen = seen(record, &worker);
+        let evidence = Evidence::gather(record, &worker, &seen);
+        let (verdict, facts) = (evidence.verdict(), &evidence.facts);
+        let is_counted = record.dead_letters().is_some() || facts.dead_letters > 0;
         let (about, usage) = record.component();
         let limit = |limit| {
             let allowed = Some(usage.allowed(limit)).filter(|allowed| *allowed > 0);
@@ -228,9 +239,12 @@ impl Sample {
             tenant: record.name.tenant.clone(),
             sink: record.name.sink.clone(),
             state: Some(seen.activity),
-            stuck: progress.stuck(&seen),
-            is_change_refused: record.refused_change().is_some(),
-            lag: lag(worker.committed, seen.activity).map(|lag| lag.as_secs_f64()),
+            health: Some(verdict.state),
+            stuck: verdict.stuck(),
+            undelivered: is_counted.then_some(facts.dead_letters as f64),
+            clock_skew: facts.clock_skew_ms as f64 / 1000.0,
+            is_change_refused: facts.is_change_refused,
+            lag: lag(record, worker.committed, seen.activity).map(|lag| lag.as_secs_f64()),
             history_left: seen.margin_ms.map(|ms| ms as f64 / 1000.0),
             snapshot_unread: progress.loading().map(|loading| 1.0 - loading.ratio()),
             snapshot_remaining: progress
@@ -276,6 +290,7 @@ impl Sample {
             sink: OTHER.into(),
             state: None,
             stuck: self.stuck.or(other.stuck),
+            undelivered: sum(self.undelivered, other.undelivered),
             is_change_refused: self.is_change_refused || other.is_change_refused,
             lag: largest(self.lag, other.lag),
             history_left: self

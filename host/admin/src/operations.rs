@@ -59,10 +59,13 @@ pub trait Operations: Send + Sync + 'static {
     /// The dead letters of a sink.
     fn dead_letters(&self, name: Name) -> Work<'_, Vec<DeadLetter>>;
 
-    /// Whether a sink has dead letters that were neither replayed nor discarded. May block. By default,
-    /// whether this process has rejected a row.
+    /// Whether a sink has dead letters that were neither replayed nor discarded. May block. If they
+    /// have not been counted, whether this process has rejected a row.
     fn has_dead_letters(&self, sink: &Record) -> bool {
-        !sink.progress.dead_letters().is_empty()
+        match sink.dead_letters() {
+            Some(count) => count.stored > 0,
+            None => !sink.progress.dead_letters().is_empty(),
+        }
     }
 
     /// Writes the rows of dead letters to the target; of all if none is named.

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
-use crate::diagnostic::Diagnostic;
+use crate::health::{DeadLetterCount, Evidence};
 use crate::problem::Problem;
 use crate::rollout::{Rollout, Started};
 
@@ -106,6 +106,9 @@ struct RecordState {
     refused: Option<(u64, String, Message)>,
     form: Form,
     target: Option<String>,
+    dead_letters: Option<DeadLetterCount>,
+    /// What the process that writes the sink has published, if that is another one.
+    active: Option<Evidence>,
 }
 
 /// One sink.
@@ -144,6 +147,8 @@ impl Record {
                 refused: None,
                 form: Form::File,
                 target: None,
+                dead_letters: None,
+                active: None,
             }),
         })
     }
@@ -160,8 +165,34 @@ impl Record {
         self.state().target = Some(target);
     }
 
-    pub(crate) fn target(&self) -> Option<String> {
+    /// Where the sink writes, once its component is loaded.
+    #[doc(hidden)]
+    pub fn target(&self) -> Option<String> {
         self.state().target.clone()
+    }
+
+    /// Notes the result of counting the stored dead letters.
+    #[doc(hidden)]
+    pub fn set_dead_letters(&self, count: DeadLetterCount) {
+        self.state().dead_letters = Some(count);
+    }
+
+    /// The stored dead letters, or `None` if they could not be counted yet.
+    #[doc(hidden)]
+    pub fn dead_letters(&self) -> Option<DeadLetterCount> {
+        self.state().dead_letters
+    }
+
+    /// Notes what the process that writes the sink has published, if that is another one.
+    #[doc(hidden)]
+    pub fn set_active(&self, active: Option<Evidence>) {
+        self.state().active = active;
+    }
+
+    /// What [`Self::set_active`] has noted.
+    #[doc(hidden)]
+    pub fn active(&self) -> Option<Evidence> {
+        self.state().active.clone()
     }
 
     pub(crate) fn set_form(&self, form: Form) {
@@ -272,18 +303,18 @@ impl Record {
         self.state().configured = Some(Err(error));
     }
 
-    /// Why the sink still has a previous version, which will be lost when the process exits.
-    pub(crate) fn refused_change(&self) -> Option<Diagnostic> {
-        let audience = self.audience();
+    /// The code and the message of the error that leaves the sink on a previous version, which will
+    /// be lost when the process exits.
+    pub(crate) fn refused_change(&self) -> Option<(String, Message)> {
         let state = self.state();
         let started = state.rollout.started?;
         match (state.configured.as_ref()?, &state.refused) {
             _ if state.activity == Some(Activity::Failed) => None,
-            (Err(error), _) => Some(Diagnostic::new("config", error, &audience)),
+            (Err(error), _) => Some(("config".into(), error.clone())),
             (Ok(content), Some((refused, code, message)))
                 if refused == content && started.content != *content =>
             {
-                Some(Diagnostic::new(code, message, &audience))
+                Some((code.clone(), message.clone()))
             }
             (Ok(_), _) => None,
         }

@@ -1,22 +1,25 @@
 //! What people and scripts see of a sink.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use mz_sink_core::message::{Audience, Message, command};
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::Snapshot;
+use mz_sink_health::verdict::Reason;
 use mz_sink_health::{Activity, Observation, StuckReason};
 use mz_sink_sandbox::Limit;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::advice::StatusParts;
+use crate::health::Evidence;
 use crate::record::Record;
 
 /// Why a sink is not delivering.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Trouble {
     /// A stable code for scripts: `failed`, `failing`, `history-lost`, `silent`, `slow` or
-    /// `crowded`.
+    /// `crowded`. A standby can also report `unresponsive` or `exited` for the active process.
     pub code: String,
     /// What is wrong, and what to do.
     pub text: String,
@@ -122,14 +125,14 @@ pub(crate) fn seen(record: &Record, worker: &Snapshot) -> Observation {
     }
 }
 
-/// How far a committed frontier is behind the clock. A finished sink cannot fall behind.
-pub(crate) fn lag(committed: u64, activity: Activity) -> Option<Duration> {
-    if committed == 0 || committed == CLOSED || activity == Activity::Finished {
+/// How far a frontier is behind Materialize's clock. A finished sink cannot fall behind.
+pub(crate) fn lag(record: &Record, frontier: u64, activity: Activity) -> Option<Duration> {
+    if frontier == 0 || frontier == CLOSED || activity == Activity::Finished {
         return None;
     }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.unwrap_or_default();
-    Some(now.saturating_sub(Duration::from_millis(committed)))
+    let now = millis(UNIX_EPOCH.elapsed().unwrap_or_default());
+    let now = now.saturating_add_signed(-record.progress.clock_skew_ms());
+    Some(Duration::from_millis(now.saturating_sub(frontier)))
 }
 
 impl From<StuckReason> for Trouble {
@@ -160,18 +163,19 @@ pub(crate) fn millis(time: Duration) -> u64 {
 impl Status {
     /// The status of a sink now.
     pub fn of(record: &Record) -> Self {
-        Self::with_message(record).0
+        Self::with_parts(record).0
     }
 
-    /// Returns the sink's status, and the typed message of its last error.
-    pub(crate) fn with_message(record: &Record) -> (Self, Option<Message>) {
+    /// Returns the sink's status, its typed messages, and the evidence of its health.
+    pub(crate) fn with_parts(record: &Record) -> (Self, StatusParts, Evidence) {
         let worker = record.progress.snapshot();
         let seen = seen(record, &worker);
-        let stuck = record.progress.stuck(&seen);
         let (about, usage) = record.component();
         let last = record.progress.last_message();
+        let mut evidence = Evidence::gather(record, &worker, &seen);
+        let stuck = evidence.verdict().stuck();
         let audience = Audience {
-            restarts: stuck == Some(StuckReason::Failing),
+            restarts: stuck == Some(Reason::Stuck(StuckReason::Failing)),
             ..record.audience()
         };
         let status = Self {
@@ -183,7 +187,10 @@ impl Status {
             is_ready: stuck.is_none() && seen.activity.delivers(),
             stuck: stuck.map(|reason| Trouble {
                 code: reason.code().into(),
-                text: stuck_message(reason).text(&audience),
+                text: match reason {
+                    Reason::Stuck(reason) => stuck_message(reason).text(&audience),
+                    reason => evidence.explain(reason).text(&audience),
+                },
             }),
             last_error: last.as_ref().map(|(error, message)| Failure {
                 code: error.code.clone(),
@@ -196,12 +203,12 @@ impl Status {
             objects: about.objects.clone(),
             epoch: worker.epoch,
             frontier: (worker.committed != 0).then_some(worker.committed),
-            lag_ms: lag(record.progress.current_frontier(), seen.activity).map(millis),
+            lag_ms: lag(record, record.progress.current_frontier(), seen.activity).map(millis),
             last_commit_ago_ms: worker.since_commit.map(millis),
             history_left_ms: seen.margin_ms,
             is_history_short: worker.is_margin_low,
             is_history_held: record.progress.hold_age().is_some()
-                && stuck != Some(StuckReason::HistoryLost),
+                && stuck != Some(Reason::Stuck(StuckReason::HistoryLost)),
             commits: worker.batches,
             changes_read: worker.rows_read,
             changes_committed: worker.rows_committed,
@@ -211,6 +218,8 @@ impl Status {
             disk_bytes: worker.spilled,
             component_memory_bytes: usage.most(Limit::Memory),
         };
-        (status, last.map(|(_, message)| message))
+        let parts = status.parts(last.as_ref().map(|(_, message)| message), record.audience());
+        evidence.error = evidence.error.or_else(|| parts.diagnostic.clone());
+        (status, parts, evidence)
     }
 }

@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 
 use crate::advice::StatusParts;
 use crate::diagnostic::Diagnostic;
+use crate::health::{DeadLetterCount, Health, process_name};
 use crate::record::Record;
 use crate::staleness::Stale;
 use crate::status::{Status, millis};
@@ -16,6 +17,14 @@ use crate::verification::LastVerification;
 pub(crate) struct StatusResponse {
     #[serde(flatten)]
     status: Status,
+    /// The verdict on the sink's health, as every command shows it.
+    health: Health,
+    /// The process that has sent this status, as `HOST:PID`.
+    process: &'static str,
+    /// The stored dead letters; `null` until they are counted.
+    stored_dead_letters: Option<DeadLetterCount>,
+    /// Milliseconds until the next retry or restart, while the sink waits for one.
+    next_retry_ms: Option<u64>,
     /// Where the sink writes, in words; `null` until its component is loaded.
     target: Option<String>,
     /// The fraction of a streamed snapshot that the sink has read, from 0 to 1.
@@ -30,7 +39,7 @@ pub(crate) struct StatusResponse {
     last_gap: Option<GapResponse>,
     /// Whether its worker is retrying an error, and the sink is not stuck yet.
     is_retrying: bool,
-    /// Whether the sink has waited for a service's rate limit within the last minute.
+    /// Whether the sink is waiting for a service's rate limit, or has done so within the last minute.
     is_throttled: bool,
     /// Why the sink is not delivering, or else its last error, laid out for display.
     diagnostic: Option<Diagnostic>,
@@ -63,18 +72,28 @@ struct GapResponse {
 impl StatusResponse {
     pub(crate) fn of(record: &Record) -> Self {
         let loading = record.progress.loading();
-        let (status, message) = Status::with_message(record);
+        let (status, mut parts, evidence) = Status::with_parts(record);
         let audience = record.audience();
-        let mut parts = status.parts(message.as_ref(), audience.clone());
+        let health = evidence.health(&evidence.verdict(), &audience);
+        let is_throttled = evidence.is_throttled;
+        parts.evidence = Some(evidence);
         parts.last_verification = (record.progress.verification())
             .map(|last| last.message().with_settings_for(&audience));
+        let is_waiting = status.is_retrying() || status.stuck.is_some();
+        let is_waiting = is_waiting && !matches!(&*status.state, "paused" | "failed");
+        let next_retry = record.progress.next_retry().filter(|_| is_waiting);
         Self {
+            health,
+            process: process_name(),
+            stored_dead_letters: record.dead_letters(),
+            next_retry_ms: next_retry.map(millis),
             target: record.target(),
             is_retrying: status.is_retrying(),
-            is_throttled: record.component().1.is_throttled(),
+            is_throttled,
             diagnostic: parts.diagnostic_for(&audience),
             parts,
-            refused_change: record.refused_change(),
+            refused_change: (record.refused_change())
+                .map(|(code, message)| Diagnostic::new(&code, &message, &audience)),
             last_verification: LastVerification::of(record),
             stale: record.progress.staleness().map(Stale::from),
             status,

@@ -14,7 +14,7 @@ use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Letters, ReadError, Refuse
 use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_core::message::{Message, quoted_setting, text};
 use mz_sink_core::server_error::ServerError;
-use mz_sink_driver::{DeadLetters, LogDeadLetters};
+use mz_sink_driver::{DeadLetters, LogDeadLetters, RejectionLog};
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
@@ -388,16 +388,16 @@ pub struct TableDeadLetters {
     /// With its index, once that is needed.
     table: Mutex<(DeadLetterTable, Option<Index>)>,
     max_bytes: u64,
-    log: LogDeadLetters,
+    rejections: RejectionLog,
 }
 
 impl TableDeadLetters {
-    /// Keeps up to `max_bytes` of dead letters in `table`, and logs each one.
+    /// Keeps up to `max_bytes` of dead letters in `table`, and logs them.
     pub fn new(table: DeadLetterTable, max_bytes: u64, log: LogDeadLetters) -> Self {
         Self {
             table: Mutex::new((table, None)),
             max_bytes,
-            log,
+            rejections: RejectionLog::new(log),
         }
     }
 
@@ -452,18 +452,25 @@ impl DeadLetters for TableDeadLetters {
         refused: &Refused<'_>,
         server_message: Option<&str>,
     ) -> io::Result<u64> {
-        let line = refused.line_with_server_message(&self.log.sink_id, server_message);
+        let line = refused.line_with_server_message(&self.rejections.log.sink_id, server_message);
         self.store(std::slice::from_ref(&line))?;
-        self.log.keep(refused)?;
+        self.rejections.stored(refused)?;
         Ok(line.len() as u64)
     }
 
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
         for some in violations.chunks(LETTERS_PER_INSERT) {
-            let lines: Vec<_> = some.iter().map(|it| it.line(&self.log.sink_id)).collect();
+            let lines: Vec<_> = some
+                .iter()
+                .map(|it| it.line(&self.rejections.log.sink_id))
+                .collect();
             self.store(&lines)?;
         }
-        self.log.keep_violations(violations)
+        self.rejections.log.keep_violations(violations)
+    }
+
+    fn summarize(&self) {
+        self.rejections.summarize();
     }
 
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {

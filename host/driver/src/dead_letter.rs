@@ -3,6 +3,7 @@
 
 mod appender;
 mod file;
+mod summary;
 
 use std::io::{self};
 use std::path::Path;
@@ -15,6 +16,8 @@ use mz_sink_core::message::Message;
 
 use appender::Appender;
 pub use file::{LetterFile, LetterFileError};
+#[doc(hidden)]
+pub use summary::RejectionLog;
 
 use crate::progress::Progress;
 
@@ -55,6 +58,10 @@ pub trait DeadLetters: Send + Sync {
         let _ = resolved;
         Ok(())
     }
+
+    /// Logs a summary of the rejected rows that had no log line of their own. Internal.
+    #[doc(hidden)]
+    fn summarize(&self) {}
 }
 
 /// The approximate size of a log line in bytes, excluding the key, the category and the message.
@@ -119,7 +126,7 @@ pub struct FileDeadLetters {
     file: Mutex<Appender>,
     /// The maximum total size of the live (not superseded) dead letters, in bytes.
     max_bytes: u64,
-    log: LogDeadLetters,
+    rejections: RejectionLog,
 }
 
 impl FileDeadLetters {
@@ -133,7 +140,7 @@ impl FileDeadLetters {
         Ok(Self {
             file: Mutex::new(Appender::open(path)?),
             max_bytes,
-            log,
+            rejections: RejectionLog::new(log),
         })
     }
 }
@@ -148,20 +155,24 @@ impl DeadLetters for FileDeadLetters {
         refused: &Refused<'_>,
         server_message: Option<&str>,
     ) -> io::Result<u64> {
-        let line = refused.line_with_server_message(&self.log.sink_id, server_message);
+        let line = refused.line_with_server_message(&self.rejections.log.sink_id, server_message);
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         file.append(&line, self.max_bytes)?;
-        self.log.keep(refused)?;
+        self.rejections.stored(refused)?;
         Ok(line.len() as u64)
     }
 
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {
         let lines = violations
             .iter()
-            .flat_map(|refused| refused.line(&self.log.sink_id));
+            .flat_map(|refused| refused.line(&self.rejections.log.sink_id));
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         file.append(&lines.collect::<Vec<_>>(), self.max_bytes)?;
-        self.log.keep_violations(violations)
+        self.rejections.log.keep_violations(violations)
+    }
+
+    fn summarize(&self) {
+        self.rejections.summarize();
     }
 
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {

@@ -53,6 +53,8 @@ pub use checkpoint_store::CheckpointStore;
 pub use command::CommandFailure;
 #[allow(deprecated, reason = "released API")]
 pub use compat::{SourceOptions, check_spill_folder, run, run_with, sink_error};
+#[doc(hidden)]
+pub use dead_letter::RejectionLog;
 pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError, LogDeadLetters};
 pub use holds::{HistoryHolds, HoldLease};
 pub use lease::LeaseTerms;
@@ -61,7 +63,7 @@ pub use live::{LiveFailure, tail};
 pub use names::NameWatch;
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 #[doc(hidden)]
-pub use progress::{SinkEvent, Staleness, StoppedSource};
+pub use progress::{SinkEvent, Staleness, StoppedSource, clock_skew};
 #[doc(hidden)]
 pub use replay::{PauseWorker, RepairHooks, repair};
 pub use replay::{ReplayFailure, ReplayOptions, replay, replay_keeping, replay_with};

@@ -1,9 +1,15 @@
 //! Classifies a sink's health for readiness checks, metrics and status output.
 //!
-//! [`stuck`] is a pure function of an [`Observation`]. This crate must not use I/O, a clock or
+//! [`stuck`] applies time limits to a worker's [`Observation`], and `verdict` judges a sink from
+//! that result and from the facts that outlive the worker. This crate must not use I/O, a clock or
 //! randomness, because `mz-sink-core` re-exports it.
 
+#[doc(hidden)]
+pub mod verdict;
+
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 /// A sink is stuck after failing for this long.
 pub const FAILING: Duration = Duration::from_secs(60);
@@ -19,7 +25,8 @@ pub const SLOW: Duration = Duration::from_secs(10 * 60);
 pub const CROWDED: Duration = Duration::from_secs(60);
 
 /// A sink's lifecycle state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Activity {
     /// It waits for its place in the process, or for connections to Materialize.
@@ -106,7 +113,8 @@ pub struct Observation {
 }
 
 /// Why a sink does not deliver, and will not by itself or not soon.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case")]
 #[error("{}; {}", self.problem(), self.remedy())]
 #[non_exhaustive]
 pub enum StuckReason {

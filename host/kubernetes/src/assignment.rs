@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mz_sink_config::ConfigError;
 use mz_sink_config::tenants::{Documents, Listing, Serve, SinkName, TenantSink};
-use mz_sink_config::{Config, ConfigError};
 use mz_sink_runtime::Failure;
 use mz_sink_supervisor::{DesiredStateSource, Form, SinkCatalog};
 use tokio::sync::watch;
@@ -54,8 +54,6 @@ pub struct Validation {
     pub tenants: BTreeMap<String, Rejection>,
     /// For a valid sink, its [`content`](mz_sink_config::tenants::TenantSink::content).
     pub sinks: BTreeMap<SinkName, Result<u64, Rejection>>,
-    /// The configurations of the valid sinks.
-    pub configs: BTreeMap<SinkName, Arc<Config>>,
     /// The grants of the valid tenants.
     pub grants: BTreeMap<String, Grants>,
 }
@@ -151,9 +149,6 @@ impl Assignment {
             };
             validation.sinks.insert(name.clone(), outcome);
         }
-        let sinks = listing.sinks.into_iter();
-        let configs = sinks.filter_map(|(name, sink)| Some((name, Arc::new(sink.ok()?.config))));
-        validation.configs = configs.collect();
         validation
     }
 

@@ -96,7 +96,7 @@ fn sink_definition() -> Value {
     let status = generator().into_root_schema_for::<SinkStatus>();
     let columns = [
         column("Ready", "string", &ready("status"), 0),
-        column("State", "string", ".status.state", 0),
+        column("State", "string", HEALTH, 0),
         column("Reason", "string", &ready("reason"), 0),
         column("Pod", "string", ".status.pod", 0),
         column("Source", "string", ".status.source", 0),
@@ -108,6 +108,8 @@ fn sink_definition() -> Value {
         "A sink of mz-wasm-sink, which keeps a target up to date with views in Materialize.";
     definition(Kind::Sink, description, spec, status.as_value(), &columns)
 }
+
+const HEALTH: &str = ".status.conditions[?(@.type==\"Healthy\")].reason";
 
 fn remove(object: &mut Value, name: &str) {
     if let Value::Object(object) = object {

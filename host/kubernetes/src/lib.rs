@@ -24,7 +24,6 @@ mod catalog;
 mod cluster;
 mod controller;
 mod crd;
-mod dead_letters;
 mod documents;
 mod events;
 mod grants;

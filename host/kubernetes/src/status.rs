@@ -17,6 +17,7 @@ const MAX_MESSAGE: usize = 1024;
 
 const ACCEPTED: &str = "Accepted";
 const READY: &str = "Ready";
+const HEALTHY: &str = "Healthy";
 // As kstatus recommends, these two are present only while they are true.
 const RECONCILING: &str = "Reconciling";
 const STALLED: &str = "Stalled";
@@ -58,7 +59,7 @@ impl Rejection {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// `Accepted`, `Ready`, `Reconciling` or `Stalled`.
+    /// `Accepted`, `Ready`, `Healthy`, `Reconciling` or `Stalled`.
     #[serde(rename = "type")]
     kind: String,
     /// `True` or `False`.
@@ -91,7 +92,8 @@ pub struct SinkStatus {
     /// The generation that this status was computed from.
     observed_generation: i64,
     /// `Accepted`: the spec is in effect. `Ready`: the sink is keeping the target up to date with
-    /// that spec. `Reconciling`: it is becoming ready. `Stalled`: it needs attention.
+    /// that spec. `Reconciling`: it is becoming ready. `Stalled`: it needs attention. `Healthy`:
+    /// it is up to date and has no warning; the reason is the state that `status` shows.
     conditions: Vec<Condition>,
     /// `waiting`, `starting`, `queued`, `snapshot`, `running`, `standing-by`, `paused`, `restarting`, `failed`,
     /// `finished`, `rejected` or `stopped`.
@@ -153,6 +155,15 @@ impl SinkStatus {
         let conditions = Conditions::new(&self.conditions, report.generation, now);
         let mut list = vec![conditions.unless(ACCEPTED, rejected)];
         list.extend(conditions.readiness(obstacle, abnormal));
+        let health = match &report.worker {
+            Some(worker) => worker.health.clone(),
+            None if is_rejected.is_some() => Some(("failed", String::new())),
+            None => Some(("behind", String::new())),
+        };
+        if let Some((state, message)) = health {
+            let status = if state == "running" { "True" } else { "False" };
+            list.push(conditions.condition(HEALTHY, status, (camel_case(state), message)));
+        }
         let last_verification = match &report.worker {
             Some(worker) => worker.verification.clone(),
             None => self.last_verification.clone(),
@@ -202,6 +213,10 @@ impl SinkStatus {
         status.conditions.retain(|it| it.kind == ACCEPTED);
         let readiness = conditions.readiness(Some(cause), Some(STALLED));
         status.conditions.extend(readiness);
+        let cause = ("Stopped".into(), String::new());
+        status
+            .conditions
+            .push(conditions.unless(HEALTHY, Some(cause)));
         status.state = Some("stopped".into());
         status.pod = None;
         status.lease = None;

@@ -3,7 +3,9 @@
 use mz_sink_config::Config;
 use mz_sink_http::HttpClient;
 use mz_sink_sandbox::{Capabilities, CapabilityRegistry, Registration, SetupError};
+use tokio::task::JoinSet;
 
+use crate::escape::one_line;
 use crate::failure::Failure;
 use crate::traces;
 
@@ -31,4 +33,16 @@ pub fn configure(config: &Config) -> Result<Capabilities, Failure> {
         })?;
     capabilities.update(|http: &mut HttpClient| http.set_trace_headers(traces::headers()));
     Ok(capabilities)
+}
+
+/// Spawns a task that warns about server settings that can lose a sink's data. Dropping the returned
+/// set cancels the task.
+pub(crate) fn log_warnings(config: &Config) -> JoinSet<()> {
+    let (mut task, config) = (JoinSet::new(), config.clone());
+    task.spawn(async move {
+        for warning in mz_sink_redis::eviction_warnings(&config).await {
+            tracing::warn!(sink_id = %config.sink_id, "{}", one_line(&warning));
+        }
+    });
+    task
 }

@@ -1,5 +1,6 @@
 //! Lists, replays and discards dead letters.
 
+mod delivered;
 mod locate;
 pub(crate) mod ownership;
 pub(crate) mod store;
@@ -23,6 +24,9 @@ use crate::random_seed;
 use crate::state;
 
 pub use crate::state::keep_by_default;
+pub(crate) use delivered::Tracked;
+#[doc(hidden)]
+pub use delivered::undelivered;
 use locate::DOUBT;
 #[doc(hidden)]
 pub use locate::{admit_removal, locate, other_partitions};

@@ -80,16 +80,16 @@ pub fn files(config: &Config) -> Vec<PathBuf> {
     failure_file::removable(config, failure_file::EXTENSION)
 }
 
-/// Deletes [`files`], and the records of the last runs.
+/// Deletes [`files`], the records of the last runs, and those of delivered dead letters.
 ///
 /// # Errors
 /// Returns an error if a file cannot be deleted.
 pub fn remove(config: &Config) -> Result<(), Failure> {
-    let runs = failure_file::removable(config, failure_file::RUN_EXTENSION);
-    files(config)
-        .iter()
-        .chain(&runs)
-        .try_for_each(|path| remove_at(path))
+    use failure_file::{DELIVERED_EXTENSION, EXTENSION, RUN_EXTENSION};
+    [EXTENSION, RUN_EXTENSION, DELIVERED_EXTENSION]
+        .into_iter()
+        .flat_map(|extension| failure_file::removable(config, extension))
+        .try_for_each(|path| remove_at(&path))
 }
 
 /// Deletes the last failure of a sink under `serve`, given the sink's state folder.

@@ -1,22 +1,28 @@
-//! Records when the last `run` of a sink on this machine started, and how it ended. Internal.
+//! Records when the last process to run a sink on this machine started, and how it ended. Internal.
 //!
 //! The process keeps the record locked while it runs, so an unlocked record without an end means
-//! that the process was killed. Only `status` uses the record, so write errors do not stop the
-//! sink.
+//! that the process was killed. It also touches the record every second, so a locked record that
+//! is older means that the process is frozen. Only reports of the sink's health use the record, so
+//! write errors do not stop the sink.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, BufReader};
 use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use mz_sink_config::Config;
 use mz_sink_core::message::Message;
 use mz_sink_core::owner::Hex;
+use mz_sink_health::verdict::Process;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::last_failure::{self, LastFailure, now_ms};
 use crate::route::Route;
 use crate::state::{address, failure_file};
+
+/// A process that has not touched its record for this long counts as unresponsive.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a run ended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -54,6 +60,13 @@ pub struct LastRun {
     /// Whether the process still exists.
     #[serde(skip)]
     pub is_alive: bool,
+    /// The evidence of the sink's health that `serve` has published last, or `null`.
+    pub health: serde_json::Value,
+    /// Whether the process touches this record. Older releases do not.
+    has_heartbeat: bool,
+    /// The time since the record was last touched.
+    #[serde(skip)]
+    age: Duration,
     /// Identifies the run. It is random, because two runs can start in the same millisecond.
     id: u64,
     /// A digest of the checkpoint's location and the Materialize URL.
@@ -116,6 +129,7 @@ impl LastRun {
             let file = File::open(&path).ok()?;
             Some(Self {
                 is_alive: matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)),
+                age: (file.metadata().ok()?.modified().ok()?.elapsed()).unwrap_or_default(),
                 path: path.clone(),
                 ..serde_json::from_reader(BufReader::new(&file)).ok()?
             })
@@ -125,6 +139,20 @@ impl LastRun {
         read_once()
             .filter(|run| run.is_alive || run.end.is_some())
             .or_else(read_once)
+    }
+
+    /// Returns what has become of the run's process. That is [`Process::Unknown`] while it works,
+    /// because the record does not say what it is doing.
+    pub fn process(&self) -> Process {
+        match self.end.as_ref().map(|(_, outcome)| outcome) {
+            Some(RunOutcome::Failed { .. }) => Process::Failed,
+            Some(RunOutcome::Stopped) => Process::Stopped,
+            Some(RunOutcome::CaughtUp) => Process::CaughtUp,
+            Some(RunOutcome::Finished) => Process::Reports(mz_sink_health::Activity::Finished),
+            None if !self.is_alive => Process::Killed,
+            None if self.has_heartbeat && self.age >= HEARTBEAT_TIMEOUT => Process::Unresponsive,
+            None => Process::Unknown,
+        }
     }
 
     /// Reads the last failure of the sink that this run belongs to.
@@ -175,6 +203,7 @@ impl RunRecorder {
             started_at: now_ms(),
             epoch: None,
             end: None,
+            has_heartbeat: true,
             ..earlier
         };
         let mut recorder = Self { run, lock: None };
@@ -200,6 +229,28 @@ impl RunRecorder {
         }
     }
 
+    /// Shows that the process is not frozen. Must be called at least every second.
+    pub fn heartbeat(&self) {
+        if let Some(Err(error)) =
+            (self.lock.as_ref()).map(|file| file.set_modified(SystemTime::now()))
+        {
+            tracing::debug!(%error, "the record of this run cannot be touched");
+        }
+    }
+
+    /// Stores the evidence of the sink's health, unless another run has replaced the record.
+    pub fn publish(&mut self, health: serde_json::Value) {
+        self.run.health = health;
+        if self.stored().is_some_and(|stored| stored.id == self.run.id) {
+            self.write();
+        }
+    }
+
+    /// Reads the sink's record, which may be that of another process.
+    pub fn stored(&self) -> Option<LastRun> {
+        LastRun::read(self.run.path.clone())
+    }
+
     /// Records how the run ended.
     pub fn end(mut self, outcome: RunOutcome) {
         self.run.end = Some((now_ms(), outcome));
@@ -209,14 +260,14 @@ impl RunRecorder {
     }
 
     fn has_other_owner(&self) -> bool {
-        let stored = LastRun::read(self.run.path.clone());
-        stored.is_some_and(|stored| stored.is_alive && stored.id != self.run.id)
+        self.stored()
+            .is_some_and(|stored| stored.is_alive && stored.id != self.run.id)
     }
 
     /// Returns whether this process may still write the run record. Returns false once `retire` has
     /// deleted the record or a later process has claimed the sink.
     fn is_current(&self) -> bool {
-        LastRun::read(self.run.path.clone()).is_some_and(|stored| {
+        self.stored().is_some_and(|stored| {
             stored.started_at <= self.run.started_at || stored.epoch <= self.run.epoch
         })
     }

@@ -10,6 +10,7 @@ use mz_sink_core::message::{Message, command};
 use mz_sink_core::recovery::{Cause, History, Recovery, SinkSpec};
 use mz_sink_core::release::Start;
 use mz_sink_core::session::{Notice, OnHistoryLoss, ReadPlan, SessionError};
+use mz_sink_driver::Progress;
 
 use crate::escape::one_line;
 use crate::state::State;
@@ -303,6 +304,25 @@ pub fn logger(
         other => tracing::debug!(%sink_id, notice = ?other, "unhandled notice"),
     };
     explain_after_claim(log)
+}
+
+/// Returns a callback that logs the first commit after an outage, which may have begun under an
+/// earlier worker.
+pub fn recovery_logger(sink_id: String, progress: &Progress) -> impl FnMut(&Notice) + Send + use<> {
+    let failing = progress.snapshot().seen.failing;
+    let mut since = failing.and_then(|failing| Instant::now().checked_sub(failing));
+    move |notice| match notice {
+        Notice::Retrying { .. } => since = since.or(Some(Instant::now())),
+        Notice::StandingBy { .. } => since = None,
+        Notice::Committed { .. } => {
+            if let Some(since) = since.take() {
+                let outage = Duration::from_secs(since.elapsed().as_secs().max(1));
+                let outage = humantime::format_duration(outage);
+                tracing::info!(%sink_id, "recovered: committing again after {outage} of errors");
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Wraps `log` so that `KeyWatched` and `HoldingHistory` notices are held back until the sink is

@@ -1,16 +1,16 @@
-//! Diagnoses why the frontier of a sink's object has stopped advancing. Internal to the host; not a
-//! stable API.
+//! Diagnoses why the frontier of a sink's object is not current: the object has stopped advancing,
+//! or this machine's clock is wrong. Internal to the host; not a stable API.
 //!
 //! The diagnosis never affects delivery: it uses a separate connection, and its errors are ignored.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::catalog::{ObjectName, Table, is_allowed};
+use mz_sink_core::catalog::{self, ObjectName, Table, is_allowed};
 use mz_sink_core::message::{Message, text};
 use mz_sink_core::statements::literal;
 use mz_sink_core::types::CLOSED;
-use mz_sink_driver::{Progress, Source as _, Staleness, StoppedSource, look_up};
+use mz_sink_driver::{Progress, Source as _, Staleness, StoppedSource, clock_skew, look_up};
 use mz_sink_sandbox::{CallFailure, FailureRecorder as _, TargetResponse};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -37,6 +37,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_SOURCES: usize = 3;
 
+/// Reads Materialize's clock. Without a table, `mz_now()` can be the maximum timestamp.
+const CLOCK_QUERY: &str = "SELECT mz_now() FROM mz_catalog.mz_databases LIMIT 1";
+
 /// Limits the concurrent checks in this process, because one paused source can make all its sinks
 /// stale at once.
 static CONNECTIONS: Semaphore = Semaphore::const_new(2);
@@ -48,18 +51,35 @@ pub fn is_stale(frontier: u64) -> bool {
         && Duration::from_millis(now_ms().saturating_sub(frontier)) >= STALE_AFTER
 }
 
-/// Checks once whether the sink's objects are stale. Returns `None` if they are fresh or the check
-/// fails.
+/// Returns whether a frontier is far enough from this machine's clock, in either direction, to need
+/// a diagnosis.
+pub fn is_suspect(frontier: u64) -> bool {
+    frontier != 0
+        && frontier != CLOSED
+        && Duration::from_millis(now_ms().abs_diff(frontier)) >= STALE_AFTER
+}
+
+/// Returns the first result of [`diagnose`].
 pub async fn check(deployment: &Deployment) -> Option<Staleness> {
-    let finding = Probe::new(deployment)?.run().await??;
-    Some(finding.staleness)
+    diagnose(deployment).await.0
+}
+
+/// Checks once whether the sink's objects are stale, and how many milliseconds this machine's clock
+/// is ahead of Materialize's. A check that fails finds nothing.
+pub async fn diagnose(deployment: &Deployment) -> (Option<Staleness>, i64) {
+    let Some(mut probe) = Probe::new(deployment) else {
+        return (None, 0);
+    };
+    let finding = probe.run().await.flatten();
+    (finding.map(|finding| finding.staleness), probe.skew_ms)
 }
 
 /// Spawns a task that reports when the worker's objects become stale. Dropping the returned set
 /// cancels the task.
 pub(crate) fn watch(deployment: &Deployment, progress: Arc<Progress>) -> JoinSet<()> {
     let mut task = JoinSet::new();
-    if let Some(probe) = Probe::new(deployment) {
+    if let Some(mut probe) = Probe::new(deployment) {
+        probe.skew_ms = progress.clock_skew_ms();
         let watcher = Watcher {
             sink_id: deployment.config.sink_id.clone(),
             failures: deployment.failures(),
@@ -82,6 +102,8 @@ struct Probe {
     source: Materialize,
     names: Vec<ObjectName>,
     cluster: Option<String>,
+    /// How far this machine's clock was ahead of Materialize's at the last check, or 0.
+    skew_ms: i64,
 }
 
 impl Probe {
@@ -90,6 +112,7 @@ impl Probe {
             source: deployment.source(),
             names: deployment.spec().object_names().ok()?,
             cluster: deployment.config.materialize.cluster.clone(),
+            skew_ms: 0,
         })
     }
 
@@ -105,15 +128,27 @@ impl Probe {
     async fn ask(&mut self, source: &mut Materialize) -> Option<Option<Finding>> {
         let cluster = look_up::connect(source, self.cluster.as_deref()).await;
         let cluster = cluster.ok()?;
+        let asked = now_ms();
+        let clock = source.run(CLOCK_QUERY).await.ok();
+        if let Some(time) = clock.and_then(|table| catalog::timestamp(&table).ok()) {
+            // A slow response is no skew, so take the moment of the query that is closest.
+            let skew_ms = time.clamp(asked, now_ms().max(asked)).wrapping_sub(time) as i64;
+            let is_wrong =
+                time != CLOSED && Duration::from_millis(skew_ms.unsigned_abs()) >= STALE_AFTER;
+            self.skew_ms = if is_wrong { skew_ms } else { 0 };
+        }
         let objects = look_up::look_up_all(source, &self.names, &cluster).await;
         let mut stale = Vec::new();
         for found in objects.ok()?.into_iter().flatten() {
             if let Some(frontiers) = found.object.frontiers
-                && is_stale(frontiers.write)
+                && frontiers.write != 0
+                && frontiers.write != CLOSED
+                && let write = frontiers.write.saturating_add_signed(self.skew_ms)
+                && is_stale(write)
                 && !found.is_scheduled()
                 && !found.object.has_own_timeline
             {
-                stale.push((frontiers.write, found));
+                stale.push((write, found));
             }
         }
         let Some((frontier, oldest)) = stale.into_iter().min_by_key(|(write, _)| *write) else {
@@ -220,6 +255,7 @@ impl Watcher {
     async fn run(mut self) {
         let mut position = self.position();
         let (mut due, mut interval) = (Instant::now() + FIRST_CHECK, MIN_INTERVAL);
+        let mut clock_due = due;
         loop {
             sleep(POLL_INTERVAL).await;
             let previous = std::mem::replace(&mut position, self.position());
@@ -229,15 +265,32 @@ impl Watcher {
                 // position is not enough, because a reconnect resets the read frontier to 0.
                 if previous.0 != 0 && position.0 > previous.0 {
                     self.report(None);
+                    // A frontier that advances far from the clock means a backlog, or a wrong clock.
+                    if !is_suspect(position.0) {
+                        self.probe.skew_ms = 0;
+                        clock_due = Instant::now() + FIRST_CHECK;
+                    } else if Instant::now() >= clock_due {
+                        self.probe.run().await;
+                        clock_due = Instant::now() + MAX_INTERVAL;
+                    }
+                    self.report_clock();
                 }
             } else if Instant::now() >= due && self.is_reading() {
                 let found = self.probe.run().await;
+                self.report_clock();
                 if let Some(finding) = found {
                     self.report(finding);
                 }
                 due = Instant::now() + interval;
                 interval = (interval * 2).min(MAX_INTERVAL);
             }
+        }
+    }
+
+    fn report_clock(&self) {
+        let skew_ms = self.probe.skew_ms;
+        if self.progress.set_clock_skew_ms(skew_ms) == 0 && skew_ms != 0 {
+            tracing::warn!(message = clock_skew(skew_ms).logged(), sink_id = %self.sink_id);
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config};
-use mz_sink_core::types::Guarantee;
+use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::{Progress, SpillFiles};
 use mz_sink_http::{HttpClient, RateLimiter};
 use mz_sink_sandbox::{Counts, Engine, Inspection, Usage};
@@ -84,8 +84,12 @@ impl Worker {
             let text = format!("{} cannot be written: {error}", folder.display());
             Failure::from(config.wrong("buffer.dir", text))
         })?;
+        let mut dead_letters = WorkerDeadLetters::new(config, deployment.state()?.clone())?;
+        if deployment.session().envelope == Envelope::Upsert || deployment.pairs_rows() {
+            dead_letters.track_deliveries();
+        }
         Ok(Self {
-            dead_letters: Arc::new(WorkerDeadLetters::new(config, deployment.state()?.clone())?),
+            dead_letters: Arc::new(dead_letters),
             progress: context.progress.take().unwrap_or_default(),
             observer: None,
             once: None,

@@ -11,6 +11,7 @@ use mz_sink_runtime::Failure;
 
 use crate::admin::{self, SinkOperations, deployed};
 use crate::deploy::Deployer;
+use crate::monitor::Monitor;
 use crate::names::{admin_name, pause_file};
 use crate::resources::SharedResources;
 use crate::source::SinkCatalog;
@@ -22,6 +23,7 @@ pub struct AdminServer {
     tokens: Vec<Token>,
     deployments: Arc<SinkOperations>,
     _listening: Vec<Listening>,
+    _monitor: Monitor,
 }
 
 impl Drop for AdminServer {
@@ -59,6 +61,7 @@ impl AdminServer {
         );
         Ok(Self {
             _listening: listening.await?,
+            _monitor: Monitor::start(&deployments),
             access,
             tokens,
             deployments,

@@ -30,6 +30,7 @@ mod launcher;
 mod launches;
 mod lifecycle;
 pub mod locate;
+mod monitor;
 mod names;
 pub mod plan;
 mod reconcile;
@@ -53,6 +54,8 @@ mod watcher;
 pub use admin::tokens as admin_tokens;
 pub use directory::{DirectorySource, read_directory};
 pub use launches::Launch;
+#[doc(hidden)]
+pub use monitor::published;
 #[doc(hidden)]
 pub use mz_sink_core::message::Form;
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};

@@ -19,6 +19,7 @@ use crate::capacity::{NO_SESSIONS, NO_SLOT, take};
 use crate::desired::{DesiredConfig, DesiredState};
 use crate::env;
 use crate::launcher::Launcher;
+use crate::monitor;
 
 /// The restart backoff for workers that have exhausted their own retries.
 const RESTARTS: RetryPolicy = RetryPolicy {
@@ -51,6 +52,9 @@ pub struct SinkSupervisor {
     /// While another process writes this sink: how long that one must commit nothing before this one
     /// takes over.
     standby: Option<Duration>,
+    /// Whether a failed worker may still be replaced by a standby. That happens once for each
+    /// failure, whose cause can also lie in this process.
+    may_rejoin: bool,
     /// The sink's slot. Acquired before connections, to avoid deadlock.
     slot: Option<Permit>,
     /// The connections that the sink may have, with their number. The next worker takes them over.
@@ -112,6 +116,7 @@ impl SinkSupervisor {
             request: OperatorRequest::default(),
             retries: Retries::default(),
             standby: None,
+            may_rejoin: true,
             slot: None,
             sessions: None,
             started: Instant::now(),
@@ -315,7 +320,7 @@ impl SinkSupervisor {
                     let has_committed = has_committed();
                     if has_committed {
                         self.retries.reset_if_old(&RESTARTS, self.started.elapsed());
-                        self.standby = None;
+                        (self.standby, self.may_rejoin) = (None, true);
                     }
                     return match ended {
                         Ok(()) => WorkerOutcome::Finished,
@@ -472,19 +477,37 @@ impl SinkSupervisor {
             };
             self.report(failure, what);
             self.launcher.record.is(Activity::Failed);
-            let next = self.change().await;
+            let next = self.change_or_rejoin(version).await;
             self.launcher.record.progress.forget_failures();
             return next;
         };
         let shown = humantime::format_duration(Duration::from_secs(wait.as_secs() + 1));
         self.report(failure, &format!("stopped; restarting in {shown}"));
+        self.launcher.record.progress.set_next_retry(wait);
         self.launcher.record.is(Activity::Restarting);
+        let mut same = Version::new(version.sink.clone());
+        same.loaded.clone_from(&version.loaded);
         tokio::select! {
             () = tokio::time::sleep(wait) => {
                 self.launcher.record.progress.restarts_automatically(failure.is_permanent());
                 Some(version)
             }
+            next = self.change_or_rejoin(same) => next,
+        }
+    }
+
+    /// As [`Self::change`], but returns `version` as a standby once another process delivers the
+    /// sink. This process would otherwise keep reporting a failure that is over.
+    async fn change_or_rejoin(&mut self, version: Box<Version>) -> Next {
+        let record = self.launcher.record.clone();
+        let standby = (self.launcher.resources.take_over_after).filter(|_| self.may_rejoin);
+        tokio::select! {
             next = self.change() => next,
+            () = monitor::other_process_delivers(&record), if standby.is_some() => {
+                (self.standby, self.may_rejoin) = (standby, false);
+                record.progress.restarts_automatically(true);
+                Some(version)
+            }
         }
     }
 

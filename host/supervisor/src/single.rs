@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::admin::{self, SinkOperations, SinkSpec};
+use crate::monitor::Monitor;
 
 /// The tenant of the one sink.
 pub(crate) const TENANT: &str = "run";
@@ -33,6 +34,7 @@ pub async fn run_single(
     };
     let record = Record::new(name, config.sink_id.clone(), false);
     let (operations, _listening) = listen(component, &config, record.clone(), log).await?;
+    let _monitor = Monitor::start(&operations);
     let settings = admin::settings(config.settings());
     let mut requests = record.wishes();
     let mut loaded = None;

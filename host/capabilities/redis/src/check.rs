@@ -60,10 +60,6 @@ pub(crate) async fn servers(config: &Config) -> Vec<Finding> {
 
 /// `infos` has the reply to INFO of each primary, or an empty string if it was refused.
 fn evaluate(name: &str, topology: &str, infos: &[&str]) -> Vec<Finding> {
-    fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-        info.lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-    }
     let first = infos.first().copied().unwrap_or_default();
     let valkey = field(first, "valkey_version").map(|version| format!("Valkey {version}"));
     let Some(server) =
@@ -77,20 +73,43 @@ fn evaluate(name: &str, topology: &str, infos: &[&str]) -> Vec<Finding> {
         )];
     };
     let mut findings = vec![Finding::ok(CHECK, name, format!("{server}, {topology}"))];
-    // The volatile policies evict only keys that expire.
-    let evicts = infos
-        .iter()
-        .filter(|info| field(info, "maxmemory") != Some("0"));
-    if let Some(policy) = evicts
-        .filter_map(|info| field(info, "maxmemory_policy"))
-        .find(|policy| policy.starts_with("allkeys"))
-    {
-        let text = format!(
-            "maxmemory-policy is {policy}, and an evicted key stays missing until its row changes; set it to noeviction, or to volatile-lru if the sink's keys do not expire"
-        );
-        findings.push(Finding::bad(CHECK, name, Level::Warning, text));
-    }
+    let eviction = eviction(infos.iter().copied());
+    findings.extend(eviction.map(|text| Finding::bad(CHECK, name, Level::Warning, text)));
     findings
+}
+
+fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}
+
+/// Returns a warning if the reply to INFO of any primary shows that it evicts keys.
+fn eviction<'a>(infos: impl Iterator<Item = &'a str>) -> Option<String> {
+    // The volatile policies evict only keys that expire.
+    let policy = infos
+        .filter(|info| field(info, "maxmemory") != Some("0"))
+        .filter_map(|info| field(info, "maxmemory_policy"))
+        .find(|policy| policy.starts_with("allkeys"))?;
+    Some(format!(
+        "maxmemory-policy is {policy}, so an evicted key stays missing until its row changes, and an evicted stream loses its entries; set it to noeviction, or to volatile-lru if the sink's keys do not expire"
+    ))
+}
+
+/// Returns a warning for each configured server that evicts keys. Servers that cannot be reached
+/// are left to the sink to report. Internal.
+#[doc(hidden)]
+pub async fn eviction_warnings(config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, endpoint) in config::endpoints(config).unwrap_or_default() {
+        let budget = Budget::new(BUDGET_BYTES, Arc::default());
+        if let Ok(mut session) = Session::connect(&endpoint, &budget).await
+            && let Ok(replies) = session.info().await
+            && let Some(text) = eviction(replies.iter().filter_map(reply::text))
+        {
+            warnings.push(format!("Redis {name}: {text}"));
+        }
+    }
+    warnings
 }
 
 /// The user's name, and the database.

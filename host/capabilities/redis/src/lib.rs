@@ -29,4 +29,6 @@ mod tests;
 
 pub use capability::RedisClient;
 #[doc(hidden)]
+pub use check::eviction_warnings;
+#[doc(hidden)]
 pub use config::check_settings;

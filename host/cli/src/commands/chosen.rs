@@ -29,6 +29,13 @@ impl ChosenSink {
         (is_bare && remote::is_running(name)).then_some(name)
     }
 
+    /// The name, if the arguments select a sink of `serve` or a running one by its name.
+    pub fn served_name(&self) -> Option<&str> {
+        let NamedSink { component, scope } = &self.named;
+        let name = (scope.sink.as_deref()).or(component.as_ref().and_then(locate::as_name));
+        name.filter(|_| scope.is_named(component.as_ref(), &self.endpoints))
+    }
+
     /// As [`Scope::on_server`].
     ///
     /// # Errors

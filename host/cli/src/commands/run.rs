@@ -23,7 +23,7 @@ use crate::progress::{self, Style};
 use crate::telemetry::{self, LogFormat};
 use crate::{output, signals};
 
-/// How often the record of the run is compared with the epoch of its worker.
+/// How often the record of the run is touched, and compared with the epoch of its worker.
 const EPOCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `run`.
@@ -139,6 +139,7 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
         ));
         let result = loop {
             let ended = tokio::time::timeout(EPOCH_INTERVAL, &mut running).await;
+            recorder.heartbeat();
             if let Some((route, progress)) = started.get() {
                 recorder.set_route(route);
                 recorder.set_epoch(progress.snapshot().epoch);

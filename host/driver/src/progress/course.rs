@@ -7,10 +7,23 @@ use mz_sink_core::excerpt::MAX_MESSAGE;
 use mz_sink_core::ledger::Gap;
 use mz_sink_core::message::Message;
 use mz_sink_core::release::Start;
-use mz_sink_core::session::Notice;
+use mz_sink_core::session::{Notice, SessionError};
 use mz_sink_core::types::CLOSED;
 use mz_sink_health::Activity;
 use tokio::time::Instant;
+
+/// How long a service may go on throttling every request after the wait that it first asked for,
+/// before that counts as a failure. Not every service says when its quota is renewed.
+const THROTTLING_GRACE: Duration = Duration::from_secs(5 * 60);
+
+/// Whether the target has refused a call because of a rate limit or a quota.
+fn is_throttling(error: &SessionError) -> bool {
+    let (SessionError::SinkRetryable(call) | SessionError::SinkUnknown(call)) = error else {
+        return false;
+    };
+    let code = &*call.failure.code;
+    code.ends_with("-429") || matches!(code, "rate-limited" | "throttled" | "http-limit")
+}
 
 /// The most recent error of a sink.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +80,19 @@ pub(super) struct ProgressState {
     pub(super) last_gap: Option<Gap>,
     pub(super) gaps: u64,
     pub(super) staleness: Option<super::Staleness>,
+    /// Whether the current worker has delivered nothing since it started.
+    pub(super) is_new_worker: bool,
+    /// When the sink last committed, or delivered rows of an uncommitted batch.
+    pub(super) advanced_at: Option<Instant>,
+    /// Until when the sink is merely waiting for a quota, if it has met no other failure since it
+    /// last advanced.
+    pub(super) throttled_until: Option<Instant>,
+    /// When the worker retries its last failure, or is restarted.
+    pub(super) retry_at: Option<Instant>,
+    /// How often the worker reads the checkpoint while it stands by.
+    pub(super) standby_interval: Duration,
+    /// How far this machine's clock is ahead of Materialize's, or 0 if they agree.
+    pub(super) clock_skew_ms: i64,
     last_error: Option<Failed>,
     margins: BTreeMap<String, Margin>,
 }
@@ -88,6 +114,12 @@ impl ProgressState {
             last_gap: None,
             gaps: 0,
             staleness: None,
+            is_new_worker: true,
+            advanced_at: None,
+            throttled_until: None,
+            retry_at: None,
+            standby_interval: Duration::ZERO,
+            clock_skew_ms: 0,
             last_error: None,
             margins: BTreeMap::new(),
         }
@@ -111,6 +143,9 @@ impl ProgressState {
         self.failures = 0;
         self.failing_since = None;
         self.is_crash_looping = false;
+        self.is_new_worker = false;
+        (self.retry_at, self.throttled_until) = (None, None);
+        self.advanced_at = Some(Instant::now());
     }
 
     /// Clears the crash-loop and lost-history flags. Called once the current worker has recovered
@@ -149,10 +184,12 @@ impl ProgressState {
     /// Updates the state for a session notice. `committed` is the current committed frontier.
     pub(super) fn handle_notice(&mut self, notice: &Notice, committed: u64, now: Instant) {
         match notice {
-            Notice::StandingBy { .. } => {
+            // A takeover does not end an outage, so failures count until the checkpoint advances.
+            Notice::StandingBy { patience, .. } => {
                 self.set_activity(Activity::StandingBy, now);
-                self.forget_failures();
-                self.caught_up();
+                (self.failures, self.retry_at) = (0, None);
+                self.standby_interval = *patience;
+                self.is_history_lost = false;
             }
             Notice::Claimed { epoch, .. } => {
                 self.set_activity(Activity::Starting, now);
@@ -167,9 +204,18 @@ impl ProgressState {
                 self.is_history_lost = false;
             }
             Notice::Retrying {
-                error, failures, ..
+                error,
+                failures,
+                wait,
+                ..
             } => {
                 self.failures = *failures;
+                self.retry_at = now.checked_add(*wait);
+                if !is_throttling(error) {
+                    self.throttled_until = None;
+                } else if self.failing_since.is_none() {
+                    self.throttled_until = now.checked_add(wait.saturating_add(THROTTLING_GRACE));
+                }
                 self.failed(error.code(), error.message(), now);
             }
             Notice::GapClosed(gap) => {

@@ -1,6 +1,10 @@
-//! Decides whether a sink is stuck, taking the failures of its earlier workers into account.
+//! The facts about a sink's health that outlive its workers.
 
-use mz_sink_health::{FAILING, Observation, StuckReason, stuck};
+use std::time::Duration;
+
+use mz_sink_core::message::Message;
+use mz_sink_health::{Activity, FAILING, Observation, StuckReason, stuck};
+use tokio::time::Instant;
 
 use super::{Progress, lock};
 
@@ -13,8 +17,12 @@ impl Progress {
         if state.is_history_lost {
             return Some(StuckReason::HistoryLost);
         }
+        let failing = seen.failing.max(state.is_crash_looping.then_some(FAILING));
+        if seen.activity == Activity::StandingBy && failing >= Some(FAILING) {
+            return Some(StuckReason::Failing);
+        }
         stuck(&Observation {
-            failing: seen.failing.max(state.is_crash_looping.then_some(FAILING)),
+            failing,
             margin_ms: seen.margin_ms.filter(|_| !state.closes_gaps),
             ..*seen
         })
@@ -25,6 +33,66 @@ impl Progress {
     #[doc(hidden)]
     pub fn forget_failures(&self) {
         lock(&self.state).forget_failures();
+    }
+
+    /// Clears the failures of a standby, because the worker that took over from it has delivered.
+    #[doc(hidden)]
+    pub fn other_worker_delivered(&self) {
+        let mut state = lock(&self.state);
+        if state.activity == Activity::StandingBy {
+            state.forget_failures();
+        }
+    }
+
+    /// Gives a standby the failure of the active worker, so that a takeover does not hide it.
+    #[doc(hidden)]
+    pub fn other_worker_failed(&self, error: Message) {
+        let mut state = lock(&self.state);
+        if state.activity == Activity::StandingBy && state.failing_since.is_none() {
+            state.failed(StuckReason::Failing.code(), error, Instant::now());
+        }
+    }
+
+    /// Returns whether the current worker has delivered nothing since it started.
+    #[doc(hidden)]
+    pub fn is_new_worker(&self) -> bool {
+        lock(&self.state).is_new_worker
+    }
+
+    /// Returns whether the sink is waiting for a quota, and for nothing else.
+    #[doc(hidden)]
+    pub fn awaits_quota(&self) -> bool {
+        lock(&self.state).throttled_until > Some(Instant::now())
+    }
+
+    /// Returns how often the worker reads the checkpoint while it stands by.
+    #[doc(hidden)]
+    pub fn standby_interval(&self) -> Duration {
+        lock(&self.state).standby_interval
+    }
+
+    /// Returns the time until the next retry or restart, while the sink waits for one.
+    #[doc(hidden)]
+    pub fn next_retry(&self) -> Option<Duration> {
+        (lock(&self.state).retry_at?).checked_duration_since(Instant::now())
+    }
+
+    /// Records that the sink is restarted after `wait`.
+    #[doc(hidden)]
+    pub fn set_next_retry(&self, wait: Duration) {
+        lock(&self.state).retry_at = Instant::now().checked_add(wait);
+    }
+
+    /// Returns how far this machine's clock is ahead of Materialize's, or 0 if they agree.
+    #[doc(hidden)]
+    pub fn clock_skew_ms(&self) -> i64 {
+        lock(&self.state).clock_skew_ms
+    }
+
+    /// Replaces [`Self::clock_skew_ms`], and returns the previous value.
+    #[doc(hidden)]
+    pub fn set_clock_skew_ms(&self, skew_ms: i64) -> i64 {
+        std::mem::replace(&mut lock(&self.state).clock_skew_ms, skew_ms)
     }
 
     /// Sets whether the sink recovers from lost history automatically.

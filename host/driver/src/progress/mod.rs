@@ -30,7 +30,7 @@ pub use course::LastError;
 pub use events::SinkEvent;
 pub use loading::SnapshotProgress;
 #[doc(hidden)]
-pub use staleness::{Staleness, StoppedSource};
+pub use staleness::{Staleness, StoppedSource, clock_skew};
 pub use times::Distribution;
 
 use course::ProgressState;
@@ -163,6 +163,12 @@ impl Progress {
         let since = |then: Instant| now.saturating_duration_since(then);
         let retries = lock(&self.retries);
         let (activity, activity_since) = state.shown_activity();
+        // Waiting for a quota is neither a failure nor a slow write, and a delivered row is progress.
+        let failing = (state.failing_since).map(|start| state.throttled_until.unwrap_or(start));
+        let idle = state
+            .advanced_at
+            .max(state.throttled_until)
+            .map_or(Duration::MAX, since);
         Snapshot {
             rows_read: self.rows_read.load(Relaxed),
             rows_committed: self.rows_committed.load(Relaxed),
@@ -183,15 +189,16 @@ impl Progress {
             seen: Observation {
                 activity,
                 since: since(activity_since),
-                failing: state
-                    .failing_since
+                failing: failing
                     .map(since)
                     .max(state.names_unchecked_since.map(since)),
                 silent: match self.committed.load(Relaxed) {
                     CLOSED => Duration::ZERO,
                     _ => self.ago(&self.last_news, now).unwrap_or(since(self.began)),
                 },
-                unwritten: self.ago(&self.unwritten_since, now),
+                unwritten: self
+                    .ago(&self.unwritten_since, now)
+                    .map(|time| time.min(idle)),
                 margin_ms,
             },
         }
@@ -319,6 +326,7 @@ impl Progress {
         self.note(&self.last_news, now);
         let mut state = lock(&self.state);
         state.activity = Activity::Starting;
+        state.is_new_worker = true;
         state.since = now;
     }
 
@@ -330,9 +338,13 @@ impl Progress {
         self.unwritten_since.store(0, Relaxed);
         self.set_names_unchecked(None);
         self.set_loading(None);
-        if let Outcome::Failed(error) = outcome {
+        // A takeover by another worker is no failure of the sink.
+        if let Outcome::Failed(error) = outcome
+            && error.code() != "fenced"
+        {
             let mut state = lock(&self.state);
             state.failed(error.code(), error.message(), Instant::now());
+            state.throttled_until = None;
             state.is_history_lost = error.code() == "history-lost";
         }
     }
@@ -407,12 +419,15 @@ impl Progress {
     #[doc(hidden)]
     pub fn set(&self, committed: Option<u64>, read: Option<u64>, memory: u64, spilled: u64) {
         // Keep the previous worker's frontier until a new worker has read the checkpoint.
-        if let Some(committed) = committed
-            && self.committed.swap(committed, Relaxed) > committed
-        {
-            // The frontier went backwards: the target was restored, or an operator has rewound the
-            // checkpoint.
-            self.drained.store(0, Relaxed);
+        if let Some(committed) = committed {
+            let previous = self.committed.swap(committed, Relaxed);
+            if previous > committed {
+                // The frontier went backwards: the target was restored, or an operator has rewound
+                // the checkpoint.
+                self.drained.store(0, Relaxed);
+            } else if previous < committed {
+                self.other_worker_delivered();
+            }
         }
         let read = read.unwrap_or(0);
         if self.read.swap(read, Relaxed) != read {

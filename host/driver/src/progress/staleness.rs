@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
+use mz_sink_core::message::Message;
+
 use super::{Progress, lock};
 
 /// A source in Materialize that is not running.
@@ -22,7 +24,7 @@ pub struct StoppedSource {
 pub struct Staleness {
     /// The object's name.
     pub object: String,
-    /// The object's write frontier, in milliseconds since the Unix epoch.
+    /// The object's write frontier, in milliseconds since the Unix epoch by this machine's clock.
     pub frontier: u64,
     /// The stopped sources that the object depends on. Empty if Materialize reports none.
     pub sources: Vec<StoppedSource>,
@@ -36,13 +38,28 @@ impl Staleness {
     }
 }
 
+fn rounded(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ ..120 => format!("{seconds} seconds"),
+        seconds @ 120..7200 => format!("{} minutes", seconds / 60),
+        seconds => format!("{} hours", seconds / 3600),
+    }
+}
+
+/// Says that this machine's clock is `skew_ms` ahead of Materialize's.
+#[doc(hidden)]
+pub fn clock_skew(skew_ms: i64) -> Message {
+    let time = rounded(Duration::from_millis(skew_ms.unsigned_abs()));
+    let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
+    Message::new(format!(
+        "this machine's clock is {time} {direction} Materialize's"
+    ))
+    .advise("synchronize the clock, for example with NTP")
+}
+
 impl fmt::Display for Staleness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let age = match self.age().as_secs() {
-            seconds @ ..120 => format!("{seconds} seconds"),
-            seconds @ 120..7200 => format!("{} minutes", seconds / 60),
-            seconds => format!("{} hours", seconds / 3600),
-        };
+        let age = rounded(self.age());
         write!(f, "the data in {} is {age} old", self.object)?;
         if self.sources.is_empty() {
             return f.write_str("; check its sources, and that its cluster has a replica");

@@ -66,3 +66,37 @@ fn the_committed_frontier_outlives_the_worker() {
     let now = progress.snapshot();
     assert_eq!((now.committed, now.memory, now.spilled), (7, 0, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_throttled_load_is_stuck_only_once_it_stops_advancing() {
+    use mz_sink_core::batch::{Failure, SinkError};
+    use mz_sink_core::session::SessionError;
+    use mz_sink_health::StuckReason;
+
+    let (progress, hour) = (Progress::default(), Duration::from_secs(3600));
+    let after = async |code: &str, wait| {
+        let failure = Failure {
+            code: code.into(),
+            message: String::new(),
+            retry_after_ms: None,
+        };
+        progress.told(&Notice::Retrying {
+            error: SessionError::of_sink("write", SinkError::Retryable(failure)),
+            wait,
+            failures: 1,
+            is_first: false,
+        });
+        tokio::time::advance(wait).await;
+        progress.stuck(&progress.snapshot().seen)
+    };
+    lock(&progress.state).committed(Instant::now());
+    progress.set(Some(1), Some(2), 100, 0);
+    for rows in 0..3 {
+        progress.set_loading(Some((rows, 10)));
+        assert_eq!(after("http-429", 9 * hour).await, None);
+    }
+    assert_eq!(after("http-429", hour).await, Some(StuckReason::Failing));
+    progress.set_loading(Some((5, 10)));
+    assert_eq!(progress.stuck(&progress.snapshot().seen), None);
+    assert_eq!(after("http-503", hour).await, Some(StuckReason::Failing));
+}

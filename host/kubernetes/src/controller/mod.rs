@@ -17,7 +17,6 @@ pub use self::observe::sink_status;
 use crate::api::{Change, WatchEvent};
 use crate::assignment::{AssignedSink, Assignment, Validation};
 use crate::cluster::{Cluster, Key};
-use crate::dead_letters::DeadLetterCount;
 use crate::events::EventRecorder;
 use crate::lease::Presence;
 use crate::mirror::Mirror;
@@ -58,7 +57,6 @@ struct LocalSink {
     /// The summary of what it reads.
     source: Option<String>,
     events: EventRecorder,
-    dead_letters: DeadLetterCount,
     /// The value of the restart annotation that has been acted on.
     restart: Option<String>,
     /// This pod's last epoch when it last ended a standby. The inner `None` is before any claim.

@@ -1,10 +1,10 @@
 //! Compares the supervisor's sinks with their resources: passes on requests, and writes statuses.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::jiff::Timestamp;
-use mz_sink_admin::{Record, Rollout, Status};
+use mz_sink_admin::health::Evidence;
+use mz_sink_admin::{Record, Status};
 use serde_json::{Value, json};
 
 use super::{Controller, LocalSink, record};
@@ -23,7 +23,7 @@ const HANDOVER_WITHIN: Duration = Duration::from_secs(60);
 /// How long a fenced owner waits before it takes the sink back, for its watches to catch up.
 const RECLAIM_AFTER: Duration = Duration::from_secs(1);
 
-/// How often the workers' events and dead letters are checked.
+/// How often the workers' events are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 fn now_rfc3339() -> String {
@@ -41,7 +41,7 @@ pub fn sink_status(record: &Record) -> Value {
         .or(failed)
         .unwrap_or_default();
     let status = Status::of(record);
-    let mut worker = worker_state(&mut None, status, rollout, Some(content), &str::to_owned);
+    let mut worker = worker_state(&mut None, record, status, Some(content), &str::to_owned);
     worker.verification = VerificationStatus::of(record, None);
     let report = SinkReport {
         generation: 1,
@@ -57,20 +57,13 @@ pub fn sink_status(record: &Record) -> Value {
 }
 
 impl Controller {
-    /// Forwards the workers' events, and starts the counts of dead letters that are due.
+    /// Forwards the workers' events.
     pub(super) fn poll_workers(&mut self) {
         if self.polled.elapsed() < POLL_INTERVAL {
             return;
         }
         self.polled = Instant::now();
         let is_alone = !self.has_successor();
-        // One count at a time for each tenant, so that an unreachable store delays nobody else.
-        let mut counting = BTreeSet::new();
-        for local in self.sinks.values_mut() {
-            if let (true, Ok(name)) = (local.dead_letters.poll(), &local.admission) {
-                counting.insert(name.tenant.clone());
-            }
-        }
         for (key, local) in &mut self.sinks {
             let (Ok(name), Some(sink)) = (&local.admission, self.cluster.sinks.get(key)) else {
                 continue;
@@ -83,12 +76,6 @@ impl Controller {
             }
             for event in local.events.of_worker(&record, self.polled) {
                 self.reporter.events.send(key, &sink.metadata, event);
-            }
-            if let Some(config) = self.validation.configs.get(name)
-                && local.dead_letters.is_due(&record)
-                && counting.insert(name.tenant.clone())
-            {
-                local.dead_letters.start(&record, config.clone());
             }
         }
     }
@@ -119,6 +106,7 @@ impl Controller {
             };
             let Some(desired) = desired else { continue };
             let mut worker = None;
+            let dead_letters = record.as_ref().and_then(|record| record.dead_letters());
             let mut has_taken_over = name.is_none();
             if let Some((name, record)) = name.as_ref().zip(record) {
                 let status = Status::of(&record);
@@ -129,11 +117,10 @@ impl Controller {
                 has_taken_over = has_failed_twice || needs_no_predecessor(&record, &status);
                 let clean = |message: &str| self.assignment.without_paths(name, message);
                 let content = desired.as_ref().ok().copied();
-                let rollout = record.rollout();
                 let previous = sink.status.last_verification.as_ref();
                 worker = Some(WorkerState {
                     verification: VerificationStatus::of(&record, previous),
-                    ..worker_state(&mut local.failed, status, rollout, content, &clean)
+                    ..worker_state(&mut local.failed, &record, status, content, &clean)
                 });
             }
             // Writing the status makes the previous pod release the sink and its history.
@@ -156,7 +143,7 @@ impl Controller {
                 desired,
                 worker,
                 source: local.source.clone(),
-                dead_letters: local.dead_letters.count,
+                dead_letters: dead_letters.map(|count| count.stored),
                 grants: name.and_then(|name| self.validation.grants.get(&name.tenant).cloned()),
             };
             let status = sink.status.next(report, &now);
@@ -237,11 +224,16 @@ impl LocalSink {
 /// Also updates `failed`, the last failure of a desired version.
 fn worker_state(
     failed: &mut Option<FailedVersion>,
+    record: &Record,
     status: Status,
-    rollout: Rollout,
     desired: Option<u64>,
     clean: &dyn Fn(&str) -> String,
 ) -> WorkerState {
+    let (rollout, evidence) = (record.rollout(), Evidence::of(record));
+    let health = evidence.health(&evidence.verdict(), &record.audience());
+    // The messages of the other states change with every row of a snapshot.
+    let is_explained = matches!(health.state, "degraded" | "stuck" | "failed");
+    let message = is_explained.then(|| clean(&health.reason.summary));
     if let Some((content, problem)) = rollout.failed.filter(|it| Some(it.0) == desired) {
         *failed = Some(FailedVersion {
             content,
@@ -250,6 +242,7 @@ fn worker_state(
         });
     }
     WorkerState {
+        health: Some((health.state, message.unwrap_or_default())),
         state: status.state,
         is_ready: status.is_ready,
         has_frontier: status.frontier.is_some(),

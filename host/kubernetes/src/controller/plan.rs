@@ -10,7 +10,6 @@ use mz_sink_config::tenants::SinkName;
 use super::{Controller, LocalSink, TenantSummary, record};
 use crate::assignment::{AssignedSink, AssignedTenant, Assignment};
 use crate::catalog::{Catalog, has_status_token};
-use crate::dead_letters::DeadLetterCount;
 use crate::events::EventRecorder;
 use crate::placement::{Placement, Role};
 use crate::status::{Reason, Rejection};
@@ -135,7 +134,6 @@ impl Controller {
                 },
                 source: None,
                 events: EventRecorder::default(),
-                dead_letters: DeadLetterCount::default(),
                 restart: sink.restart.clone(),
                 reclaimed_after: None,
                 failed: None,

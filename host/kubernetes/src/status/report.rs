@@ -24,6 +24,8 @@ const FIRST_START_ERRORS: [&str; 3] = ["catalog", "sink-limit", "sink-permanent"
 /// What the supervisor knows about a sink.
 #[derive(Clone, Debug, Default)]
 pub struct WorkerState {
+    /// The state of the verdict on the sink's health, and its explanation.
+    pub health: Option<(&'static str, String)>,
     pub state: String,
     pub is_ready: bool,
     /// Whether anything is known to be committed.

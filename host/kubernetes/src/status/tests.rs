@@ -135,7 +135,8 @@ fn only_a_sink_that_needs_attention_is_stalled() {
         );
         assert_eq!(
             summary(&status.stopped("later")),
-            "stopped Accepted=True/Accepted Ready=False/Stopped Stalled=True/Stopped"
+            "stopped Accepted=True/Accepted Ready=False/Stopped Stalled=True/Stopped \
+             Healthy=False/Stopped"
         );
     }
 }

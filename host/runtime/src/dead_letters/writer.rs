@@ -10,6 +10,7 @@ use mz_sink_core::dead_letter::Refused;
 use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters};
 
+use super::delivered::DeliveryTracker;
 use super::store::table;
 use crate::failure::Failure;
 use crate::state::State;
@@ -20,6 +21,8 @@ pub(crate) struct WorkerDeadLetters {
     state: State,
     limit: u64,
     log: LogDeadLetters,
+    /// `None` if a later change to a key cannot make up for a rejected one.
+    pub(crate) tracker: Option<Arc<DeliveryTracker>>,
     store: Mutex<(Option<Location>, Arc<dyn DeadLetters>)>,
 }
 
@@ -45,10 +48,16 @@ impl WorkerDeadLetters {
         table(config)?;
         Ok(Self {
             store: Mutex::new((None, Arc::new(log.clone()))),
+            tracker: None,
             state,
             limit,
             log,
         })
+    }
+
+    /// Tracks which rejected rows are delivered later.
+    pub(crate) fn track_deliveries(&mut self) {
+        self.tracker = Some(Arc::new(DeliveryTracker::new(self.state.clone())));
     }
 
     /// Opens the dead-letter store, or returns the one that is already open. The worker must have
@@ -81,8 +90,18 @@ impl DeadLetters for WorkerDeadLetters {
         refused: &Refused<'_>,
         server_message: Option<&str>,
     ) -> io::Result<u64> {
+        if let Some(tracker) = &self.tracker {
+            tracker.rejected(&self.log.sink_id, refused);
+        }
         self.open()?
             .keep_with_server_message(refused, server_message)
+    }
+
+    fn summarize(&self) {
+        // A store that is being opened has nothing to report.
+        if let Ok(store) = self.store.try_lock() {
+            store.1.summarize();
+        }
     }
 
     fn keep_violations(&self, violations: &[Refused<'_>]) -> io::Result<()> {

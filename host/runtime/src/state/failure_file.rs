@@ -18,6 +18,9 @@ pub(crate) const EXTENSION: &str = "failure";
 /// The extension of the last run's record, whose name is otherwise the same as the failure file's.
 pub(crate) const RUN_EXTENSION: &str = "run";
 
+/// The extension of the file that says which dead letters' rows were delivered since.
+pub(crate) const DELIVERED_EXTENSION: &str = "delivered";
+
 /// The name of the failure file under `serve`, where each sink has a folder of its own.
 pub(crate) const SERVED: &str = "last.failure";
 

@@ -17,20 +17,22 @@ use mz_sink_core::session::context::PriorRun;
 use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
 use mz_sink_driver::state::SinkState as _;
-use mz_sink_driver::{Options, Progress, Services, Snapshot, SpillFiles};
+use mz_sink_driver::{DeadLetters as _, Options, Progress, Services, Snapshot, SpillFiles};
 use mz_sink_sandbox::{Inspection, Usage};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::{Worker, WorkerContext, guarantee};
-use crate::dead_letters::WorkerDeadLetters;
+use crate::dead_letters::{Tracked, WorkerDeadLetters};
 use crate::deployment::{DeployedSink, Deployment};
 use crate::escape::one_line;
 use crate::failure::Failure;
 use crate::route::{self, Route};
 use crate::state::State;
 use crate::verify::Verifier;
-use crate::{caught_up, checkpoints, fall_through, machine, notices, random_seed, staleness};
+use crate::{
+    capabilities, caught_up, checkpoints, fall_through, machine, notices, random_seed, staleness,
+};
 
 impl Worker {
     /// Runs all stages in order, and returns the result of [`Worker::run`].
@@ -111,6 +113,7 @@ impl Run<'_> {
             .is_none()
             .then(|| caught_up::announce(config.sink_id.clone(), self.progress.clone()));
         let is_first_worker = self.at_start.epoch.is_none();
+        let warnings = is_first_worker.then(|| capabilities::log_warnings(config));
         let mut prefetched = is_first_worker.then(|| deployment.prefetched_objects());
         let outcome = loop {
             let services = self.services(prefetched.take().unwrap_or_default());
@@ -126,7 +129,7 @@ impl Run<'_> {
             }
             sink = deployment.sink()?;
         };
-        drop((stale_watch, announcement));
+        drop((stale_watch, announcement, warnings));
         Ok(outcome)
     }
 
@@ -152,11 +155,13 @@ impl Run<'_> {
         let is_unverifiable =
             checkpoints::is_leased(&deployment.inspection) && !deployment.can_read_back();
         let mut log = notices::logger(sink_id.clone(), &self.spec, self.state.clone());
+        let mut log_recovery = notices::recovery_logger(sink_id.clone(), self.progress);
         let dead_letters = self.dead_letters.clone();
         let failures = deployment.failures();
         Box::new(move |notice: &Notice| {
             if let Notice::Committed { .. } = notice {
                 failures.committed();
+                dead_letters.summarize();
             }
             if let Notice::Claimed { .. } = notice {
                 // Open the dead-letter store early. An error is ignored here, because storing
@@ -164,6 +169,7 @@ impl Run<'_> {
                 drop(dead_letters.open());
             }
             log(notice);
+            log_recovery(notice);
             if is_unverifiable && matches!(notice, Notice::Resyncing { .. }) {
                 let message = Message::with(
                     "a resync writes only what has changed in the view, and this sink has no \
@@ -194,6 +200,7 @@ impl Run<'_> {
         };
         let connections = self.spec.peak_connections(&options.session);
         let sources = (0..connections).map(|_| deployment.source());
+        let sink = Tracked(sink, self.dead_letters.tracker.clone());
         let session = mz_sink_driver::run_spec(sources, sink, options, self.spec.clone(), services);
         let is_once = self.once.is_some();
         match self.verifier.as_mut().filter(|_| !is_once) {

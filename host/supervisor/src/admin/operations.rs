@@ -10,7 +10,7 @@ use mz_sink_config::tenants::TenantSink;
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
 use mz_sink_runtime::escape::one_line;
-use mz_sink_runtime::{dead_letters, last_failure};
+use mz_sink_runtime::last_failure;
 use tokio::sync::watch;
 
 use crate::deploy::Deployer;
@@ -40,8 +40,6 @@ pub struct SinkOperations {
     pub(super) fleet: Fleet,
     pub(super) resources: Option<Arc<SharedResources>>,
     sinks: Mutex<BTreeMap<Name, Arc<SinkSpec>>>,
-    /// Whether each sink had dead letters when its file last had this length.
-    letter_files: Mutex<BTreeMap<Name, (u64, bool)>>,
     /// Becomes true when the process ends.
     pub(super) ends: watch::Sender<bool>,
     /// `None` unless the sinks come from a directory.
@@ -57,7 +55,6 @@ impl SinkOperations {
             fleet,
             resources,
             sinks: Mutex::default(),
-            letter_files: Mutex::default(),
             ends: watch::Sender::new(false),
             deployer: None,
             catalog: None,
@@ -77,6 +74,19 @@ impl SinkOperations {
             }
             known.extend(sink.map(|sink| (name, sink)));
         }
+    }
+
+    /// Returns each sink of this process that has had a valid configuration.
+    pub(crate) fn all(&self) -> Vec<(Arc<Record>, Arc<SinkSpec>)> {
+        let sinks = self.sinks();
+        let known =
+            |(name, spec): (&Name, &Arc<SinkSpec>)| Some((self.fleet.get(name)?, spec.clone()));
+        sinks.iter().filter_map(known).collect()
+    }
+
+    /// Whether the process is `serve`.
+    pub(crate) fn is_served(&self) -> bool {
+        self.resources.is_some()
     }
 
     /// Cancels running actions at shutdown.
@@ -215,33 +225,6 @@ impl Operations for SinkOperations {
 
     fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_> {
         self.message(name, Command::Resnapshot(views))
-    }
-
-    fn has_dead_letters(&self, sink: &Record) -> bool {
-        let spec = self.get(&sink.name).ok();
-        let file = spec.as_ref().and_then(|spec| {
-            Some((
-                &spec.config,
-                dead_letters::configured_path(&spec.config).ok()?,
-            ))
-        });
-        let Some((config, path)) = file else {
-            return !sink.progress.dead_letters().is_empty();
-        };
-        let length = std::fs::metadata(path).map_or(0, |file| file.len());
-        let mut files = self
-            .letter_files
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let (known_length, has_any) = files.entry(sink.name.clone()).or_default();
-        // The file can be large, and appending to it removes nothing.
-        if length < *known_length || (length > *known_length && !*has_any) {
-            // An unreadable file needs attention too.
-            *has_any =
-                !matches!(dead_letters::list(config), Ok(Some(letters)) if letters.is_empty());
-        }
-        *known_length = length;
-        *has_any
     }
 
     fn dead_letters(&self, name: Name) -> Work<'_, Vec<DeadLetter>> {

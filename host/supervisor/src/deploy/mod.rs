@@ -128,7 +128,7 @@ impl Deployer {
         if let Some(component) = &component {
             proposal.set_component(component);
         }
-        let (state, warnings) = self.switch(name, files, &proposal, &listing).await?;
+        let (state, warnings) = self.switch(name, files, &proposal, &listing, false).await?;
         self.record_event(name, "deployed", "Deployed a version");
         Ok(format!("deployed{state}{warnings}"))
     }
@@ -149,7 +149,7 @@ impl Deployer {
             return Err(Problem::conflict("no-previous-version", text).into());
         };
         let switched = match Proposal::new(&self.directory.path, &own, &previous) {
-            Ok(proposal) => self.switch(name, &files, &proposal, &listing).await,
+            Ok(proposal) => self.switch(name, &files, &proposal, &listing, true).await,
             Err(error) => Err(Problem::bad_request("config", self.relative(error)).into()),
         };
         files.clean_up().await;
@@ -177,6 +177,7 @@ impl Deployer {
         files: &SinkFiles,
         proposal: &Proposal,
         listing: &Listing,
+        is_rollback: bool,
     ) -> Result<(String, String), ActionError> {
         let sink = proposal.describe(listing, env);
         let sink =
@@ -200,7 +201,9 @@ impl Deployer {
         if cause.advises_snapshot() && previous.is_none() {
             return Err(cause.stopped().into_error(name));
         }
-        let undone = if previous.is_some() {
+        let undone = if is_rollback {
+            "the current version was kept"
+        } else if previous.is_some() {
             "the previous version was restored"
         } else {
             "it was removed"
@@ -219,7 +222,7 @@ impl Deployer {
         } else if !is_unchanged {
             outcome::replaced(&self.fleet, name, &sink).await;
         }
-        Err(cause.rolled_back(undone).into_error(name))
+        Err(cause.rolled_back(undone, is_rollback).into_error(name))
     }
 
     /// Compiles the component within the tenant's share, and checks its settings, imports and secrets.

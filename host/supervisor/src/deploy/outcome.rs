@@ -51,15 +51,24 @@ impl StartError {
     }
 
     /// The error of the deployment, after `undone` has happened to the sink.
-    pub(super) fn rolled_back(self, undone: &str) -> Self {
+    pub(super) fn rolled_back(self, undone: &str, is_rollback: bool) -> Self {
         let code = format!(" ({})", self.code);
         let message = if self.advises_snapshot() {
             // After the rollback, that remedy would take a snapshot of the previous version.
-            self.message.without_remedy().append(code).advise_with(
-                "To keep such a change, run {}, deploy again, and run {} (which needs the operator \
-                 or a recovery token) and {}",
-                ["pause", "resnapshot", "resume"].map(command),
-            )
+            let problem = self.message.without_remedy().append(code);
+            if is_rollback {
+                problem.advise_with(
+                    "To roll back with a snapshot, run {}, {}, {} (which needs the operator or a \
+                     recovery token) and {}",
+                    ["pause", "rollback", "resnapshot", "resume"].map(command),
+                )
+            } else {
+                problem.advise_with(
+                    "To keep such a change, run {}, deploy again, and run {} (which needs the \
+                     operator or a recovery token) and {}",
+                    ["pause", "resnapshot", "resume"].map(command),
+                )
+            }
         } else {
             self.message.append(code)
         };
@@ -190,7 +199,10 @@ mod tests {
         let message = Message::new("it changed").advise_with("run {}", [command("resnapshot")]);
         record.rollout_failed_with(1, "own", "any text", message);
         let error = judge(&record, 1, false).unwrap().unwrap_err();
-        let text = error.rolled_back("it was removed").message.to_string();
+        let text = error
+            .rolled_back("it was removed", false)
+            .message
+            .to_string();
         assert!(
             text.contains(": it changed (own). To keep such a change"),
             "{text}"

@@ -11,21 +11,26 @@ use crate::output::one_line;
 
 /// Remembers the last check, so that `--watch` rarely repeats it.
 #[derive(Default)]
-pub(super) struct StaleCheck(Option<(Instant, Option<Staleness>)>);
+pub(super) struct StaleCheck(Option<(Instant, (Option<Staleness>, i64))>);
 
 impl StaleCheck {
-    /// Returns the field `stale` of the admin API.
-    pub(super) async fn run(&mut self, deployment: &Deployment, standing: &Standing) -> Value {
+    /// Returns the field `stale` of the admin API, and how many milliseconds this machine's clock is
+    /// ahead of Materialize's.
+    pub(super) async fn run(
+        &mut self,
+        deployment: &Deployment,
+        standing: &Standing,
+    ) -> (Value, i64) {
         let frontiers = &standing.frontiers;
         let is_due = |(at, _): &(Instant, _)| at.elapsed() >= staleness::MIN_INTERVAL;
-        if !frontiers.iter().any(|it| staleness::is_stale(it.write)) {
+        if !frontiers.iter().any(|it| staleness::is_suspect(it.write)) {
             self.0 = None;
         } else if self.0.as_ref().is_none_or(is_due) {
-            let found = staleness::check(deployment).await;
+            let found = staleness::diagnose(deployment).await;
             self.0 = Some((Instant::now(), found));
         }
-        let found = self.0.as_ref().and_then(|(_, found)| found.clone());
-        json!(found.map(Stale::from))
+        let (found, skew_ms) = self.0.clone().map(|(_, found)| found).unwrap_or_default();
+        (json!(found.map(Stale::from)), skew_ms)
     }
 }
 

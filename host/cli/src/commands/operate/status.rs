@@ -23,7 +23,7 @@ use crate::output::{self, one_line};
 use crate::reader;
 use crate::telemetry::{self, LogFormat};
 use details::Details;
-use headline::{Facts, Headline};
+use headline::{Headline, Sources};
 
 /// If the target or Materialize takes longer than this, the local facts are printed first.
 const SLOW_READ: Duration = Duration::from_secs(3);
@@ -49,6 +49,9 @@ pub struct Arguments {
     /// Make the exit code a health check: 0 if the target is up to date within --max-lag, and otherwise 1.
     #[arg(long, conflicts_with_all = ["failure", "watch"])]
     check: bool,
+    /// With --check, also exit with 1 for a warning, such as dead letters or a refused change.
+    #[arg(long, requires = "check")]
+    strict: bool,
     /// The lag above which a sink is behind.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = mz_sink_config::parse_duration)]
     max_lag: Duration,
@@ -57,6 +60,16 @@ pub struct Arguments {
     watch: bool,
     #[command(flatten)]
     server: remote::ProcessArguments,
+}
+
+impl Arguments {
+    /// The result of the command, which depends on the sink's health only with `--check`.
+    fn exit(&self, headline: &Headline) -> Result<(), Failure> {
+        if !self.check {
+            return Ok(());
+        }
+        headline.check(self.strict)
+    }
 }
 
 /// Shows the sink's state, and then its details.
@@ -84,7 +97,18 @@ fn show(arguments: &Arguments) -> Result<(), Failure> {
     }
     let (component, config) = match arguments.sink.find() {
         Ok(found) => found,
-        Err(error) => return without_configuration(error, arguments),
+        // A process keeps running a sink whose files it has refused.
+        Err(error) => match arguments
+            .sink
+            .served_name()
+            .filter(|_| error.code() == "config")
+        {
+            Some(name) => match remote::ServedSink::running(name) {
+                Ok(sink) => return on_server(sink),
+                Err(_) => return without_configuration(error, arguments),
+            },
+            None => return without_configuration(error, arguments),
+        },
     };
     if let Some(sink) = choose_namesake(Some(&component), &config, server, intent)? {
         return on_server(sink);
@@ -122,7 +146,8 @@ async fn on_this_machine(
         let worker =
             remote::worker_report(sink_id, &route.target, config.admin.socket.clone()).await;
         let worker = worker.as_ref();
-        let mut facts = Facts::new(worker, last_run, arguments.max_lag);
+        // Waiting for a frozen process has taken long enough for its heartbeat to show it.
+        let mut facts = Sources::new(worker, LastRun::of(&config), arguments.max_lag);
         let mut reading = Box::pin(Details::read(
             &deployment,
             worker,
@@ -134,28 +159,31 @@ async fn on_this_machine(
             Ok(details) => details,
             Err(_) => {
                 if !arguments.json && (worker.is_some() || facts.last_run.is_some()) {
-                    output::print(&printed.insert(facts.headline()).text(&route, &audience))?;
+                    output::print(
+                        &printed
+                            .insert(facts.headline(&audience))
+                            .text(&route, &audience),
+                    )?;
                 }
                 reading.await
             }
         };
         facts.position = details.as_ref().ok().map(Details::position);
-        facts.dead_letters = details.as_ref().map_or(0, Details::dead_letters);
         facts.unreadable = details.as_ref().err().map(|error| error.message().clone());
-        let headline = facts.headline();
+        let headline = facts.headline(&audience);
         let route = facts.route_of_last_writer().unwrap_or(&route);
         let (fields, rows) = match &details {
             Ok(details) => (details.json(), details.text(&audience)),
             Err(error) => local_details(sink_id, worker, error),
         };
-        if printed.is_some_and(|printed| printed.has_state_of(&headline)) {
+        if printed.is_some_and(|printed| printed.health.state == headline.health.state) {
             output::print(&rows)?;
         } else {
             print(&headline, route, (fields, rows), &audience, arguments)?;
         }
         details?;
         if !arguments.watch {
-            return headline.exit(arguments.check);
+            return arguments.exit(&headline);
         }
         output::print(if arguments.json { "" } else { "\n" })?;
         tokio::time::sleep(PAUSE).await;
@@ -180,7 +208,7 @@ fn without_configuration(error: Failure, arguments: &Arguments) -> Result<(), Fa
     ))?;
     // Without `--check`, the id of a stopped sink keeps its released exit code.
     if arguments.check && error.code() == "unknown-sink" {
-        return headline.exit(true);
+        return arguments.exit(&headline);
     }
     Err(error)
 }
@@ -193,10 +221,10 @@ async fn print_local_facts(
     arguments: &Arguments,
 ) -> Result<Headline, Failure> {
     let worker = remote::worker_report(sink_id, &route.target, None).await;
-    let mut facts = Facts::new(worker.as_ref(), last_run, arguments.max_lag);
+    let mut facts = Sources::new(worker.as_ref(), last_run, arguments.max_lag);
     facts.unreadable = (error.code() != "unknown-sink").then(|| error.message().clone());
     let (headline, details) = (
-        facts.headline(),
+        facts.headline(&reader::audience()),
         local_details(sink_id, worker.as_ref(), error),
     );
     print(&headline, route, details, &reader::audience(), arguments)?;
@@ -225,7 +253,8 @@ fn print(
     if !arguments.json {
         return output::print(&(headline.text(route, audience) + &rows));
     }
-    fields["summary"] = headline.json(route, audience);
+    fields["summary"] = headline.json(route);
+    fields["health"] = json!(headline.health);
     output::print(&output::json(&format!("{fields}\n")))
 }
 
@@ -260,8 +289,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
         rows.extend(stale::row(stale));
         rows.extend(verification::row(verified.as_ref()));
         rows.extend(worker_rows(&report, &audience));
-        let mut facts = Facts::new(Some(&report), None, arguments.max_lag);
-        facts.dead_letters = *letters.as_ref().unwrap_or(&0);
+        let facts = Sources::new(Some(&report), None, arguments.max_lag);
         let letters = letters.map_or_else(
             |error| format!("unknown: {error}"),
             |count| count.to_string(),
@@ -278,7 +306,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
                 .unwrap_or("a target that the server has not reported")
                 .into(),
         };
-        let headline = facts.headline();
+        let headline = facts.headline(&audience);
         print(
             &headline,
             &route,
@@ -287,7 +315,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
             arguments,
         )?;
         if !arguments.watch {
-            return headline.exit(arguments.check);
+            return arguments.exit(&headline);
         }
         output::print(if arguments.json { "" } else { "\n" })?;
         std::thread::sleep(PAUSE);
@@ -300,12 +328,11 @@ fn span(millis: u64) -> String {
 
 fn worker_rows(report: &WorkerReport, audience: &Audience) -> Vec<(&'static str, String)> {
     let worker = &report.status;
-    let mut text = worker.state.clone();
-    let stuck = worker
-        .stuck
-        .as_ref()
-        .filter(|stuck| stuck.code != worker.state);
-    text.extend(stuck.map(|stuck| format!(" ({})", stuck.code)));
+    let mut text = match report.fields["process"].as_str() {
+        Some(process) => format!("in the process {process}"),
+        None => worker.state.clone(),
+    };
+    text.extend(report.standby_note().map(|note| format!(", which {note}")));
     text.extend(
         worker
             .last_commit_ago_ms

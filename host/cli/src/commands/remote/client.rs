@@ -87,6 +87,11 @@ impl Process {
         })
     }
 
+    /// Whether both have the same address or socket.
+    pub fn is(&self, other: &Self) -> bool {
+        self.place == other.place
+    }
+
     /// Names one of its sinks for messages.
     pub fn describe(&self, sink: &str) -> String {
         format!("the sink {sink} of the process at {}", self.place)

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use comfy_table::CellAlignment;
-use mz_sink_admin::{Diagnostic, Status};
+use mz_sink_admin::Status;
+use mz_sink_admin::health::Health;
 use mz_sink_core::message::Audience;
 use mz_sink_runtime::Failure;
 
@@ -28,56 +29,65 @@ pub struct Arguments {
 /// Lists the sinks of running processes.
 ///
 /// # Errors
-/// When a process cannot be asked.
+/// Returns an error if a process does not respond, after listing the sinks of the others.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let sinks = block_on(arguments.place.sinks())?;
-    let reports: Vec<_> = sinks.into_iter().map(|(_, report)| report).collect();
+    let (sinks, unresponsive) = block_on(arguments.place.sinks())?;
+    let rows = sinks.into_iter().map(|(_, report)| {
+        let audience = arguments.place.selector(&name(&report.status)).audience();
+        let health = (report.evidence).health(&report.evidence.verdict(), &audience);
+        let notes = notes(&report, &health, &audience);
+        (report, health, notes)
+    });
+    let rows: Vec<_> = rows.collect();
     if arguments.json {
-        let lines = reports.iter().map(|report| {
+        let lines = rows.iter().map(|(report, health, _)| {
             let mut line = serde_json::json!(report.status);
-            for field in ["stale", "last_verification"] {
+            for field in ["stale", "last_verification", "process"] {
                 line[field] = report.fields[field].clone();
             }
+            line["health"] = serde_json::json!(health);
             line.to_string() + "\n"
         });
-        return output::print(&output::json(&lines.collect::<String>()));
+        output::print(&output::json(&lines.collect::<String>()))?;
+    } else if !rows.is_empty() {
+        let rows = rows.into_iter();
+        let rows = rows.map(|(report, health, notes)| (report.status, health.state, notes));
+        output::print(&table(&rows.collect::<Vec<_>>()))?;
+    } else if unresponsive.is_none() {
+        output::print("no sink is running\n")?;
     }
-    if reports.is_empty() {
-        return output::print("no sink is running\n");
-    }
-    let with_dead_letters = block_on(with_dead_letters(&arguments.place))?;
-    let rows = reports.into_iter().map(|report| {
-        let name = name(&report.status);
-        let audience = arguments.place.selector(&name).audience();
-        let notes = notes(&report, with_dead_letters.contains(&name), &audience);
-        (report.status, notes)
-    });
-    output::print(&table(&rows.collect::<Vec<_>>()))
-}
-
-/// The names of the sinks that have dead letters.
-async fn with_dead_letters(place: &ProcessArguments) -> Result<Vec<String>, Failure> {
-    let mut all = Vec::new();
-    for process in place.processes()? {
-        // An older process lacks this route, and an unreachable one was already reported.
-        let names = process.get::<Vec<String>>("/api/v1/dead-letters").await;
-        all.extend(names.unwrap_or_default());
-    }
-    Ok(all)
+    unresponsive.map_or(Ok(()), Err)
 }
 
 /// The lines below a sink's row.
-fn notes(report: &WorkerReport, has_dead_letters: bool, audience: &Audience) -> Vec<String> {
-    let mut notes = Vec::new();
-    if has_dead_letters {
-        notes.push("has dead letters: some earlier changes were rejected; see `dlq list`".into());
+fn notes(report: &WorkerReport, health: &Health, audience: &Audience) -> Vec<String> {
+    let mut notes = Vec::from_iter(
+        report
+            .standby_note()
+            .map(|note| format!("standby: it {note}")),
+    );
+    let reason =
+        Some(&health.reason).filter(|_| health.state != "running" || report.evidence.is_throttled);
+    for problem in reason.into_iter().chain(&health.warnings) {
+        notes.push(format!("{}: {}", problem.code, problem.summary));
+        notes.extend(problem.details.iter().cloned());
+        let is_cause = matches!(
+            &*problem.code,
+            "retrying" | "failing" | "failed" | "history-lost"
+        );
+        let error = report.status.last_error.as_ref();
+        if let Some(error) =
+            error.filter(|error| is_cause && error.code == report.parts.code && !health.is_standby)
+        {
+            let ago = short(Some(error.ago_ms));
+            notes.push(format!("last error {ago} ago, with code {}", error.code));
+        }
+        notes.extend(problem.help.iter().map(|help| format!("help: {help}")));
     }
-    if let Some(text) = report.fields["stale"]["text"].as_str() {
-        notes.push(format!("stale: {text}"));
-    }
-    // A standby's result may be outdated.
+    // A bad result is a warning above, and a standby's result may be outdated.
+    let facts = &report.evidence.facts;
     if let Some(last) = report.last_verification(audience)
-        && report.status.state != super::STANDING_BY
+        && !(health.is_standby || facts.differences > 0 || facts.is_unverified)
     {
         notes.push(format!(
             "verified {}: {}",
@@ -85,25 +95,6 @@ fn notes(report: &WorkerReport, has_dead_letters: bool, audience: &Audience) -> 
             last.text
         ));
     }
-    if let Some(why) = report.fields["refused_change"]["summary"].as_str() {
-        notes.push(format!(
-            "runs a previous version until the process exits, because its files were refused: \
-             {why}; see `logs`"
-        ));
-    }
-    if report.lacks_view() && report.status.stuck.is_none() && !report.status.is_retrying() {
-        notes.extend(
-            report
-                .parts
-                .last_error
-                .as_ref()
-                .map(|error| error.text(audience)),
-        );
-    }
-    notes.extend(problem(
-        &report.status,
-        report.parts.diagnostic_for(audience),
-    ));
     notes
 }
 
@@ -149,13 +140,13 @@ fn wrapped(text: &str) -> String {
     lines
 }
 
-fn table(sinks: &[(Status, Vec<String>)]) -> String {
+fn table(sinks: &[(Status, &str, Vec<String>)]) -> String {
     // The padding sets minimum widths, so that columns stay put between invocations.
     let mut table = format::table([["SINK", "STATE      ", " BEHIND", "   COMMITTED", "HISTORY"]]);
     for column in table.column_iter_mut().skip(2) {
         column.set_cell_alignment(CellAlignment::Right);
     }
-    for (sink, _) in sinks {
+    for (sink, state, _) in sinks {
         let history = match sink.history_left_ms {
             Some(..0) => "gone".into(),
             _ if sink.is_history_held => "held".into(),
@@ -163,7 +154,7 @@ fn table(sinks: &[(Status, Vec<String>)]) -> String {
         };
         table.add_row([
             cut(&one_line(&name(sink)), NAME),
-            one_line(&sink.state),
+            (*state).into(),
             short(sink.lag_ms),
             sink.changes_committed.to_string(),
             history,
@@ -171,32 +162,11 @@ fn table(sinks: &[(Status, Vec<String>)]) -> String {
     }
     let mut lines = table.lines().map(|line| format!("{}\n", line.trim_end()));
     let mut text = lines.next().unwrap_or_default();
-    for ((_, notes), line) in sinks.iter().zip(lines) {
+    for ((.., notes), line) in sinks.iter().zip(lines) {
         text += &line;
         text.extend(notes.iter().map(|note| wrapped(&one_line(note))));
     }
     text
-}
-
-/// Why a sink is stuck or retrying, and the next step.
-fn problem(sink: &Status, diagnostic: Option<Diagnostic>) -> Vec<String> {
-    let label = match &sink.stuck {
-        Some(stuck) => &stuck.code,
-        None if sink.is_retrying() => "retrying",
-        None => return Vec::new(),
-    };
-    let Some(diagnostic) = diagnostic else {
-        return Vec::new();
-    };
-    let mut lines = vec![format!("{label}: {}", diagnostic.summary)];
-    lines.extend(diagnostic.details);
-    let error = sink.last_error.as_ref();
-    if let Some(error) = error.filter(|error| error.code == diagnostic.code) {
-        let ago = short(Some(error.ago_ms));
-        lines.push(format!("last error {ago} ago, with code {}", error.code));
-    }
-    lines.extend(diagnostic.help.map(|help| format!("help: {help}")));
-    lines
 }
 
 #[cfg(test)]
@@ -209,9 +179,9 @@ mod tests {
     fn columns_are_aligned() {
         let sink = Status::of(&Record::new("acme/a".parse().unwrap(), "i".into(), false));
         assert_eq!(
-            table(&[(sink, Vec::new())]),
+            table(&[(sink, "behind", Vec::new())]),
             "SINK    STATE         BEHIND     COMMITTED  HISTORY\n\
-             acme/a  waiting            -             0        -\n"
+             acme/a  behind             -             0        -\n"
         );
     }
 
@@ -219,7 +189,7 @@ mod tests {
     fn the_table_fits_a_terminal_with_80_columns() {
         let long = format!("{}/{}", "t".repeat(63), "s".repeat(63));
         let mut sink = Status::of(&Record::new(long.parse().unwrap(), "i".into(), false));
-        sink.state = "standing-by".into();
+        sink.state = "running".into();
         sink.changes_committed = 999_999_999_999;
         sink.last_error = Some(mz_sink_admin::Failure {
             code: "sink-retryable".into(),
@@ -230,8 +200,14 @@ mod tests {
         for millis in [0, 59_999, 3_599_999, 359_999_999, 3_600_000_000] {
             sink.lag_ms = Some(millis);
             sink.history_left_ms = Some(millis as i64);
-            let notes = problem(&sink, sink.diagnostic());
-            for line in table(&[(sink.clone(), notes)]).lines() {
+            let report = WorkerReport::try_from(serde_json::json!(sink)).unwrap();
+            let (evidence, audience) = (&report.evidence, Audience::default());
+            let notes = notes(
+                &report,
+                &evidence.health(&evidence.verdict(), &audience),
+                &audience,
+            );
+            for line in table(&[(sink.clone(), "degraded", notes)]).lines() {
                 assert!(line.chars().count() <= 80, "{line}");
             }
         }

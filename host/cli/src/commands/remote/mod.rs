@@ -157,22 +157,32 @@ impl ProcessArguments {
         sockets.iter().map(|path| Process::on(path)).collect()
     }
 
-    /// All sinks, each with its process. A process that ends at this moment has none.
-    async fn sinks(&self) -> Result<Vec<(Process, WorkerReport)>, Failure> {
-        let mut sinks = Vec::new();
-        let is_sure = self.is_given();
-        for process in self.processes()? {
-            let found = match process.get::<Vec<WorkerReport>>("/api/v1/sinks").await {
-                // One that has just ended, or hangs, does not hide the others.
-                Err(failure) if !is_sure => {
-                    drop(output::tell(failure.text()));
-                    continue;
+    /// All sinks, each with its process, and the error of a local process that does not respond.
+    async fn sinks(&self) -> Result<(Vec<(Process, WorkerReport)>, Option<Failure>), Failure> {
+        let processes = self.processes()?;
+        let requests = processes
+            .iter()
+            .map(|process| process.get::<Vec<WorkerReport>>("/api/v1/sinks"));
+        let responses = futures::future::join_all(requests).await;
+        let (mut sinks, mut unresponsive) = (Vec::new(), None);
+        for (process, response) in processes.iter().zip(responses) {
+            match response {
+                Ok(found) => sinks.extend(found.into_iter().map(|it| (process.clone(), it))),
+                Err(failure) if self.is_given() => return Err(failure),
+                // A process that has just ended no longer has a socket.
+                Err(_) if !self.processes()?.iter().any(|it| it.is(process)) => {}
+                Err(failure) => {
+                    let failure = failure.map_message(|message| {
+                        let advice =
+                            "its sinks are not listed; if it is frozen, continue it or restart it";
+                        message.without_remedy().advise(advice)
+                    });
+                    let earlier = unresponsive.replace(failure);
+                    earlier.iter().for_each(|it| drop(output::tell(it.text())));
                 }
-                found => found?,
-            };
-            sinks.extend(found.into_iter().map(|status| (process.clone(), status)));
+            }
         }
-        Ok(sinks)
+        Ok((sinks, unresponsive))
     }
 
     /// The sink that is meant, in each process that has it: only one writes, and others stand by. The
@@ -181,18 +191,22 @@ impl ProcessArguments {
         let is_meant = |status: &Status| {
             wanted == name(status) || wanted == status.sink || wanted == status.sink_id
         };
-        let sinks = self.sinks().await?.into_iter();
+        let (sinks, unresponsive) = self.sinks().await?;
         let mut found: Vec<_> = sinks
+            .into_iter()
             .map(|(process, report)| (process, report.status))
             .collect();
         found.retain(|(_, status)| is_meant(status));
         found.sort_by_key(|(_, status)| status.state == STANDING_BY);
         let Some((_, first)) = found.first() else {
-            return Err(
+            return Err(unresponsive.unwrap_or_else(|| {
                 Failure::usage("unknown-sink", format!("no sink {wanted} is running"))
-                    .advise("`mz-wasm-sink sinks` lists the running sinks"),
-            );
+                    .advise("`mz-wasm-sink sinks` lists the running sinks")
+            }));
         };
+        unresponsive
+            .iter()
+            .for_each(|it| drop(output::tell(it.text())));
         if found.iter().any(|(_, status)| name(status) != name(first)) {
             return Err(
                 Failure::usage("arguments", format!("several sinks are named {wanted}"))
@@ -242,12 +256,13 @@ pub async fn worker_report(
             .is_none_or(|other| other == target);
         status.sink_id == sink_id && (has_target || status.tenant != "run")
     });
-    own.min_by_key(|report| report.status.state == STANDING_BY)
+    // A worker that was fenced may not have noticed yet.
+    own.max_by_key(|report| (report.status.state != STANDING_BY, report.status.epoch))
 }
 
 /// Whether a process on this machine has a sink with this id.
 pub async fn has_worker(sink_id: &str) -> bool {
-    let sinks = here().sinks().await.unwrap_or_default();
+    let (sinks, _) = here().sinks().await.unwrap_or_default();
     sinks
         .iter()
         .any(|(_, report)| report.status.sink_id == sink_id)

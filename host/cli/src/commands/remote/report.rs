@@ -1,5 +1,6 @@
 //! The status of a sink in a running process, whichever release that process runs.
 
+use mz_sink_admin::health::Evidence;
 use mz_sink_admin::{LastVerification, Status, StatusParts};
 use mz_sink_core::message::Audience;
 use serde::Deserialize;
@@ -13,6 +14,8 @@ pub struct WorkerReport {
     pub status: Status,
     /// The report's messages in typed form.
     pub parts: StatusParts,
+    /// What the sink's health is judged from.
+    pub evidence: Evidence,
     /// The whole response, for the fields that older releases lack.
     pub fields: Value,
 }
@@ -24,7 +27,9 @@ impl TryFrom<Value> for WorkerReport {
         let status = Status::deserialize(&fields)?;
         let parts =
             StatusParts::deserialize(&fields["parts"]).unwrap_or_else(|_| status.parts_from_text());
+        let evidence = parts.evidence.clone();
         Ok(Self {
+            evidence: evidence.unwrap_or_else(|| Evidence::from_status(&status, &parts, &fields)),
             status,
             parts,
             fields,
@@ -33,25 +38,13 @@ impl TryFrom<Value> for WorkerReport {
 }
 
 impl WorkerReport {
-    /// Whether the sink has not advanced since its last error. An error that it waits out is no retry.
-    pub fn has_current_error(&self) -> bool {
-        let Status {
-            last_error,
-            lag_ms,
-            frontier,
-            ..
-        } = &self.status;
-        last_error
-            .as_ref()
-            .is_some_and(|error| lag_ms.map_or(frontier.is_none(), |lag| error.ago_ms <= lag))
-    }
-
-    /// Whether the sink waits for a view that is gone.
-    pub fn lacks_view(&self) -> bool {
-        let code = self.status.last_error.as_ref().map(|error| &*error.code);
-        matches!(code, Some("object-dropped" | "unknown-object"))
-            && matches!(&*self.status.state, "starting" | "running")
-            && self.has_current_error()
+    /// Says for which process the reporting one stands by, if it does.
+    pub fn standby_note(&self) -> Option<String> {
+        let active = self.evidence.active_process.as_ref();
+        self.evidence.is_standby.then(|| match active {
+            Some(process) => format!("stands by for the process {process}"),
+            None => "stands by for another process or a command".into(),
+        })
     }
 
     /// The worker's last comparison, with commands for `audience`.

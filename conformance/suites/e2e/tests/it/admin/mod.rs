@@ -1,6 +1,7 @@
 //! An operator looks at running sinks and steers them, with the commands and over HTTP.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod health;
 mod prometheus;
 mod status;
 mod traces;

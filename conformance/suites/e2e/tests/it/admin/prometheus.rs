@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{TOKEN, address, client};
 
-const ALERTS: &str = concat!(
+pub(super) const ALERTS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../../host/deploy/monitoring/alerts.yaml"
 );
@@ -25,7 +25,7 @@ impl Drop for Server {
     }
 }
 
-fn promtool(arguments: &[&str]) -> String {
+pub(super) fn promtool(arguments: &[&str]) -> String {
     let output = Command::new("promtool").args(arguments).output();
     let output = output.expect("promtool is missing: run `cargo xtask setup`");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -225,29 +225,49 @@ async fn dead_letters_are_flagged_across_restarts_until_they_are_discarded() {
         let command = e2e::Host::start_with(&words, &events.world.file("")).unwrap();
         command.end(e2e::PATIENCE).await.unwrap().assert_clean()
     };
-    let is_flagged = async || {
+    let shows = async |state: &str| {
         let mut host = events.host(&config);
         events.committed(&mut host).await;
-        let listing = tokio::time::timeout(e2e::PATIENCE, async {
-            loop {
-                let listing = command("sinks").await;
-                if listing.contains("  running") {
-                    break listing;
-                }
+        let listed = tokio::time::timeout(e2e::PATIENCE, async {
+            while !command("sinks").await.contains(&format!("  {state}")) {
                 tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             }
         });
-        let listing = listing.await.unwrap();
+        listed.await.expect(state);
         stopped(host).await;
-        listing.contains("has dead letters")
     };
-    assert!(is_flagged().await);
-    assert!(is_flagged().await, "after a restart");
+    shows("degraded").await;
+    shows("degraded").await;
     let file = events.world.file("mz-wasm-sink.toml");
     command(&format!(
         "dlq discard --all --yes --config {}",
         file.display()
     ))
     .await;
-    assert!(!is_flagged().await);
+    shows("running").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_sums_up_rejected_rows_and_says_when_an_outage_has_ended() {
+    let events = Events::start("webhook").await;
+    let rows: Vec<_> = (0..50)
+        .map(|key| format!("({key}, '{}')", "x".repeat(2000)))
+        .collect();
+    let insert = format!(
+        "INSERT INTO {} VALUES {}",
+        events.table.name,
+        rows.join(", ")
+    );
+    events.world.sql(&[&insert]).await.unwrap();
+    let config = events.config("max_bytes = 1000", CHECKPOINT);
+    let mut host = events.host(&edited(&config, "attempts = 10", "attempts = 1000"));
+    crate::serve::says(&mut host, "40 more rows were not delivered").await;
+
+    events.receiver.refuse(|_| Some(503));
+    events.insert(50).await;
+    crate::serve::says(&mut host, "trying again").await;
+    events.receiver.refuse(|_| None);
+    crate::serve::says(&mut host, "recovered: committing again after").await;
+    let log = stopped(host).await.output;
+    assert_eq!(log.matches("a row was not delivered").count(), 10, "{log}");
 }

@@ -189,13 +189,15 @@ impl<'a> Fixture<'a> {
         self.kubectl("wait -n shop sink/orders --for=condition=Ready --timeout=120s")
             .await;
         self.delivers(1).await;
+        self.kubectl("wait -n shop sink/orders --for=condition=Healthy --timeout=120s")
+            .await;
         self.shows_dead_letters(0).await;
         let table = self.kubectl("get sink orders -n shop").await;
         let words: Vec<_> = table.split_whitespace().take(16).collect();
         assert_eq!(
             words.join(" "),
             "NAME READY STATE REASON POD SOURCE DEAD LETTERS AGE \
-             orders True running Ready first materialize.public.t 0"
+             orders True Running Ready first materialize.public.t 0"
         );
         assert_eq!(self.health.of(&self.orders).await, "Healthy Current");
         assert_eq!(self.health.argo(&self.tenant).await, "Healthy");

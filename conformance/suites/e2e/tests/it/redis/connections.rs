@@ -174,6 +174,9 @@ async fn check_explains_eviction_logins_and_replicas() {
         &redis.ends("check", &config, 0).await.unwrap(),
         "evicted key stays missing",
     );
+    let mut host = redis.spawn("run", &config).unwrap();
+    crate::serve::says(&mut host, "maxmemory-policy is allkeys-lru").await;
+    drop(host);
     let replica = Server::start(&[&format!("replicaof 127.0.0.1 {}", node.port)])
         .await
         .unwrap();

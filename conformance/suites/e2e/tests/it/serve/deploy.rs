@@ -340,6 +340,31 @@ async fn the_advice_for_a_new_key_works() {
         keys.len() == 2 && keys.iter().all(|key| key.contains(",\"v")),
         "{keys:?}"
     );
+
+    let refused = fixture.run(DEPLOY, "rollback s0").await;
+    refused.assert(
+        1,
+        &[
+            "help: to roll back with a snapshot",
+            "`mz-wasm-sink rollback acme/s0",
+        ],
+    );
+    assert!(
+        !refused.output.contains("deploy again"),
+        "{}",
+        refused.output
+    );
+    fixture.run(DEPLOY, "pause s0").await.prints("acme/s0");
+    fixture
+        .run(DEPLOY, "rollback s0")
+        .await
+        .prints("but not started");
+    fixture
+        .locally("resnapshot acme/s0 --yes")
+        .await
+        .prints("acme/s0");
+    fixture.run(DEPLOY, "resume s0").await.prints("acme/s0");
+    fixture.delivers(10).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

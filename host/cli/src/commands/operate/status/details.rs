@@ -8,10 +8,11 @@ use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::ledger::Gap;
 use mz_sink_core::message::{Audience, Message, short_command};
-use mz_sink_core::recovery::Recovery;
+use mz_sink_core::recovery::{Recovery, Runner};
 use mz_sink_core::release::resume_as_of;
 use mz_sink_core::session::SessionError;
 use mz_sink_core::types::CLOSED;
+use mz_sink_core::verification::Verification;
 use mz_sink_driver::Standing;
 use mz_sink_runtime::deployment::DeployedSink;
 use mz_sink_runtime::ledger::SinkLedger;
@@ -45,8 +46,10 @@ pub(super) struct Details<'a> {
     is_lag_exact: bool,
     /// Why the objects themselves are behind, or `null`.
     stale: Value,
+    clock_skew_ms: i64,
+    may_run_once: bool,
     /// The last comparison of a worker on this machine.
-    verified: Option<LastVerification>,
+    verified: Option<Verification>,
     /// How far the history reaches back before the last commit. Negative: it is lost.
     margin_ms: Option<i128>,
     /// How long the sink could be stopped and still resume, as in `sinks`.
@@ -55,6 +58,8 @@ pub(super) struct Details<'a> {
     recovery: Recovery,
     /// `None` if no file is configured.
     letters: Option<Vec<Entry>>,
+    /// How many of them have rows that were not delivered since.
+    undelivered: Option<usize>,
     /// The rows in the target by view, if they were counted.
     rows: Vec<(String, u64)>,
     /// The report of the process that runs the sink, if it is on this machine.
@@ -88,7 +93,7 @@ impl<'a> Details<'a> {
         let mut status = Self::new(deployment, &sink, &standing)?;
         status.missing = missing;
         status.set_worker(worker);
-        status.stale = stale_check.run(deployment, &standing).await;
+        (status.stale, status.clock_skew_ms) = stale_check.run(deployment, &standing).await;
         let committed = status.found.as_ref().and_then(|found| found.frontier);
         if let Some(committed) = committed.filter(|committed| *committed != CLOSED) {
             let left = checkpoint_ops::history_left(deployment, &standing, committed).await;
@@ -111,17 +116,22 @@ impl<'a> Details<'a> {
         Ok(status)
     }
 
-    pub(super) fn dead_letters(&self) -> usize {
-        self.letters.as_ref().map_or(0, Vec::len)
-    }
-
     /// The facts that the headline depends on.
     pub(super) fn position(&self) -> Position {
         let found = self.found.as_ref();
         Position {
             epoch: found.map(|found| found.epoch),
-            frontier: found.and_then(|found| found.frontier),
+            frontier: found
+                .and_then(|found| found.frontier)
+                .map(|time| match time {
+                    CLOSED => CLOSED,
+                    _ => time.saturating_add_signed(self.clock_skew_ms),
+                }),
             lag: self.lag,
+            may_run_once: self.may_run_once,
+            clock_skew_ms: self.clock_skew_ms,
+            dead_letters: self.undelivered,
+            verification: self.verified.clone(),
             idle_interval: self.idle_interval,
             stale: self.stale["text"].as_str().map(String::from),
             missing: self.missing.as_ref().map(|error| match error {
@@ -164,6 +174,8 @@ impl<'a> Details<'a> {
         let margin = committed.zip(readable).map(|(committed, readable)| {
             i128::from(resume_as_of(committed)) - i128::from(readable)
         });
+        let config = deployment.state()?.config();
+        let letters = dead_letters::list(&config)?;
         Ok(Self {
             sink_id: sink_id.clone(),
             is_same_component: found
@@ -178,11 +190,13 @@ impl<'a> Details<'a> {
             lag,
             is_lag_exact: false,
             stale: Value::Null,
-            verified: (deployment.state()?.verification().as_ref())
-                .map(|it| LastVerification::new(it, &reader::audience())),
+            clock_skew_ms: 0,
+            may_run_once: config.source_settings().runner != Runner::Supervisor,
+            verified: deployment.state()?.verification(),
             history_left_ms: None,
             recovery: Recovery::Resume,
-            letters: dead_letters::list(&deployment.state()?.config())?,
+            undelivered: (letters.as_ref()).map(|all| dead_letters::undelivered(&config, all)),
+            letters,
             rows: Vec::new(),
             worker: None,
         })
@@ -238,7 +252,7 @@ impl<'a> Details<'a> {
             );
             rows.push(("last gap", one_line(&text)));
         }
-        rows.extend(verification::row(self.verified.as_ref()));
+        rows.extend(verification::row(self.last_verification().as_ref()));
         rows.extend(worker);
         let waiting = found.views.iter().filter(|view| view.needs_snapshot);
         let waiting: Vec<_> = waiting.map(|view| view.name.as_str()).collect();
@@ -251,7 +265,12 @@ impl<'a> Details<'a> {
         let letters = match self.letters.as_deref() {
             None => Message::new("not stored: dead_letter.path is not set"),
             Some(all @ [.., last]) => Message::from_guest(&last.message).after(format!(
-                "{}, whose rows may have been delivered since; the latest was rejected at {} ({}): ", all.len(), output::time(last.change.time), last.category)),
+                "{}, of which {} delivered since; the latest was rejected at {} ({}): ",
+                all.len(),
+                all.len() - self.undelivered.unwrap_or(0),
+                output::time(last.change.time),
+                last.category
+            )),
             Some([]) => Message::new("none"),
         };
         rows.push(("dead letters", reader::line(&letters, audience)));
@@ -272,6 +291,13 @@ impl<'a> Details<'a> {
         ));
         rows.extend(self.state.rows());
         table(&rows)
+    }
+
+    fn last_verification(&self) -> Option<LastVerification> {
+        Some(LastVerification::new(
+            self.verified.as_ref()?,
+            &reader::audience(),
+        ))
     }
 
     /// The consequences of a stop, given the retained history.
@@ -329,7 +355,7 @@ impl<'a> Details<'a> {
             "dead_letters": self.letters.as_ref().map(Vec::len),
             "is_view_missing": self.lacks_view,
             "stale": self.stale,
-            "last_verification": self.verified,
+            "last_verification": self.last_verification(),
             "state": self.state,
             "worker": self.worker.map(|report| &report.status),
         })

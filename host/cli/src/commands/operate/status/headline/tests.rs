@@ -5,18 +5,17 @@ use super::*;
 const NOW: u64 = 1_000_000;
 
 #[track_caller]
-fn expect(mut facts: Facts, start: &str, reason: &str, is_healthy: bool) {
+fn expect(mut facts: Sources, start: &str, reason: &str, is_healthy: bool) {
     facts.now = NOW;
-    let headline = facts.headline();
+    let headline = facts.headline(&Audience::default());
     let text = headline.text(&Route::default(), &Audience::default());
     let first = text.lines().next().unwrap();
     assert!(first.starts_with(start) && first.contains(reason), "{text}");
-    assert_eq!(headline.exit(true).is_ok(), is_healthy, "{text}");
-    assert!(headline.exit(false).is_ok());
+    assert_eq!(headline.check(false).is_ok(), is_healthy, "{text}");
 }
 
 #[test]
-fn a_workers_report_decides_the_state() {
+fn the_report_of_an_older_server_decides_the_state() {
     let error = |code| json!({ "code": code, "text": "it broke; fix it", "ago_ms": 1 });
     let stuck = |code| json!({ "code": code, "text": "" });
     #[rustfmt::skip]
@@ -25,16 +24,16 @@ fn a_workers_report_decides_the_state() {
         (json!({ "lag_ms": 90_000, "memory_bytes": 1 }), "behind for 1m30s", "waiting for the target", false),
         (json!({ "lag_ms": 90_000, "stale": { "text": "s is paused" } }), "behind", "s is paused", false),
         (json!({ "state": "snapshot", "lag_ms": null, "is_throttled": true }), "behind", "throttled", false),
-        (json!({ "state": "snapshot", "lag_ms": null, "snapshot_ratio": 0.5 }), "behind", "50%", false),
+        (json!({ "state": "snapshot", "lag_ms": null, "snapshot_rows": 1, "snapshot_total_rows": 2 }), "behind", "50%", false),
         (json!({ "failures": 1, "last_error": error("c") }), "behind", "after an error: it broke", true),
         (json!({ "last_error": error("object-dropped") }), "stuck", "it broke", false),
         (json!({ "lag_ms": 0, "last_error": error("object-dropped") }), "running", "up to date", true),
         (json!({ "stuck": stuck("failing"), "last_error": error("c") }), "stuck", "it broke", false),
         (json!({ "stuck": stuck("slow"), "last_error": error("past") }), "stuck", "committed nothing", false),
-        (json!({ "state": "paused", "stuck": stuck("history-lost") }), "paused", "is lost", false),
+        (json!({ "state": "paused", "stuck": stuck("history-lost") }), "stuck", "is lost", false),
         (json!({ "state": "failed", "stuck": stuck("failed"), "last_error": error("c") }), "failed", "it broke", false),
         (json!({ "state": "finished" }), "stopped", "has ended", true),
-        (json!({ "state": "standing-by", "lag_ms": null }), "unknown", "stands by", false),
+        (json!({ "state": "standing-by", "lag_ms": null }), "behind", "nothing is committed", false),
     ];
     for (changes, start, reason, is_healthy) in cases {
         let mut status = Status::of(&Record::new("a/s".parse().unwrap(), "s".into(), false));
@@ -45,7 +44,7 @@ fn a_workers_report_decides_the_state() {
         }
         let report = WorkerReport::try_from(fields).unwrap();
         expect(
-            Facts::new(Some(&report), None, Duration::from_secs(60)),
+            Sources::new(Some(&report), None, Duration::from_secs(60)),
             start,
             reason,
             is_healthy,
@@ -61,7 +60,7 @@ fn the_last_run_counts_until_a_later_worker_commits() {
     let cases = [
         (failed(), 1, 101, "failed for 1m40s", "it broke", false),
         (failed(), 2, 101, "failed", "it broke", false),
-        (failed(), 2, 5, "running: presumably", "no worker runs on this machine", true),
+        (failed(), 2, 5, "running: presumably", "elsewhere", true),
         (failed(), 2, 70, "stopped for 1m10s", "elsewhere", false),
         (None, 1, 1, "failed", "killed", false),
         (Some(RunOutcome::CaughtUp), 1, 100, "stopped", "--once", false),
@@ -69,7 +68,7 @@ fn the_last_run_counts_until_a_later_worker_commits() {
     for (outcome, epoch, age, start, reason, is_healthy) in cases {
         let mut run = LastRun::default();
         (run.epoch, run.end) = (Some(1), outcome.map(|outcome| (NOW - 100_000, outcome)));
-        let mut facts = Facts::new(None, Some(run), Duration::from_secs(60));
+        let mut facts = Sources::new(None, Some(run), Duration::from_secs(60));
         facts.position = Some(Position {
             epoch: Some(epoch),
             frontier: Some(NOW - 1000 * age),

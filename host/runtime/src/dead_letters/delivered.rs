@@ -1,0 +1,292 @@
+//! Finds the dead letters whose rows a later change has delivered. They stay in their store, but no
+//! longer count against the sink's health.
+//!
+//! The worker watches for the keys of its dead letters in the batches that its sink commits, and
+//! records the matches in a file in the sink's state folder. A match that is missed or lost only
+//! leaves an alert firing.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+
+use mz_sink_config::Config;
+use mz_sink_core::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
+use mz_sink_core::chunk::Chunk;
+use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Refused};
+use mz_sink_core::keys::{correlation_key, key_text};
+use mz_sink_core::other_rows::Occupancy;
+use mz_sink_core::types::{Frontier, Timestamp, View};
+use mz_sink_driver::Sink;
+use mz_sink_driver::state::SinkState;
+use serde_json::{Value, json};
+
+use crate::state::{State, failure_file};
+
+/// The timestamp of the change that delivered a row, by the row's correlation key.
+type Deliveries = BTreeMap<String, Timestamp>;
+
+/// The name of a view, and the [`key_text`] of a row.
+type RowKey = (String, String);
+
+fn path(config: &Config) -> PathBuf {
+    failure_file::path(config).with_extension(failure_file::DELIVERED_EXTENSION)
+}
+
+fn read(config: &Config) -> Deliveries {
+    let bytes = std::fs::read(path(config)).unwrap_or_default();
+    serde_json::from_slice(&bytes).unwrap_or_default()
+}
+
+fn is_delivered(deliveries: &Deliveries, entry: &Entry) -> bool {
+    deliveries.get(&entry.key) > Some(&entry.change.time)
+}
+
+/// Returns how many of a sink's dead letters have rows that were not delivered since. Does blocking
+/// I/O.
+#[doc(hidden)]
+pub fn undelivered(config: &Config, entries: &[Entry]) -> usize {
+    if entries.is_empty() {
+        return 0;
+    }
+    let deliveries = read(config);
+    let undelivered = |entry: &&Entry| !is_delivered(&deliveries, entry);
+    entries.iter().filter(undelivered).count()
+}
+
+/// Returns `None` if the entry has no key, or predates `key_columns`.
+fn row_key(entry: &Entry) -> Option<RowKey> {
+    let (line, text) = (serde_json::from_str::<Value>(&entry.line), &entry.text);
+    let columns = line.as_ref().ok()?["key_columns"].as_array()?.iter();
+    let values: Option<Vec<_>> = columns
+        .map(|column| text.as_ref()?.get(column.as_str()?))
+        .collect();
+    Some((entry.view.clone(), json!(values?).to_string()))
+}
+
+/// Tracks the rows of one worker's dead letters.
+pub(crate) struct DeliveryTracker {
+    state: State,
+    rows: Mutex<Rows>,
+}
+
+#[derive(Default)]
+struct Rows {
+    /// The epoch in which the stored dead letters were read. A command can change them in between.
+    epoch: Option<u64>,
+    /// The correlation key of each undelivered row, and the time of its last rejected change.
+    rejected: HashMap<RowKey, (String, Timestamp)>,
+    deliveries: Deliveries,
+    /// The time of the last change to each of those rows in the current write.
+    written: HashMap<RowKey, Timestamp>,
+    /// The chunk that the sink has pulled last. It is scanned only after the sink has had the
+    /// chance to reject its rows, because it may also hold their later changes.
+    unscanned: Option<Arc<Chunk>>,
+    views: Vec<View>,
+}
+
+impl Rows {
+    fn reject(&mut self, row: RowKey, correlation_key: String, time: Timestamp) {
+        let (_, last) = self.rejected.entry(row).or_insert((correlation_key, time));
+        *last = time.max(*last);
+    }
+
+    fn scan(&mut self, next: Option<Arc<Chunk>>) {
+        let chunk = std::mem::replace(&mut self.unscanned, next);
+        let Some(chunk) = chunk.filter(|_| !self.rejected.is_empty()) else {
+            return;
+        };
+        let view = self.views.get(chunk.view as usize);
+        let Some(view) = view.filter(|view| !view.key.is_empty()) else {
+            return;
+        };
+        let mut key = (view.name.clone(), String::new());
+        for (row, time) in (0..chunk.rows()).map(|row| (row, chunk.timestamps[row])) {
+            key.1 = key_text(view, &chunk, row);
+            if self.rejected.contains_key(&key) {
+                let last = self.written.entry(key.clone()).or_default();
+                *last = time.max(*last);
+            }
+        }
+    }
+
+    /// Ends a write. Returns whether it has delivered any rejected row.
+    fn finish(&mut self, is_committed: bool) -> bool {
+        self.scan(None);
+        let (written, before) = (std::mem::take(&mut self.written), self.rejected.len());
+        for (row, time) in written.into_iter().filter(|_| is_committed) {
+            if (self.rejected.get(&row)).is_some_and(|(_, rejected)| time > *rejected)
+                && let Some((key, _)) = self.rejected.remove(&row)
+            {
+                self.deliveries.insert(key, time);
+            }
+        }
+        self.rejected.len() < before
+    }
+}
+
+impl DeliveryTracker {
+    pub(crate) fn new(state: State) -> Self {
+        let rows = Mutex::default();
+        Self { state, rows }
+    }
+
+    fn rows(&self) -> MutexGuard<'_, Rows> {
+        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts to watch for a later change to a row that the sink has just rejected.
+    pub(crate) fn rejected(&self, sink_id: &str, refused: &Refused<'_>) {
+        let Refused {
+            view, chunk, row, ..
+        } = *refused;
+        self.rows().reject(
+            (view.name.clone(), key_text(view, chunk, row)),
+            correlation_key(sink_id, view, chunk, row),
+            chunk.timestamps[row],
+        );
+    }
+
+    /// Reads the stored dead letters. Does blocking I/O.
+    fn load(&self, epoch: u64) {
+        let config = self.state.config();
+        // The next claim reads an unreadable store again.
+        let entries = super::list(&config).ok().flatten().unwrap_or_default();
+        let (deliveries, mut rows) = (read(&config), self.rows());
+        (rows.epoch, rows.rejected, rows.deliveries) = (Some(epoch), [].into(), [].into());
+        // The dead letter of a duplicated key is removed once the key is unique again.
+        for entry in entries
+            .iter()
+            .filter(|entry| entry.category != KEY_VIOLATION)
+        {
+            if is_delivered(&deliveries, entry) {
+                (rows.deliveries).insert(entry.key.clone(), deliveries[&entry.key]);
+            } else if let Some(row) = row_key(entry) {
+                rows.reject(row, entry.key.clone(), entry.change.time);
+            }
+        }
+    }
+
+    /// Stores the deliveries. Does blocking I/O.
+    fn store(&self) {
+        let bytes = json!(self.rows().deliveries).to_string();
+        if let Err(error) = failure_file::write(&path(&self.state.config()), bytes.as_bytes()) {
+            tracing::debug!(%error, "the delivered rows of dead letters cannot be recorded");
+        }
+    }
+}
+
+/// A sink whose writes a [`DeliveryTracker`] watches, if there is one.
+pub(crate) struct Tracked<S>(pub(crate) S, pub(crate) Option<Arc<DeliveryTracker>>);
+
+#[warn(clippy::missing_trait_methods)]
+impl<S: Sink> Sink for Tracked<S> {
+    async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
+        if let Some(tracker) = &self.1 {
+            tracker.rows().views = views.to_vec();
+        }
+        self.0.open(views).await
+    }
+
+    async fn write(
+        &mut self,
+        rows: Box<dyn BatchRows>,
+        expected: Option<String>,
+        next: String,
+    ) -> Result<(), SinkError> {
+        let Some(tracker) = self.1.clone().filter(|_| rows.info().rows > 0) else {
+            return self.0.write(rows, expected, next).await;
+        };
+        let (epoch, loader) = (rows.info().epoch, tracker.clone());
+        if tracker.rows().epoch != Some(epoch) {
+            // Tokio reports a panic, and the write does not depend on the result.
+            let _ = tokio::task::spawn_blocking(move || loader.load(epoch)).await;
+        }
+        let rows = Box::new(TrackedRows(rows, tracker.clone()));
+        let result = self.0.write(rows, expected, next).await;
+        if tracker.rows().finish(result.is_ok()) {
+            let _ = tokio::task::spawn_blocking(move || tracker.store()).await;
+        }
+        result
+    }
+
+    async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
+        self.0.checkpoint().await
+    }
+
+    fn checks_checkpoint_first(&self) -> bool {
+        self.0.checks_checkpoint_first()
+    }
+
+    fn state(&self) -> Option<Arc<dyn SinkState>> {
+        self.0.state()
+    }
+
+    async fn occupancy(&mut self, view: u32) -> Result<Occupancy, SinkError> {
+        self.0.occupancy(view).await
+    }
+
+    async fn maintain(&mut self, committed: Frontier) -> Result<(), SinkError> {
+        self.0.maintain(committed).await
+    }
+
+    async fn close(&mut self) {
+        self.0.close().await;
+    }
+}
+
+struct TrackedRows(Box<dyn BatchRows>, Arc<DeliveryTracker>);
+
+#[warn(clippy::missing_trait_methods)]
+impl BatchRows for TrackedRows {
+    fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
+        let next = self.0.next(max_bytes)?;
+        if let Some((_, chunk)) = &next {
+            self.1.rows().scan(Some(chunk.clone()));
+        }
+        Ok(next)
+    }
+
+    fn info(&self) -> &BatchInfo {
+        self.0.info()
+    }
+
+    fn resync_of(&self) -> &[u32] {
+        self.0.resync_of()
+    }
+
+    fn origin_checkpoint(&self, view: u32) -> Option<&str> {
+        self.0.origin_checkpoint(view)
+    }
+
+    fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
+        self.0.poll_ready(context, access)
+    }
+
+    fn acknowledge(&mut self, rows: Range<u64>) {
+        self.0.acknowledge(rows);
+    }
+
+    fn rewind(&mut self) {
+        self.0.rewind();
+    }
+
+    fn seek(&mut self, row: u64) -> Result<(), PullError> {
+        self.0.seek(row)
+    }
+
+    fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
+        self.0.reject(row, category, message)
+    }
+
+    fn reject_with_server_message(
+        &mut self,
+        row: u64,
+        category: &str,
+        message: &str,
+        server_message: Option<&str>,
+    ) -> Result<u64, PullError> {
+        (self.0).reject_with_server_message(row, category, message, server_message)
+    }
+}

@@ -1,0 +1,234 @@
+//! Connects each sink's status with the facts that outlive its workers: its stored dead letters,
+//! and under `serve` its run record.
+//!
+//! The process that has claimed a sink publishes the sink's health in the run record, and touches
+//! that record every second. `status` and a standby read the record, so they also know when the
+//! process is frozen or gone.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use mz_sink_admin::health::{DeadLetterCount, Evidence, Health, process_name};
+use mz_sink_admin::{Name, Record};
+use mz_sink_config::Config;
+use mz_sink_health::verdict::Process;
+use mz_sink_health::{Activity, StuckReason};
+use mz_sink_runtime::dead_letters;
+use mz_sink_runtime::last_run::{LastRun, RunOutcome, RunRecorder};
+use mz_sink_runtime::route::Route;
+use serde::Deserialize as _;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+use crate::admin::{SinkOperations, SinkSpec};
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// How often dead letters are counted while there are any, because any process can discard them.
+/// Counting those in a table takes a connection.
+const RECOUNT_FILE: Duration = Duration::from_secs(3);
+const RECOUNT_TABLE: Duration = Duration::from_secs(30);
+
+/// A count reads every dead letter, so the next one waits this many times as long as it took.
+const COST_FACTOR: u32 = 20;
+
+/// The thread that monitors the sinks of a process. Dropping it records that they have stopped.
+pub struct Monitor {
+    stop: mpsc::Sender<()>,
+    thread: Option<std::thread::JoinHandle<()>>,
+}
+
+impl Monitor {
+    /// Starts the thread. Must be called inside a runtime.
+    pub fn start(operations: &Arc<SinkOperations>) -> Self {
+        let (stop, stopped) = mpsc::channel();
+        let (operations, runtime) = (Arc::downgrade(operations), Handle::current());
+        let thread = std::thread::spawn(move || {
+            let _runtime = runtime.enter();
+            let mut sinks = Sinks::default();
+            while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+                sinks.tick(&operations);
+            }
+        });
+        let thread = Some(thread);
+        Self { stop, thread }
+    }
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        // Both calls fail only after a panic of the thread, which was reported already.
+        let _ = self.stop.send(());
+        let _ = self.thread.take().map(std::thread::JoinHandle::join);
+    }
+}
+
+#[derive(Default)]
+struct Sinks {
+    sinks: BTreeMap<Name, Watched>,
+    /// Each tenant's running count, which returns how long each sink took. A tenant has one at a
+    /// time, so that an unreachable store delays nobody else.
+    counts: BTreeMap<String, JoinHandle<Vec<(Name, Duration)>>>,
+}
+
+impl Sinks {
+    fn tick(&mut self, operations: &Weak<SinkOperations>) {
+        let Some(operations) = operations.upgrade() else {
+            return;
+        };
+        self.counts.retain(|_, task| {
+            let Some(costs) = task.now_or_never() else {
+                return true;
+            };
+            for (name, cost) in costs.unwrap_or_default() {
+                self.sinks.entry(name).or_default().count_cost = cost;
+            }
+            false
+        });
+        let (mut known, mut due) = (std::mem::take(&mut self.sinks), BTreeMap::new());
+        for (record, spec) in operations.all() {
+            let mut watched = known.remove(&record.name).unwrap_or_default();
+            if operations.is_served() {
+                watched.sync_run_record(&record, &spec.config);
+            }
+            let tenant = &record.name.tenant;
+            if !self.counts.contains_key(tenant) && watched.starts_count(&record, &spec.config) {
+                let sinks: &mut Vec<_> = due.entry(tenant.clone()).or_default();
+                sinks.push((record.clone(), spec));
+            }
+            self.sinks.insert(record.name.clone(), watched);
+        }
+        for (tenant, sinks) in due {
+            let task = tokio::task::spawn_blocking(move || sinks.iter().map(count).collect());
+            self.counts.insert(tenant, task);
+        }
+    }
+}
+
+/// Counts a sink's dead letters, and returns how long that took.
+fn count((record, spec): &(Arc<Record>, Arc<SinkSpec>)) -> (Name, Duration) {
+    let started = Instant::now();
+    match dead_letters::list(&spec.config) {
+        Ok(Some(entries)) => record.set_dead_letters(DeadLetterCount {
+            stored: entries.len(),
+            undelivered: dead_letters::undelivered(&spec.config, &entries),
+        }),
+        Ok(None) => {}
+        Err(error) => tracing::debug!(sink = %record.name, "cannot count dead letters: {error}"),
+    }
+    (record.name.clone(), started.elapsed())
+}
+
+/// What can change a sink's dead letters: the rows that it has rejected, its epoch, and whether it
+/// stands by.
+type Version = (u64, Option<u64>, bool);
+
+#[derive(Default)]
+struct Watched {
+    /// The recorder for the sink's current epoch in this process.
+    recorder: Option<(Option<u64>, RunRecorder)>,
+    /// The published health, and whether the worker had yet to deliver anything.
+    published: Option<(Health, bool)>,
+    /// When the last count started, and for which version.
+    counted: Option<(Instant, Version)>,
+    count_cost: Duration,
+}
+
+impl Watched {
+    /// Returns whether a count is due, and if so notes that it has started.
+    fn starts_count(&mut self, record: &Record, config: &Config) -> bool {
+        let now = record.progress.snapshot();
+        let is_standby = record.has_worker() && now.seen.activity == Activity::StandingBy;
+        let version = (now.dead_letters, now.epoch, is_standby);
+        let is_due = self.counted.is_none_or(|(at, counted)| {
+            let interval = match record.dead_letters() {
+                _ if counted != version => Duration::ZERO,
+                Some(DeadLetterCount { stored: 0, .. }) => return false,
+                Some(_) if config.dead_letter_store.is_none() => RECOUNT_FILE,
+                _ => RECOUNT_TABLE,
+            };
+            at.elapsed() >= interval.max(COST_FACTOR * self.count_cost)
+        });
+        if is_due {
+            self.counted = Some((Instant::now(), version));
+        }
+        is_due
+    }
+
+    /// Publishes the sink's health if this process has claimed the sink last. A standby reads the
+    /// health that the active process has published.
+    fn sync_run_record(&mut self, record: &Record, config: &Config) {
+        let now = record.progress.snapshot();
+        if (self.recorder.as_ref()).is_none_or(|(epoch, _)| *epoch != now.epoch) {
+            let mut route = Route::of(config, "");
+            route.target = record.target().unwrap_or(route.target);
+            // The previous recorder keeps its lock until now, so that the sink never looks killed.
+            let mut recorder = RunRecorder::start(config, route, None);
+            recorder.set_epoch(now.epoch);
+            (self.recorder, self.published) = (Some((now.epoch, recorder)), None);
+        }
+        let Some((_, recorder)) = &mut self.recorder else {
+            return;
+        };
+        let is_standby = record.has_worker() && now.seen.activity == Activity::StandingBy;
+        let other = (is_standby || !record.has_worker())
+            .then(|| recorder.stored())
+            .flatten();
+        let active = other.filter(|run| run.epoch > now.epoch).map(|run| {
+            let mut active = published(&run);
+            active.facts.process = match run.process() {
+                Process::Unknown => active.facts.process,
+                Process::Unresponsive => Process::Unresponsive,
+                _ => Process::Exited,
+            };
+            active
+        });
+        let active = active.filter(|active| active.facts.process != Process::Unknown);
+        if let Some(Evidence { facts, error, .. }) = &active {
+            if facts.is_retrying || facts.stuck == Some(StuckReason::Failing) {
+                (record.progress).other_worker_failed(error.clone().unwrap_or_default());
+            } else if !facts.is_new_worker {
+                record.progress.other_worker_delivered();
+            }
+        }
+        record.set_active(active);
+
+        recorder.heartbeat();
+        let mut evidence = Evidence::of(record);
+        let health = evidence.health(&evidence.verdict(), &record.audience());
+        let current = Some((health, evidence.facts.is_new_worker));
+        if self.published != current {
+            evidence.active_process = Some(process_name().into());
+            recorder.publish(serde_json::json!(evidence));
+            self.published = current;
+        }
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        if let Some((_, recorder)) = self.recorder.take() {
+            recorder.end(RunOutcome::Stopped);
+        }
+    }
+}
+
+/// Waits until a process that has claimed the sink after this one is delivering it.
+pub(crate) async fn other_process_delivers(record: &Record) {
+    let delivers = |active: Evidence| !active.facts.is_new_worker && active.verdict().is_healthy;
+    loop {
+        tokio::time::sleep(2 * TICK).await;
+        if record.active().is_some_and(delivers) {
+            return;
+        }
+    }
+}
+
+/// Returns the evidence that the process of a run has published last, if any.
+#[doc(hidden)]
+pub fn published(run: &LastRun) -> Evidence {
+    Evidence::deserialize(&run.health).unwrap_or_default()
+}
