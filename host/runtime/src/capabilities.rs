@@ -1,7 +1,7 @@
 //! Registers the capabilities of this host.
 
 use mz_sink_config::Config;
-use mz_sink_http::HttpClient;
+use mz_sink_http::{HttpClient, SinkQueue};
 use mz_sink_sandbox::{Capabilities, CapabilityRegistry, Registration, SetupError};
 use tokio::task::JoinSet;
 
@@ -45,4 +45,11 @@ pub(crate) fn log_warnings(config: &Config) -> JoinSet<()> {
         }
     });
     task
+}
+
+/// Makes the host repeat requests that get a 429, as it does for a leased sink. Internal.
+#[doc(hidden)]
+pub fn retry_throttled(capabilities: &mut Capabilities) {
+    let queue = SinkQueue::new(&[], true);
+    capabilities.update(|http: &mut HttpClient| http.set_queue(queue.into()));
 }

@@ -18,7 +18,7 @@ use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Refused};
 use mz_sink_core::keys::{correlation_key, key_text};
 use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::types::{Frontier, Timestamp, View};
-use mz_sink_driver::Sink;
+use mz_sink_driver::{Meter, Sink};
 use mz_sink_driver::state::SinkState;
 use serde_json::{Value, json};
 
@@ -78,11 +78,13 @@ struct Rows {
     /// The correlation key of each undelivered row, and the time of its last rejected change.
     rejected: HashMap<RowKey, (String, Timestamp)>,
     deliveries: Deliveries,
-    /// The time of the last change to each of those rows in the current write.
-    written: HashMap<RowKey, Timestamp>,
+    /// The time and the position of the last change to each of those rows in the current write.
+    written: HashMap<RowKey, (Timestamp, u64)>,
+    /// The positions that the sink has acknowledged, which it is not given again after a failure.
+    acknowledged: Vec<Range<u64>>,
     /// The chunk that the sink has pulled last. It is scanned only after the sink has had the
     /// chance to reject its rows, because it may also hold their later changes.
-    unscanned: Option<Arc<Chunk>>,
+    unscanned: Option<(u64, Arc<Chunk>)>,
     views: Vec<View>,
 }
 
@@ -92,9 +94,9 @@ impl Rows {
         *last = time.max(*last);
     }
 
-    fn scan(&mut self, next: Option<Arc<Chunk>>) {
+    fn scan(&mut self, next: Option<(u64, Arc<Chunk>)>) {
         let chunk = std::mem::replace(&mut self.unscanned, next);
-        let Some(chunk) = chunk.filter(|_| !self.rejected.is_empty()) else {
+        let Some((first, chunk)) = chunk.filter(|_| !self.rejected.is_empty()) else {
             return;
         };
         let view = self.views.get(chunk.view as usize);
@@ -106,17 +108,19 @@ impl Rows {
             key.1 = key_text(view, &chunk, row);
             if self.rejected.contains_key(&key) {
                 let last = self.written.entry(key.clone()).or_default();
-                *last = time.max(*last);
+                *last = (time, first + row as u64).max(*last);
             }
         }
     }
 
     /// Ends a write. Returns whether it has delivered any rejected row.
-    fn finish(&mut self, is_committed: bool) -> bool {
+    fn finish(&mut self, has_succeeded: bool) -> bool {
         self.scan(None);
         let (written, before) = (std::mem::take(&mut self.written), self.rejected.len());
-        for (row, time) in written.into_iter().filter(|_| is_committed) {
-            if (self.rejected.get(&row)).is_some_and(|(_, rejected)| time > *rejected)
+        let acknowledged = std::mem::take(&mut self.acknowledged);
+        for (row, (time, position)) in written {
+            if (has_succeeded || acknowledged.iter().any(|rows| rows.contains(&position)))
+                && (self.rejected.get(&row)).is_some_and(|(_, rejected)| time > *rejected)
                 && let Some((key, _)) = self.rejected.remove(&row)
             {
                 self.deliveries.insert(key, time);
@@ -180,6 +184,28 @@ impl DeliveryTracker {
 /// A sink whose writes a [`DeliveryTracker`] watches, if there is one.
 pub(crate) struct Tracked<S>(pub(crate) S, pub(crate) Option<Arc<DeliveryTracker>>);
 
+// Tokio reports a panic of the blocking tasks here, and no write depends on their results.
+impl<S: Sink> Tracked<S> {
+    async fn watch(&mut self, rows: Box<dyn BatchRows>) -> Box<dyn BatchRows> {
+        let Some(tracker) = self.1.clone().filter(|_| rows.info().rows > 0) else {
+            return rows;
+        };
+        let (epoch, loader) = (rows.info().epoch, tracker.clone());
+        if tracker.rows().epoch != Some(epoch) {
+            let _ = tokio::task::spawn_blocking(move || loader.load(epoch)).await;
+        }
+        Box::new(TrackedRows(rows, tracker))
+    }
+
+    async fn finish(&mut self, has_succeeded: bool) {
+        if let Some(tracker) = self.1.clone()
+            && tracker.rows().finish(has_succeeded)
+        {
+            let _ = tokio::task::spawn_blocking(move || tracker.store()).await;
+        }
+    }
+}
+
 #[warn(clippy::missing_trait_methods)]
 impl<S: Sink> Sink for Tracked<S> {
     async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
@@ -195,20 +221,30 @@ impl<S: Sink> Sink for Tracked<S> {
         expected: Option<String>,
         next: String,
     ) -> Result<(), SinkError> {
-        let Some(tracker) = self.1.clone().filter(|_| rows.info().rows > 0) else {
-            return self.0.write(rows, expected, next).await;
-        };
-        let (epoch, loader) = (rows.info().epoch, tracker.clone());
-        if tracker.rows().epoch != Some(epoch) {
-            // Tokio reports a panic, and the write does not depend on the result.
-            let _ = tokio::task::spawn_blocking(move || loader.load(epoch)).await;
-        }
-        let rows = Box::new(TrackedRows(rows, tracker.clone()));
+        let rows = self.watch(rows).await;
         let result = self.0.write(rows, expected, next).await;
-        if tracker.rows().finish(result.is_ok()) {
-            let _ = tokio::task::spawn_blocking(move || tracker.store()).await;
-        }
+        self.finish(result.is_ok()).await;
         result
+    }
+
+    async fn write_piece(
+        &mut self,
+        rows: Box<dyn BatchRows>,
+        expected: Option<String>,
+        next: String,
+    ) -> Result<(), SinkError> {
+        let rows = self.watch(rows).await;
+        let result = self.0.write_piece(rows, expected, next).await;
+        self.finish(result.is_ok()).await;
+        result
+    }
+
+    fn is_leased(&self) -> bool {
+        self.0.is_leased()
+    }
+
+    fn meter(&self) -> Option<Meter> {
+        self.0.meter()
     }
 
     async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
@@ -242,8 +278,8 @@ struct TrackedRows(Box<dyn BatchRows>, Arc<DeliveryTracker>);
 impl BatchRows for TrackedRows {
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
         let next = self.0.next(max_bytes)?;
-        if let Some((_, chunk)) = &next {
-            self.1.rows().scan(Some(chunk.clone()));
+        if next.is_some() {
+            self.1.rows().scan(next.clone());
         }
         Ok(next)
     }
@@ -265,7 +301,13 @@ impl BatchRows for TrackedRows {
     }
 
     fn acknowledge(&mut self, rows: Range<u64>) {
-        self.0.acknowledge(rows);
+        self.0.acknowledge(rows.clone());
+        let tracked = &mut *self.1.rows();
+        match tracked.acknowledged.last_mut() {
+            Some(last) if last.end == rows.start => last.end = rows.end,
+            _ if !tracked.rejected.is_empty() => tracked.acknowledged.push(rows),
+            _ => {}
+        }
     }
 
     fn rewind(&mut self) {

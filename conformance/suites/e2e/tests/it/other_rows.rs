@@ -1,6 +1,8 @@
 //! A leased sink on a target that has the rows of other writers, lags and throttles.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod deletes;
+mod quotas;
 mod repairs;
 
 use std::sync::Arc;
@@ -105,6 +107,22 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
             .unwrap();
     }
 
+    /// Responds to the next puts and deletes with 429.
+    fn throttle_writes(&self, times: u64, retry_after_s: u64) {
+        self.server.add_faults([FaultRule {
+            matches: Match {
+                method: Some("POST".into()),
+                ..Match::default()
+            },
+            times,
+            ..FaultRule::next(Fault {
+                status: Some(429),
+                retry_after_s: Some(retry_after_s),
+                ..Fault::default()
+            })
+        }]);
+    }
+
     /// Applies the next put or delete, and withholds its response.
     fn hold_next_write(&self) {
         self.server.add_faults([FaultRule {
@@ -182,7 +200,7 @@ async fn a_snapshot_after_a_crash_deletes_only_what_the_crashed_one_has_put() {
     let fixture = Fixture::new(Quirks::default()).await;
     fixture.add_foreign("main", "x");
     fixture.kill_in_snapshot(KEEP).await;
-    assert_eq!(fixture.keys("main"), "a b x");
+    assert_eq!(fixture.keys("main"), "a x");
     fixture.sql("DELETE FROM t WHERE k = 'a'").await;
     fixture
         .run("run --once")

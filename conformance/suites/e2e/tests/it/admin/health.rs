@@ -76,12 +76,7 @@ async fn every_interface_agrees_while_a_fault_lasts_and_turns_green_after_it() {
     let cases = FAULTS[..count].iter().flat_map(|(fault, modes, expected)| {
         modes.iter().map(move |mode| (*fault, *mode, *expected))
     });
-    let only = std::env::var("ONLY").unwrap_or_default();
-    let cases = cases.filter(|(fault, mode, _)| {
-        only.split(',')
-            .any(|o| format!("{fault:?}{mode:?}").contains(o))
-    });
-    futures::stream::iter(e2e::every(13, cases))
+    futures::stream::iter(e2e::every(17, cases))
         .for_each_concurrent(4, |(fault, mode, expected)| play(fault, mode, expected))
         .await;
 }

@@ -175,3 +175,38 @@ async fn an_event_sink_stops_at_its_quota_and_loses_nothing() {
     let mut names = files.map(|file| file.file_name().to_string_lossy().into_owned());
     assert!(!names.any(|name| name.contains("ledger")));
 }
+
+/// The manual's procedure for backup and restore.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running"]
+async fn a_restored_ledger_sends_its_deletes_and_a_snapshot_corrects_the_other_rows() {
+    let mut site = Site::new().await;
+    site.init(&site.webhook(), "").await;
+    site.stop(site.start("run")).await;
+    let files = [site.file("checkpoint"), site.file("ledger")];
+    let backup = files.each_ref().map(|file| fs::read(file).unwrap());
+
+    let mut host = site.start("run");
+    site.sql(&[
+        "UPDATE data.blue SET v = 'after the backup' WHERE k = 1",
+        "INSERT INTO data.blue VALUES (6, 'after the backup')",
+    ])
+    .await;
+    site.mirrored(&mut host).await;
+    site.stop(host).await;
+    // Row 1 looks unchanged to the restored ledger, and only that ledger knows of row 3.
+    site.sql(&[
+        "UPDATE data.blue SET v = 'a' WHERE k = 1",
+        "DELETE FROM data.blue WHERE k = 3",
+    ])
+    .await;
+    site.world.lose_history(ORDERS).await.unwrap();
+    for (file, bytes) in files.iter().zip(backup) {
+        fs::write(file, bytes).unwrap();
+    }
+
+    site.command("resnapshot --yes", 0).await;
+    site.command("run --once", 0).await;
+    let view = site.world.contents(ORDERS).await.unwrap();
+    assert_eq!(e2e::mirror(&site.receiver).unwrap(), view);
+}
