@@ -7,9 +7,6 @@
 //!  its checkpoint ─────┘
 //! ```
 
-#[cfg(test)]
-mod tests;
-
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -297,3 +294,6 @@ fn warnings(facts: &Facts) -> Vec<Warning> {
     let present = all.into_iter().filter(|(is_present, _)| *is_present);
     present.map(|(_, warning)| warning).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -317,7 +317,10 @@ pub fn logger(
 
 /// Returns a callback that logs the first commit after an outage, which may have begun under an
 /// earlier worker.
-pub fn recovery_logger(sink_id: String, progress: &Progress) -> impl FnMut(&Notice) + Send + use<> {
+pub(crate) fn recovery_logger(
+    sink_id: String,
+    progress: &Progress,
+) -> impl FnMut(&Notice) + Send + use<> {
     let failing = progress.snapshot().seen.failing;
     let mut since = failing.and_then(|failing| Instant::now().checked_sub(failing));
     move |notice| match notice {

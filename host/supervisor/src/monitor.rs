@@ -36,14 +36,14 @@ const RECOUNT_TABLE: Duration = Duration::from_secs(30);
 const COST_FACTOR: u32 = 20;
 
 /// The thread that monitors the sinks of a process. Dropping it records that they have stopped.
-pub struct Monitor {
+pub(crate) struct Monitor {
     stop: mpsc::Sender<()>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
 impl Monitor {
     /// Starts the thread. Must be called inside a runtime.
-    pub fn start(operations: &Arc<SinkOperations>) -> Self {
+    pub(crate) fn start(operations: &Arc<SinkOperations>) -> Self {
         let (stop, stopped) = mpsc::channel();
         let (operations, runtime) = (Arc::downgrade(operations), Handle::current());
         let thread = std::thread::spawn(move || {

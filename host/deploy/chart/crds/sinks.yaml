@@ -18,7 +18,7 @@ spec:
       name: Ready
       priority: 0
       type: string
-    - jsonPath: .status.state
+    - jsonPath: .status.conditions[?(@.type=="Healthy")].reason
       name: State
       priority: 0
       type: string
@@ -418,7 +418,7 @@ spec:
                 description: The component's name and version.
                 type: string
               conditions:
-                description: "`Accepted`: the spec is in effect. `Ready`: the sink is keeping the target up to date with that spec. `Reconciling`: it is becoming ready. `Stalled`: it needs attention."
+                description: "`Accepted`: the spec is in effect. `Ready`: the sink is keeping the target up to date with that spec. `Reconciling`: it is becoming ready. `Stalled`: it needs attention. `Healthy`: it is up to date and has no warning; the reason is the state that `status` shows."
                 items:
                   description: An aspect of the resource's state.
                   properties:
@@ -438,7 +438,7 @@ spec:
                       description: "`True` or `False`."
                       type: string
                     type:
-                      description: "`Accepted`, `Ready`, `Reconciling` or `Stalled`."
+                      description: "`Accepted`, `Ready`, `Healthy`, `Reconciling` or `Stalled`."
                       type: string
                   required:
                   - type

@@ -939,7 +939,7 @@ spec:
                       description: "`True` or `False`."
                       type: string
                     type:
-                      description: "`Accepted`, `Ready`, `Reconciling` or `Stalled`."
+                      description: "`Accepted`, `Ready`, `Healthy`, `Reconciling` or `Stalled`."
                       type: string
                   required:
                   - type

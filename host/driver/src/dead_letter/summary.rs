@@ -32,6 +32,7 @@ struct Window {
     summarized_at: Option<Instant>,
 }
 
+#[doc(hidden)]
 impl RejectionLog {
     pub fn new(log: LogDeadLetters) -> Self {
         let window = Mutex::default();

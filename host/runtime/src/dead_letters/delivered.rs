@@ -18,8 +18,8 @@ use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Refused};
 use mz_sink_core::keys::{correlation_key, key_text};
 use mz_sink_core::other_rows::Occupancy;
 use mz_sink_core::types::{Frontier, Timestamp, View};
-use mz_sink_driver::{Meter, Sink};
 use mz_sink_driver::state::SinkState;
+use mz_sink_driver::{Meter, Sink};
 use serde_json::{Value, json};
 
 use crate::state::{State, failure_file};

@@ -255,7 +255,9 @@ async fn status_shows_how_much_of_a_throttled_load_is_done() {
     until(&mut host, async |_| {
         let status = ended(&fixture.world, "status").await.output;
         let first = status.lines().next().unwrap_or_default();
-        first.starts_with("behind") && first.contains("60 of 100 rows") && first.contains("throttled")
+        first.starts_with("behind")
+            && first.contains("60 of 100 rows")
+            && first.contains("throttled")
     })
     .await;
 }
