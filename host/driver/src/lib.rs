@@ -55,6 +55,8 @@ pub use checkpoint_store::CheckpointStore;
 pub use command::CommandFailure;
 #[allow(deprecated, reason = "released API")]
 pub use compat::{SourceOptions, check_spill_folder, run, run_with, sink_error};
+#[doc(hidden)]
+pub use dead_letter::RejectionLog;
 pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError, LogDeadLetters};
 pub use holds::{HistoryHolds, HoldLease};
 pub use lease::LeaseTerms;
@@ -65,7 +67,7 @@ pub use names::NameWatch;
 pub use piece_size::{Meter, Traffic};
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 #[doc(hidden)]
-pub use progress::{SinkEvent, Staleness, StoppedSource};
+pub use progress::{SinkEvent, Staleness, StoppedSource, clock_skew};
 #[doc(hidden)]
 pub use replay::{PauseWorker, RepairHooks, repair};
 pub use replay::{ReplayFailure, ReplayOptions, replay, replay_keeping, replay_with};

@@ -246,3 +246,18 @@ async fn an_unfinished_load_deletes_no_key_that_it_has_not_sent() {
     // One put, and the deletes of its key and of the eight keys in the refused request.
     assert_eq!(fixture.state().changes, 1 + 9);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_shows_how_much_of_a_throttled_load_is_done() {
+    let fixture = Fixture::webhook().await;
+    fixture.state().quota = fixture.quota;
+    let mut host = start(&fixture.world, "run");
+    until(&mut host, async |_| {
+        let status = ended(&fixture.world, "status").await.output;
+        let first = status.lines().next().unwrap_or_default();
+        first.starts_with("behind")
+            && first.contains("60 of 100 rows")
+            && first.contains("throttled")
+    })
+    .await;
+}
