@@ -97,34 +97,27 @@ SELECT json_build_object(
         WHERE l.oid = a.attcollation AND NOT l.collisdeterministic))
     FROM pg_catalog.pg_attribute a
     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum),
-  'serials', ARRAY(
-    SELECT json_build_object('column', a.attnum, 'is_read_by_trigger', EXISTS (
-      SELECT FROM pg_catalog.pg_trigger g JOIN pg_catalog.pg_proc f ON f.oid = g.tgfoid
-      JOIN pg_catalog.pg_language l ON l.oid = f.prolang,
-      lower(replace(f.prosrc || ' ' || pg_get_triggerdef(g.oid), chr(34), '')) AS code
-      WHERE g.tgrelid IN (TABLE tree) AND g.tgtype & 7 = 7 AND (
-        l.lanname <> 'plpgsql' AND f.prosrc NOT LIKE 'tsvector_update_trigger_by%'
-        OR strpos(code, 'new.' || lower(replace(a.attname, chr(34), ''))) > 0
-        OR regexp_replace(code, 'new[.][[:alpha:]_]|return[[:space:]]+new[[:space:]]*;', ' ', 'g')
-          ~ '[[:<:]]new[[:>:]]')),
-      'denied_sequences', ARRAY(
-      SELECT s.oid::regclass::text FROM pg_catalog.pg_depend p JOIN pg_catalog.pg_class s ON s.oid = p.refobjid
-      WHERE p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid AND p.refclassid = 'pg_class'::regclass
-        AND CASE s.relkind WHEN 'S' THEN NOT has_sequence_privilege(s.oid, 'USAGE, UPDATE') END))
-    FROM pg_catalog.pg_attribute a JOIN pg_catalog.pg_type y ON y.oid = a.atttypid
-    LEFT JOIN pg_catalog.pg_attrdef d ON d.adrelid = c.oid AND d.adnum = a.attnum
-    WHERE a.attrelid = c.oid AND a.attnum > 0 AND a.attgenerated = '' AND (a.attidentity <> ''
-      OR coalesce(pg_get_expr(d.adbin, d.adrelid), y.typdefault) LIKE '%nextval(%'
-      OR EXISTS (
-        SELECT FROM pg_catalog.pg_depend p JOIN pg_catalog.pg_proc f ON f.oid = p.refobjid
-        WHERE p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid
-          AND p.refclassid = 'pg_proc'::regclass AND f.provolatile = 'v'))),
+  'denied_sequences', ARRAY(
+    SELECT json_build_array(d.adnum, s.oid::regclass::text) FROM pg_catalog.pg_attrdef d
+    JOIN pg_catalog.pg_depend p ON p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid
+    JOIN pg_catalog.pg_class s ON p.refclassid = 'pg_class'::regclass AND s.oid = p.refobjid
+    WHERE d.adrelid = c.oid
+      AND CASE s.relkind WHEN 'S' THEN NOT has_sequence_privilege(s.oid, 'USAGE, UPDATE') END),
+  'triggers', ARRAY(
+    SELECT json_build_object('name', tgname, 'on_insert', tgtype & 4 <> 0,
+      'on_update', tgtype & 16 <> 0 AND tgattr = ''::int2vector)
+    FROM pg_catalog.pg_trigger WHERE tgrelid IN (TABLE tree) AND tgtype & 3 = 3 AND tgenabled <> 'D'),
   'indexes', ARRAY(
     SELECT json_build_object(
       'columns', ARRAY(
         SELECT a.attname FROM pg_catalog.pg_attribute a
         WHERE a.attrelid = x.indrelid
           AND a.attnum = ANY ((x.indkey::int2[])[0:x.indnkeyatts - 1])),
+      'collations', ARRAY(
+        SELECT json_build_array(a.attnum, k.id::regcollation::text)
+        FROM unnest(x.indkey::int2[], x.indcollation::oid[]) k (number, id)
+        JOIN pg_catalog.pg_attribute a ON a.attrelid = x.indrelid AND a.attnum = k.number
+        WHERE k.id <> a.attcollation),
       'is_deferrable', NOT x.indimmediate,
       'sql', x.indexrelid::regclass::text,
       'is_on_partition', x.indrelid <> c.oid,
@@ -189,7 +182,10 @@ pub(crate) struct Relation {
     pub is_owned: bool,
     pub missing_privileges: Vec<String>,
     pub columns: Vec<Column>,
-    pub serials: Vec<Serial>,
+    /// The sequences that the role may not advance, each after the [number](Column::number) of the
+    /// column whose default uses it.
+    pub denied_sequences: Vec<(i16, String)>,
+    pub triggers: Vec<Trigger>,
     /// Those that some rows cannot be in together.
     pub indexes: Vec<Index>,
     /// Foreign keys of other tables to this one.
@@ -216,19 +212,21 @@ impl Relation {
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.name == name)
     }
+
+    /// Returns a `BEFORE INSERT` row trigger that an `UPDATE` would not run.
+    pub fn insert_only_trigger(&self) -> Option<&Trigger> {
+        let mut triggers = self.triggers.iter();
+        triggers.find(|trigger| trigger.on_insert && !trigger.on_update)
+    }
 }
 
-/// A column whose default may advance a sequence, directly or in a volatile function of the user.
+/// An enabled `BEFORE` row trigger.
 #[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Serial {
-    /// The column's [number](Column::number).
-    pub column: i16,
-    /// Whether a `BEFORE INSERT` row trigger may read the column, and so rely on a new id. That is ruled
-    /// out only for the built-in text search triggers, and for PL/pgSQL that uses `NEW` solely in
-    /// `RETURN NEW` and to name other columns.
-    pub is_read_by_trigger: bool,
-    /// The SQL names of the sequences in the default that the role may not advance.
-    pub denied_sequences: Vec<String>,
+pub(crate) struct Trigger {
+    pub name: String,
+    pub on_insert: bool,
+    /// Whether it fires for every update, and not only for those of some columns.
+    pub on_update: bool,
 }
 
 /// A partition at any level.
@@ -311,6 +309,8 @@ pub(crate) struct Index {
     /// Its name in SQL, which is also that of its constraint.
     pub sql: String,
     pub columns: Vec<String>,
+    /// The collations that differ from those of their columns, by [number](Column::number).
+    pub collations: Vec<(i16, String)>,
     /// Whether it can be checked at the end of a transaction.
     pub is_deferrable: bool,
     pub is_on_partition: bool,

@@ -14,6 +14,7 @@ use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Http, Log, Result, Sink
 
 use crate::changes::Changes;
 use crate::config::Settings;
+use crate::fit;
 use crate::names::{self, qualified, quoted};
 use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::Table;
@@ -51,7 +52,9 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
 
     fn diagnose_target(&mut self) -> Result<Vec<String>> {
         self.check_new_tables()?;
-        Ok(self.missing_temporary()?.into_iter().collect())
+        let triggers = self.tables.iter().zip(&self.relations);
+        let triggers = triggers.filter_map(fit::trigger_warning);
+        Ok(triggers.chain(self.missing_temporary()?).collect())
     }
 
     fn write_embedded<B: Batch>(

@@ -50,26 +50,21 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
         return Ok(Fit::MissingColumns(misfit(message)));
     }
     check_key(table, found)?;
-    for extra in found
-        .columns
-        .iter()
-        .filter(|there| !table.writes(&there.name))
-    {
-        if extra.is_not_null && !extra.has_default {
-            return Err(misfit(format!(
-                "the table {} has a column {:?} that is not in the view {:?}, is NOT NULL and \
-                 has no default: add a default, or drop NOT NULL",
-                table.sql, extra.name, table.view
-            )));
-        }
+    let extras = found.columns.iter();
+    let extras = Vec::from_iter(extras.filter(|there| !table.writes(&there.name)));
+    for extra in &extras {
+        check_extra(table, found, extra)?;
     }
-    table.serials = serials(table, found)?;
+    // An upsert proposes every row as an insert. That is faster than an update followed by an insert, and
+    // equivalent unless the proposal evaluates defaults, fails a check or fires a trigger.
+    let is_evaluated =
+        |extra: &&catalog::Column| extra.has_default || extra.is_checked || extra.ty.is_domain;
+    table.has_triggers = !found.triggers.is_empty();
+    table.updates_first = found.insert_only_trigger().is_none()
+        && (extras.iter().any(is_evaluated)
+            || found.triggers.iter().any(|trigger| trigger.on_insert));
     table.keeps_stale_rows = !table.is_counted
-        && (!found.references.is_empty()
-            || found
-                .columns
-                .iter()
-                .any(|there| !table.writes(&there.name) && !there.is_generated));
+        && (!found.references.is_empty() || extras.iter().any(|extra| !extra.is_generated));
     table.room = room(table, found);
     if table.keeps_stale_rows {
         table.deferred = Deferred::all(found);
@@ -77,33 +72,39 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
     Ok(Fit::Good)
 }
 
-/// Returns [`Table::serials`], or the grant that the role needs to insert a row.
-fn serials(table: &Table, found: &Relation) -> Result<Vec<String>, Error> {
-    let mut names = Vec::new();
-    for serial in &found.serials {
-        let column = found
-            .columns
-            .iter()
-            .find(|column| column.number == serial.column);
-        let Some(column) = column.filter(|column| !table.writes(&column.name)) else {
-            continue;
-        };
-        if let Some(sequence) = serial.denied_sequences.first() {
-            let message = format!(
-                "the role {:?} may not fill the column {:?} of the table {}: run GRANT USAGE ON \
-                 SEQUENCE {sequence} TO {}",
-                found.role,
-                column.name,
-                table.sql,
-                quoted(&found.role)
-            );
-            return Err(Error::permanent("missing-privilege", message));
-        }
-        if !serial.is_read_by_trigger {
-            names.push(quoted(&column.name));
-        }
+/// Checks that an insert can fill a column that the sink does not write.
+fn check_extra(table: &Table, found: &Relation, extra: &catalog::Column) -> Result<(), Error> {
+    if extra.is_not_null && !extra.has_default {
+        return Err(misfit(format!(
+            "the table {} has a column {:?} that is not in the view {:?}, is NOT NULL and \
+             has no default: add a default, or drop NOT NULL",
+            table.sql, extra.name, table.view
+        )));
     }
-    Ok(names)
+    let mut denied = found.denied_sequences.iter();
+    let Some((_, sequence)) = denied.find(|(number, _)| *number == extra.number) else {
+        return Ok(());
+    };
+    let message = format!(
+        "the role {:?} may not fill the column {:?} of the table {}: run GRANT USAGE ON \
+         SEQUENCE {sequence} TO {}",
+        found.role,
+        extra.name,
+        table.sql,
+        quoted(&found.role)
+    );
+    Err(Error::permanent("missing-privilege", message))
+}
+
+/// Returns a warning if a trigger makes the sink propose updates as inserts.
+pub(crate) fn trigger_warning((table, found): (&Table, &Relation)) -> Option<String> {
+    Some(format!(
+        "the table {} has the BEFORE INSERT trigger {:?}, so the sink proposes each update as an insert, \
+         which runs the trigger, evaluates all defaults and uses up an id of each serial column. To \
+         avoid that, declare the trigger BEFORE INSERT OR UPDATE, and have it check TG_OP",
+        table.sql,
+        found.insert_only_trigger()?.name
+    ))
 }
 
 /// Checks that the sink can write to a relation at all. `remedy` says how to choose another one.
@@ -223,7 +224,7 @@ fn keeps_digits(form: &Form, ty: &catalog::Type) -> bool {
     }
 }
 
-fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
+fn check_key(table: &mut Table, found: &Relation) -> Result<(), Error> {
     let is_interval =
         |at: &&usize| table.columns[**at].sql_type.trim_end_matches("[]") == "interval";
     if let Some(at) = table.key.iter().find(is_interval) {
@@ -256,11 +257,15 @@ fn check_key(table: &Table, found: &Relation) -> Result<(), Error> {
             index.sql, table.sql
         )));
     }
-    if found
-        .indexes
-        .iter()
-        .any(|index| is_key(table, index) && !index.is_deferrable && !index.is_on_partition)
-    {
+    let is_usable = |index: &&catalog::Index| {
+        is_key(table, index) && !index.is_deferrable && !index.is_on_partition
+    };
+    if let Some(index) = found.indexes.iter().find(is_usable) {
+        for column in &mut table.columns {
+            let number = found.column(&column.name).map(|there| there.number);
+            let collation = index.collations.iter().find(|(of, _)| Some(*of) == number);
+            column.collation = collation.map(|(_, name)| name.clone());
+        }
         return Ok(());
     }
     let names = table.names(table.key.iter().copied());

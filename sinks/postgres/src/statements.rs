@@ -25,61 +25,84 @@ impl Table {
         Statement { sql, params }
     }
 
-    /// The SQL that upserts the rows of a relation with the names of a [`Relation`].
+    /// The SQL that writes the rows of a relation with the names of a [`Relation`].
     pub fn put_from(&self, rows: &str) -> String {
-        if self.serials.is_empty() {
-            self.upsert(rows, &[])
-        } else {
-            self.upsert_without_using_ids(rows)
+        if !self.updates_first {
+            return self.upsert(rows);
         }
-    }
-
-    /// An upsert evaluates defaults even if it ends as an update, so existing rows are proposed with
-    /// their stored ids. Unlike `UPDATE` or `MERGE`, that treats row triggers and concurrent writes as any
-    /// other upsert does. The server runs `added` last, when the updates have freed their unique values.
-    fn upsert_without_using_ids(&self, rows: &str) -> String {
-        let serials = self.serials.iter().enumerate();
-        let stored: Vec<_> = serials
-            .map(|(at, name)| format!("t.{name} AS s{at}"))
-            .collect();
-        format!(
-            "WITH proposed AS (SELECT * FROM {rows} LEFT JOIN LATERAL (SELECT true AS is_stored, {} \
-             FROM {} AS t WHERE {} LIMIT 1) AS stored ON true), added AS ({}) {}",
-            stored.join(", "),
+        // The lock waits for a concurrent delete, after which the row counts as absent.
+        let is_absent = format!(
+            "NOT EXISTS (SELECT FROM {} AS t WHERE {} FOR KEY SHARE)",
             self.own_rows,
-            self.matches(),
-            self.upsert("proposed AS n WHERE is_stored IS NULL", &[]),
-            self.upsert("proposed AS n WHERE is_stored", &self.serials),
+            self.matches()
+        );
+        let set = self.assignments(|at| format!("n.c{at}"));
+        if set.is_empty() {
+            return self.upsert(&format!("{rows} WHERE {is_absent}"));
+        }
+        // A full join is never a nested loop, whatever the estimates. The sort lets all updates free
+        // their unique values before the first insert.
+        let insert = self.upsert(&format!(
+            "changed AS n FULL JOIN updated USING (place) \
+             WHERE CASE WHEN updated.place IS NULL THEN {} END ORDER BY n.place",
+            if self.has_triggers {
+                &is_absent
+            } else {
+                "true"
+            }
+        ));
+        format!(
+            "WITH changed AS (SELECT *, row_number() OVER () AS place FROM {rows}), \
+             updated AS (UPDATE {} AS t SET {set} FROM changed AS n WHERE {} RETURNING n.place) {insert}",
+            self.own_rows,
+            self.matches_by_index()
         )
     }
 
-    /// Upserts the relation `n`, which has the values of `serials` as `s0`, `s1` and so on.
-    fn upsert(&self, rows: &str, serials: &[String]) -> String {
+    /// Inserts the relation `n`, and updates the rows that exist or are inserted concurrently.
+    fn upsert(&self, rows: &str) -> String {
         let all = || 0..self.columns.len();
-        let mut names = vec![self.names(all())];
-        names.extend_from_slice(serials);
-        let mut values: Vec<_> = all().map(|at| format!("n.c{at}")).collect();
-        values.extend((0..serials.len()).map(|at| format!("n.s{at}")));
-        let changed = all().filter(|at| !self.is_key(*at)).map(|at| {
-            let name = &self.columns[at].sql;
-            match self.columns[at].source {
-                Source::Count => format!("{name} = t.{name} + excluded.{name}"),
-                _ => format!("{name} = excluded.{name}"),
-            }
-        });
-        let changed: Vec<_> = changed.collect();
-        let conflict = match changed.is_empty() {
-            true => "NOTHING".into(),
-            false => format!("UPDATE SET {}", changed.join(", ")),
-        };
+        let values = Vec::from_iter(all().map(|at| format!("n.c{at}")));
+        let set = self.assignments(|at| format!("excluded.{}", self.columns[at].sql));
         format!(
             "INSERT INTO {} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {rows} \
-             ON CONFLICT ({}) DO {conflict}",
+             ON CONFLICT ({}) DO {} {set}",
             self.sql,
-            names.join(", "),
+            self.names(all()),
             values.join(", "),
             self.names(self.key.iter().copied()),
+            if set.is_empty() {
+                "NOTHING"
+            } else {
+                "UPDATE SET"
+            },
         )
+    }
+
+    /// The assignments that update a row `t`. `value` returns the new value of a column.
+    fn assignments(&self, value: impl Fn(usize) -> String) -> String {
+        let changed = (0..self.columns.len()).filter(|at| !self.is_key(*at));
+        let changed = changed.map(|at| {
+            let (name, value) = (&self.columns[at].sql, value(at));
+            match self.columns[at].source {
+                Source::Count => format!("{name} = t.{name} + {value}"),
+                _ => format!("{name} = {value}"),
+            }
+        });
+        Vec::from_iter(changed).join(", ")
+    }
+
+    /// Like [`Self::matches`], in a form that rules out a hash join, which would read the whole table.
+    fn matches_by_index(&self) -> String {
+        let equal = self.key.iter().map(|at| {
+            let (operand, ty) = (self.columns[*at].operand(), &self.columns[*at].sql_type);
+            if ty.ends_with("[]") {
+                format!("{operand} BETWEEN n.c{at}::{ty} AND n.c{at}::{ty}")
+            } else {
+                format!("{operand} = ANY (ARRAY[n.c{at}::{ty}])")
+            }
+        });
+        Vec::from_iter(equal).join(" AND ")
     }
 
     /// Deletes rows, or counts them down.

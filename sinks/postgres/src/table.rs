@@ -35,8 +35,10 @@ pub(crate) struct Table {
     pub own_rows: String,
     /// The columns that the sink writes.
     pub columns: Vec<Column>,
-    /// The SQL names of the other columns whose defaults may advance a sequence.
-    pub serials: Vec<String>,
+    /// Whether existing rows get an `UPDATE`, and are not proposed as inserts first.
+    pub updates_first: bool,
+    /// Whether a row trigger may skip an update.
+    pub has_triggers: bool,
     /// Indexes of the columns that identify a row.
     pub key: Vec<usize>,
     /// Whether the view has no key, so that equal rows are counted.
@@ -72,6 +74,8 @@ pub(crate) struct Column {
     pub declared_type: String,
     /// Whether that is a domain over `sql_type`.
     pub is_domain: bool,
+    /// The collation of the key's index, if the column has another one.
+    pub collation: Option<String>,
     /// `None` if the type holds every value as it is.
     pub conversion: Option<Conversion>,
     /// The length `n` of a `varchar(n)`.
@@ -155,7 +159,8 @@ impl Table {
             own_rows: qualified(&config.schema, &name),
             name,
             columns,
-            serials: Vec::new(),
+            updates_first: false,
+            has_triggers: false,
             key,
             is_counted,
             replaces_nul: config.on_nul == OnNul::Replace,
@@ -257,12 +262,16 @@ impl Column {
         }
     }
 
-    /// The column of a row `t`, for a comparison. A domain over an enum has no operators of its own.
+    /// The column of a row `t`, for a comparison. A domain over an enum has no operators of its own, and
+    /// an index serves only comparisons with its collation.
     pub fn operand(&self) -> String {
+        let mut operand = format!("t.{}", self.sql);
         if self.is_domain {
-            format!("t.{}::{}", self.sql, self.sql_type)
-        } else {
-            format!("t.{}", self.sql)
+            operand = format!("{operand}::{}", self.sql_type);
+        }
+        match &self.collation {
+            Some(collation) => format!("({operand} COLLATE {collation})"),
+            None => operand,
         }
     }
 
@@ -297,6 +306,7 @@ impl Column {
                 _ => form.sql_type().into_owned(),
             },
             is_domain: false,
+            collation: None,
             conversion: None,
             most_characters: None,
             is_derived: false,

@@ -1,8 +1,11 @@
 //! Tables with an id of their own beside the view's key.
 
+use mz_sink_guest::embeddings::StoresEmbeddings;
+use mz_sink_guest::{Context, Sink};
+use postgres_sink::TableSink;
 use serde_json::json;
 
-use crate::rows::view;
+use crate::rows::{for_sink, view};
 use crate::server::RUNTIME;
 use crate::world::{World, permanent};
 
@@ -78,22 +81,89 @@ fn triggers_fire_as_in_a_table_without_a_sequence() {
         world.write(&["0 + 10|green tea", "0 + 30|cocoa"]).unwrap();
         world.query("SELECT event FROM fired ORDER BY event")
     });
-    assert_eq!((with.len(), &with), (9, &without));
+    assert_eq!((with.len(), &with), (8, &without));
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_row_that_is_inserted_concurrently_is_updated() {
+fn a_row_that_is_inserted_or_deleted_concurrently_is_written() {
+    for (theirs, ours, expected) in [
+        (
+            "INSERT INTO items (sku, name) VALUES (30, 'theirs')",
+            "0 + 30|cocoa",
+            "3|30|cocoa",
+        ),
+        (
+            "DELETE FROM items WHERE sku = 20",
+            "0 + 20|cocoa",
+            "3|20|cocoa",
+        ),
+    ] {
+        for mut world in [items("serial"), with_trigger("UPDATE", "", "RETURN NEW")] {
+            let other = RUNTIME.block_on(world.database.connect()).unwrap();
+            RUNTIME
+                .block_on(other.batch_execute(&format!("BEGIN; {theirs}")))
+                .unwrap();
+            let commit_when_blocking = "DO $$ BEGIN WHILE NOT EXISTS (
+                SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))
+                LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; COMMIT";
+            RUNTIME.spawn(async move { other.batch_execute(commit_when_blocking).await });
+            world.write(&[ours]).unwrap();
+            assert_eq!(world.query(ALL).last().unwrap(), expected);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_update_evaluates_no_default() {
     let mut world = items("serial");
-    let other = RUNTIME.block_on(world.database.connect()).unwrap();
-    let insert = "BEGIN; INSERT INTO items (sku, name) VALUES (30, 'theirs')";
-    RUNTIME.block_on(other.batch_execute(insert)).unwrap();
-    let commit_when_blocking = "DO $$ BEGIN WHILE NOT EXISTS (
-        SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))
-        LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; COMMIT";
-    RUNTIME.spawn(async move { other.batch_execute(commit_when_blocking).await });
-    world.write(&["0 + 30|cocoa"]).unwrap();
-    assert_eq!(world.query(ALL)[2..], ["3|30|cocoa"]);
+    world.run("ALTER TABLE items ADD label text; ALTER TABLE items ALTER label SET DEFAULT 'N-' || currval('public.items_id_seq')");
+    // A new session has no current value.
+    world.server.disconnect();
+    world.start().unwrap();
+    world.write(&["0 + 10|green tea"]).unwrap();
+    world.write(&["0 + 30|cocoa", "0 + 20|mocha"]).unwrap();
+    assert_eq!(
+        world.query("SELECT id, name, label FROM items ORDER BY id"),
+        ["1|green tea|NULL", "2|mocha|NULL", "3|cocoa|N-3"]
+    );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn changes_use_the_index_of_the_key_whatever_its_collation() {
+    for (ty, key) in [("text", "k#"), ("text[]", "{k#}")] {
+        // A deferred trigger sees the counters of the sink's transaction.
+        let schema = format!(
+            "CREATE TABLE items (id serial, sku {ty} NOT NULL, name text);
+             CREATE UNIQUE INDEX ON items (sku COLLATE \"C\");
+             CREATE TABLE reads (rows bigint);
+             CREATE FUNCTION count_reads() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+               INSERT INTO public.reads SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables
+               WHERE relname = 'items'; RETURN NULL; END $$;
+             CREATE CONSTRAINT TRIGGER count_reads AFTER UPDATE ON items DEFERRABLE FOR EACH ROW
+               WHEN (NEW.id = 1) EXECUTE FUNCTION count_reads()"
+        );
+        let views = vec![view("items", &format!("sku {ty}, name text"), &["sku"])];
+        let mut world = World::open(views, json!({}), &schema);
+        let rows = |count: u32, name: &str| {
+            Vec::from_iter(
+                (0..count).map(|n| format!("0 + {}|{name}", key.replace('#', &n.to_string()))),
+            )
+        };
+        let (old, new) = (rows(4000, "old"), rows(500, "new"));
+        world
+            .snapshot(&Vec::from_iter(old.iter().map(String::as_str)))
+            .unwrap();
+        world.run("ANALYZE items");
+        world.server.disconnect();
+        world
+            .write(&Vec::from_iter(new.iter().map(String::as_str)))
+            .unwrap();
+        assert_eq!(world.query("SELECT rows FROM reads"), ["500"], "{ty}");
+        assert_eq!(world.read_back(0, 1500).len(), 4000);
+    }
 }
 
 #[test]
@@ -133,7 +203,7 @@ fn an_insert_trigger_that_reads_the_id_gets_a_new_one() {
         ),
         ("WHEN (NEW.id = 1)", "RETURN NULL"),
     ] {
-        let mut world = with_trigger(condition, body);
+        let mut world = with_trigger("INSERT", condition, body);
         world.write(&["0 + 10|green tea"]).unwrap();
         let rows = world.query(ALL);
         assert_eq!(rows, ["1|10|green tea", "2|20|coffee"], "{condition}{body}");
@@ -142,21 +212,61 @@ fn an_insert_trigger_that_reads_the_id_gets_a_new_one() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn an_insert_trigger_that_reads_other_columns_uses_no_ids() {
-    let mut world = with_trigger("", "NEW.name := trim(NEW.name); RETURN NEW");
-    world.write(&["0 + 10|green tea"]).unwrap();
-    world.write(&["0 + 30|mocha"]).unwrap();
-    let rows = world.query(ALL);
-    assert_eq!(rows, ["1|10|green tea", "2|20|coffee", "3|30|mocha"]);
+fn an_insert_trigger_also_runs_for_updates_and_the_check_names_the_cost() {
+    for events in ["INSERT", "INSERT OR UPDATE OF sku"] {
+        let mut world = with_trigger(events, "", "NEW.name := upper(NEW.name); RETURN NEW");
+        world.write(&["0 + 10|green tea"]).unwrap();
+        assert_eq!(world.query(ALL), ["1|10|GREEN TEA", "2|20|coffee"]);
+        let warnings = warnings(&world).concat();
+        assert!(
+            warnings.contains(r#"trigger "screen""#) && warnings.contains("uses up an id"),
+            "{warnings}"
+        );
+    }
 }
 
-/// The table `items` with a `BEFORE INSERT` trigger.
-fn with_trigger(condition: &str, body: &str) -> World {
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_trigger_that_fires_for_updates_costs_no_ids_whatever_its_source() {
+    for (body, name) in [
+        (
+            "-- stamp the new row\n NEW.name := upper(NEW.name); RETURN NEW",
+            "GREEN TEA",
+        ),
+        (
+            "IF TG_OP = 'UPDATE' THEN RETURN NULL; END IF; RETURN NEW",
+            "tea",
+        ),
+    ] {
+        let mut world = with_trigger("INSERT OR UPDATE", "", body);
+        world.write(&["0 + 10|green tea"]).unwrap();
+        world.write(&["0 + 30|3"]).unwrap();
+        assert_eq!(
+            world.query(ALL),
+            [&format!("1|10|{name}"), "2|20|coffee", "3|30|3"]
+        );
+        assert_eq!(warnings(&world), [""; 0]);
+    }
+}
+
+/// The table `items` with a `BEFORE` row trigger.
+fn with_trigger(events: &str, condition: &str, body: &str) -> World {
     let mut world = items("serial");
     world.run(&format!(
         "CREATE FUNCTION screen() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; END $$;
-         CREATE TRIGGER screen BEFORE INSERT ON items FOR EACH ROW {condition} EXECUTE FUNCTION screen()"
+         CREATE TRIGGER screen BEFORE {events} ON items FOR EACH ROW {condition} EXECUTE FUNCTION screen()"
     ));
     world.start().unwrap();
     world
+}
+
+/// The warnings of `check`.
+fn warnings(world: &World) -> Vec<String> {
+    let context = Context {
+        sink_id: world.sink_id.into(),
+        config: serde_json::from_value(world.config.clone()).unwrap(),
+        views: world.views.iter().map(for_sink).collect(),
+    };
+    let (mut sink, _) = TableSink::open(world.server.clone(), context).unwrap();
+    sink.diagnose_target().unwrap()
 }
