@@ -214,3 +214,20 @@ fn a_topic_cannot_change_the_meaning_of_the_url() {
         assert!(!is_topic(topic), "{topic}");
     }
 }
+
+#[test]
+fn a_long_wait_fails_the_write_at_once_with_that_wait() {
+    let requests = Cell::new(0);
+    let mut sink = open(1, |_| {
+        requests.update(|requests| requests + 1);
+        let mut response = error(429, "RESOURCE_EXHAUSTED", "")?;
+        response.headers.push(("retry-after".into(), "7200".into()));
+        Ok(response)
+    });
+    let written = sink.write(&mut batch(0..20), None, "");
+    assert!(
+        matches!(&written, Err(Error::Retryable(failure)) if failure.retry_after_ms == Some(7_200_000)),
+        "{written:?}"
+    );
+    assert_eq!(requests.get(), 1);
+}

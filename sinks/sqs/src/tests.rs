@@ -437,3 +437,23 @@ fn an_unusable_url_or_view_name_is_refused() {
         assert!(error.unwrap().to_string().contains("invalid-config"));
     }
 }
+
+#[test]
+fn a_long_wait_fails_the_write_at_once_with_that_wait() {
+    let sqs = Sqs::default();
+    let mut sink = open(|request| {
+        if sqs.requests.get() == 0 {
+            return sqs.send(&request, |_| None);
+        }
+        sqs.requests.update(|requests| requests + 1);
+        let mut response = error(429, "RequestThrottled", "")?;
+        response.headers.push(("retry-after".into(), "7200".into()));
+        Ok(response)
+    });
+    let written = sink.write(&mut keys(0..20), None, "");
+    assert!(
+        matches!(&written, Err(Error::Retryable(failure)) if failure.retry_after_ms == Some(7_200_000)),
+        "{written:?}"
+    );
+    assert_eq!((sqs.requests.get(), sqs.timestamps().len()), (2, 10));
+}

@@ -24,4 +24,4 @@ mod url;
 pub use config::Config;
 pub use sink::Webhook;
 
-mz_sink_guest::export!(Webhook<mz_sink_guest::Imports>);
+mz_sink_guest::export!(Webhook<mz_sink_guest::Imports>, Diagnose);

@@ -18,6 +18,17 @@ fn configured(config: &Config, key: &str, op: Op) -> Option<Action> {
         .copied()
 }
 
+/// What an operator can do about responses that report failures of single events.
+pub(crate) const SET_RESULTS: &str = "Set sink.results to where the response has each event's status, \
+    or set sink.statuses = { 207 = \"done\" } if the endpoint never refuses single events";
+
+/// Whether a 207 (Multi-Status) counts as delivery although no setting says how to read it.
+pub(crate) fn ignores_multi_status(config: &Config, op: Op) -> bool {
+    config.results.is_none()
+        && configured(config, "207", op).is_none()
+        && action(config, 207, op) == Action::Done
+}
+
 /// Whether a request with several events is sent again in halves.
 pub(crate) fn splits(config: &Config, status: u16, op: Op) -> bool {
     status == 413 && matches!(configured(config, "413", op), None | Some(Action::Reject))

@@ -3,7 +3,7 @@
 use mz_sink_guest::delivery::{Delivery, EventReader, Progress};
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Envelope, Guarantee, Http, Log, Op, Result, Sink,
+    Batch, Clock, Context, Description, Diagnose, Envelope, Guarantee, Http, Log, Op, Result, Sink,
     typed_rows,
 };
 
@@ -11,6 +11,7 @@ use crate::change::Change;
 use crate::config::{Config, DeleteOverrides, RequestPer, Selection};
 use crate::endpoint::{Endpoint, Event};
 use crate::group::{Grouper, WINDOW_BYTES, last_of_each_key};
+use crate::responses::{SET_RESULTS, ignores_multi_status};
 use crate::transport::WebhookTransport;
 
 /// Small, because the host ends a call that pulls no rows for `limits.idle_timeout`, and the changes
@@ -130,5 +131,16 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
         }
         delivery.send(grouper.take())?;
         delivery.finish()
+    }
+}
+
+impl<H: Http + Clock + Log> Diagnose for Webhook<H> {
+    fn diagnose(&mut self) -> Result<Vec<String>> {
+        let config = &self.context.config;
+        let may_lose_events =
+            config.request_per == RequestPer::Batch && ignores_multi_status(config, Op::Put);
+        Ok(Vec::from_iter(may_lose_events.then(|| {
+            format!("every 2xx, including 207, counts as delivery of all events in the request. {SET_RESULTS}")
+        })))
     }
 }

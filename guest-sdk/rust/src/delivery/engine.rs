@@ -425,12 +425,14 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         self.host.log(Level::Info, &message, &[]);
     }
 
-    fn back_off(&mut self, round: Round, failure: Failure) -> Result {
+    fn back_off(&mut self, round: Round, mut failure: Failure) -> Result {
         if !self.throttle.failed(self.host, round, &failure) {
             // Before failing, read the responses to all requests in flight, so that the next
             // attempt does not resend accepted events.
             for flight in std::mem::take(&mut self.flights) {
-                self.receive(flight)?;
+                if let Some((_, other)) = self.receive(flight)? {
+                    failure.retry_after_ms = failure.retry_after_ms.max(other.retry_after_ms);
+                }
             }
             return Err(Error::Retryable(failure));
         }

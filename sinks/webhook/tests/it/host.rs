@@ -22,6 +22,7 @@ pub struct Host {
     /// After the last one, every response is 204.
     pub responses: RefCell<VecDeque<Value>>,
     pub transcript: RefCell<Vec<Value>>,
+    pub warnings: RefCell<Vec<String>>,
 }
 
 impl Host {
@@ -150,7 +151,10 @@ impl Clock for &Host {
 }
 
 impl Log for &Host {
-    fn log(&self, _: Level, message: &str, _: &[(&str, &str)]) {
+    fn log(&self, level: Level, message: &str, _: &[(&str, &str)]) {
+        if level == Level::Warn {
+            self.warnings.borrow_mut().push(message.into());
+        }
         assert!(!message.contains("canary"), "{message}");
     }
 }

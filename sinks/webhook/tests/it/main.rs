@@ -6,6 +6,7 @@ mod failures;
 mod golden;
 mod host;
 mod limits;
+mod partial_delivery;
 mod previous_rows;
 mod resync;
 mod typed_values;
