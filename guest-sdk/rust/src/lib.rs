@@ -105,6 +105,8 @@ pub mod postgres;
 #[doc(hidden)]
 pub mod queue;
 pub mod redis;
+#[doc(hidden)]
+pub mod requests;
 mod sink;
 mod stored_view;
 pub mod testing;

@@ -2,6 +2,9 @@
 
 use std::cell::Cell;
 
+/// How often the service must refuse a size, without accepting it in between, before the limit falls.
+const REFUSALS_TO_LOWER: u8 = 3;
+
 /// Why a request was too large.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Oversize {
@@ -23,6 +26,8 @@ pub(super) struct BatchLimit {
     until_growth: Cell<u32>,
     growths: Cell<u32>,
     was_lowered: Cell<bool>,
+    /// The consecutive refusals of each [`size_class`].
+    refusals: [Cell<u8>; 12],
 }
 
 impl BatchLimit {
@@ -35,6 +40,7 @@ impl BatchLimit {
             until_growth: Cell::new(0),
             growths: Cell::new(0),
             was_lowered: Cell::new(false),
+            refusals: Default::default(),
         }
     }
 
@@ -46,7 +52,14 @@ impl BatchLimit {
         self.largest_accepted.get() >= texts
     }
 
+    pub(super) fn refused(&self, texts: usize) {
+        self.refusals[size_class(texts)].update(|refusals| refusals.saturating_add(1));
+    }
+
     pub(super) fn accepted(&self, texts: usize) {
+        for refusals in &self.refusals[..=size_class(texts)] {
+            refusals.set(0);
+        }
         self.largest_accepted.update(|largest| largest.max(texts));
         if texts < self.get() || self.get() == self.configured {
             return;
@@ -68,6 +81,9 @@ impl BatchLimit {
             return false;
         }
         let interval: u32 = match cause {
+            Oversize::Refused if self.refusals[size_class(texts)].get() < REFUSALS_TO_LOWER => {
+                return false;
+            }
             Oversize::Refused => 512,
             Oversize::Throttled => 64,
         };
@@ -75,6 +91,11 @@ impl BatchLimit {
         self.until_growth.set(interval << self.growths.get().min(6));
         !self.was_lowered.replace(true)
     }
+}
+
+/// Groups sizes by the next power of two, up to the largest `batch_texts`.
+fn size_class(texts: usize) -> usize {
+    texts.next_power_of_two().ilog2().min(11) as usize
 }
 
 /// Returns the size of the first part when a request is split: the largest power of two below

@@ -16,13 +16,10 @@ pub(super) const HASH_DIGITS: usize = 32;
 pub struct Embedder {
     /// The operator's settings.
     pub settings: Transform,
-    /// The name of the request parameter that sets the vector size. `None` sends no such parameter,
-    /// because many models reject it.
-    pub(super) size_parameter: Cell<Option<&'static str>>,
+    /// The index of the dialect in which requests ask for the vector size.
+    pub(super) dialect: Cell<usize>,
     /// Whether the service has returned vectors of the configured size.
     pub(super) is_size_confirmed: Cell<bool>,
-    /// Whether requests with a size parameter also ask for base64. Some gateways reject that.
-    pub(super) wants_base64: Cell<bool>,
     pub(super) batch_limit: BatchLimit,
     scope: String,
     sources: Vec<(usize, Option<PlainText>)>,
@@ -30,12 +27,10 @@ pub struct Embedder {
 
 impl Embedder {
     pub(super) fn new(transform: &Transform, sources: Vec<(usize, Option<PlainText>)>) -> Self {
-        let is_resizable = transform.is_openai_model();
         Self {
             settings: transform.clone(),
-            size_parameter: Cell::new(is_resizable.then_some("dimensions")),
+            dialect: Cell::new(super::protocol::first_dialect(transform)),
             is_size_confirmed: Cell::new(false),
-            wants_base64: Cell::new(is_resizable),
             batch_limit: BatchLimit::new(transform.batch_texts),
             scope: String::new(),
             sources,

@@ -7,9 +7,11 @@
 mod batch;
 mod batch_limit;
 mod embedder;
+mod endpoint;
 mod numbers;
 mod outcome;
 mod pipeline;
+mod protocol;
 mod queue;
 mod service;
 mod settings;

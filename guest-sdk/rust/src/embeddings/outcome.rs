@@ -15,6 +15,7 @@ pub enum Embedded {
 }
 
 /// The service's response to a text that it rejects.
+#[derive(Clone)]
 pub struct Refusal {
     status: u16,
     /// The service's error message. It may quote the text, so it belongs only in a dead letter.
@@ -52,11 +53,22 @@ impl Refusal {
         Ok(batch.reject_with_server_message(position, category, &message, &self.server_message)?)
     }
 
-    pub(super) fn is_about_length(&self) -> bool {
-        let phrases = ["too large", "too long", "context length"];
-        phrases
+    pub(super) fn is_throttling(&self) -> bool {
+        self.status == 429
+    }
+
+    /// Returns how often a text must fail like this to be rejected. An unexplained failure needs more
+    /// evidence, because a flaky service can produce it by chance.
+    pub(super) fn max_strikes(&self) -> u32 {
+        let phrases = ["too large", "too long", "context length", "tokens"];
+        let is_about_length = phrases
             .iter()
-            .any(|phrase| self.server_message.contains(phrase))
+            .any(|phrase| self.server_message.contains(phrase));
+        if is_about_length || matches!(self.status, 413 | 429) {
+            2
+        } else {
+            5
+        }
     }
 
     /// Returns the service's message, shortened and on one line. Use this only if the request

@@ -58,11 +58,6 @@ impl Transform {
         parts.map_or(&self.model, |(name, _)| name)
     }
 
-    /// Returns whether the model is known to accept `dimensions` and `encoding_format`.
-    pub(super) fn is_openai_model(&self) -> bool {
-        self.model.starts_with("text-embedding-3-")
-    }
-
     /// Validates the rules that the JSON Schema cannot express. `native` is a non-URL `endpoint`
     /// value to allow, for a target that computes embeddings itself.
     #[doc(hidden)]

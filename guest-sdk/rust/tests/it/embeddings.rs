@@ -196,7 +196,8 @@ fn an_outage_or_a_broken_backend_rejects_no_text() {
 #[test]
 fn the_check_reports_what_would_stop_a_run_without_retrying() {
     for (status, body, expected, requests) in [
-        (400, json!({ "error": "no model" }), "no model", 2),
+        (400, json!({ "error": "no model" }), "no model", 1),
+        (402, json!({}), "has no credit", 1),
         (401, json!({ "error": "canary" }), "api-key", 1),
         (501, json!({ "error": "disabled" }), "501 (disabled)", 1),
         (200, json!({}), "without embeddings", 1),
@@ -219,4 +220,38 @@ fn the_check_reports_what_would_stop_a_run_without_retrying() {
         );
         assert_eq!(sent.get(), requests, "{error}");
     }
+}
+
+#[test]
+fn an_account_without_credit_is_reported_at_once() {
+    let quota = json!({ "error": { "code": "insufficient_quota", "message": "canary" } });
+    for reply in [(429, quota), (402, json!({}))] {
+        let requests = Cell::new(0);
+        let outcome = embed(|request| match requests.replace(requests.get() + 1) {
+            0 => vectors(request, 2),
+            _ => reply.clone(),
+        });
+        let Err(Error::Permanent(failure)) = outcome else {
+            panic!("{outcome:?}");
+        };
+        assert_eq!(
+            (&*failure.code, requests.get()),
+            ("embeddings-no-credit", 2)
+        );
+        assert!(!failure.message.contains("canary"), "{failure}");
+    }
+}
+
+#[test]
+fn a_service_that_begins_to_refuse_every_text_rejects_none() {
+    let requests = Cell::new(0);
+    let outcome = embed(|request| match requests.replace(requests.get() + 1) {
+        0 => vectors(request, 2),
+        _ => (400, json!({ "error": "no such model" })),
+    });
+    let error = outcome.unwrap_err().to_string();
+    assert!(
+        error.contains("(no such model), even for a test text"),
+        "{error}"
+    );
 }

@@ -344,3 +344,64 @@ fn a_gateway_that_refuses_base64_is_still_asked_for_the_dimensions() {
         assert!(world.logged.take().is_empty());
     }
 }
+
+#[test]
+fn unrelated_refusals_reject_no_text_and_do_not_shrink_requests() {
+    for (period, rows) in [(20, 12_000), (5, 3000), (3, 300), (2, 3)] {
+        let mut requests = 0;
+        let world = World::new(move |_, _| {
+            requests += 1;
+            match requests % period {
+                1 => Reply::Status(400),
+                _ => Reply::After(LATENCY_MS),
+            }
+        });
+        assert_eq!(world.embed(rows).unwrap(), [0; 0], "{period}");
+        assert_eq!(world.paid.borrow().len(), rows as usize);
+        assert!(
+            !world.logged.take().concat().contains("batch_texts"),
+            "{period}"
+        );
+    }
+}
+
+#[test]
+fn a_text_that_always_gets_429_is_overtaken_and_then_rejected() {
+    for (hint_ms, max_ms) in [
+        (None, 180_000),
+        (Some(1000), 180_000),
+        (Some(20_000), 400_000),
+    ] {
+        let world = World::new(move |_, body| match hint_ms {
+            _ if !texts(body).contains(&json!("700")) => Reply::After(LATENCY_MS),
+            Some(ms) => Reply::RetryAfter(ms),
+            None => Reply::Status(429),
+        });
+        assert_eq!(world.embed(6000).unwrap(), [700]);
+        assert_eq!(world.paid.borrow().len(), 5999);
+        assert!(
+            world.now_ms.get() < max_ms,
+            "{hint_ms:?} {:?}",
+            world.now_ms
+        );
+        // Only the rows in the same request have waited.
+        let is_late = |ms: &&u64| **ms > 65_000 + 10 * hint_ms.unwrap_or(0);
+        assert!(world.stored.borrow().values().filter(is_late).count() < 128);
+        let last_stored_ms = world.stored.take().into_values().max().unwrap();
+        assert!(last_stored_ms + 60_000 <= world.now_ms.get());
+    }
+}
+
+#[test]
+fn a_rate_limit_that_also_refuses_the_test_text_rejects_no_text() {
+    for (rows, until_ms) in [(1, 200_000), (3000, 200_000), (3000, u64::MAX)] {
+        let world = World::new(move |now_ms, _| match now_ms {
+            _ if (rows.min(300) - 1..until_ms).contains(&now_ms) => Reply::Status(429),
+            _ => Reply::After(LATENCY_MS),
+        });
+        match world.embed(rows as u32) {
+            Ok(rejected) => assert!(rejected.is_empty() && until_ms < u64::MAX),
+            Err(error) => assert!(matches!(error, Error::Retryable(_)) && until_ms == u64::MAX),
+        }
+    }
+}

@@ -235,8 +235,14 @@ fn one_text_that_is_refused_costs_only_its_own_row() {
     let host = FakeHost::default();
     let mut sink = made(&host);
     host.answers(kept(&[])).answers(raw(400, "{}", &[]));
-    host.answers(embedded(&[[1.0, 0.0]]))
-        .answers(raw(400, "{}", &[]));
+    host.answers(embedded(&[[1.0, 0.0]]));
+    // The text is sent twice, and each refusal is followed by one more test text than the last.
+    for tests in 1..=2 {
+        host.answers(raw(400, r#"{"error":"too long"}"#, &[]));
+        for _ in 0..tests {
+            host.answers(embedded(&[[1.0, 0.0]]));
+        }
+    }
     // The tombstone of the rejected row, the other row, the checkpoint.
     host.answers(upserted(1))
         .answers(upserted(1))
@@ -248,8 +254,8 @@ fn one_text_that_is_refused_costs_only_its_own_row() {
     let (row, category) = (&rejected.row, &rejected.category);
     assert_eq!((*row, category.as_str()), (1, "embedding-refused"));
     let requests = host.requests();
-    assert_eq!(requests[4].1["upsert_columns"]["deleted"], json!([true]));
-    assert_eq!(requests[5].1["upsert_columns"]["id"], json!([1]));
+    assert_eq!(requests[8].1["upsert_columns"]["deleted"], json!([true]));
+    assert_eq!(requests[9].1["upsert_columns"]["id"], json!([1]));
 }
 
 #[test]
@@ -363,8 +369,11 @@ fn a_rejected_dimensions_parameter_causes_no_dead_letters() {
     let (host, mut settings) = (FakeHost::default(), transform());
     settings["transforms"][0]["model"] = json!("text-embedding-3-small");
     let mut sink = opened(&host, settings, documents(), "A");
-    host.answers(kept(&[]))
-        .answers(raw(400, "{}", &[]))
+    // The row and a test text with the parameter, and both again without it.
+    host.answers(kept(&[]));
+    host.answers(raw(400, "{}", &[]))
+        .answers(raw(400, "{}", &[]));
+    host.answers(embedded(&[[0.0, 1.0]]))
         .answers(embedded(&[[0.0, 1.0]]));
     host.answers(upserted(1)).answers(patched(1));
     let mut batch = changes(rows(&["one"], &["{}"]), 1);
@@ -374,7 +383,7 @@ fn a_rejected_dimensions_parameter_causes_no_dead_letters() {
     assert_eq!(
         (
             requests[1].1["dimensions"].as_u64(),
-            requests[2].1.get("dimensions")
+            requests[4].1.get("dimensions")
         ),
         (Some(2), None)
     );
