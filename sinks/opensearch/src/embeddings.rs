@@ -7,6 +7,7 @@ use mz_sink_guest::convergent::{self, Cleanup, Place, Unread, Unsent};
 use mz_sink_guest::embeddings::{
     Element, StoresEmbeddings, Transform, VectorStore, Vectors, embed_batch,
 };
+use mz_sink_guest::requests::RequestLoop;
 use mz_sink_guest::{Batch, Clock, Context, Error, Exchange, Http, Log, Sink};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -142,7 +143,7 @@ impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
     }
 
     fn settle(&mut self, batch: &mut impl Batch) -> Result<(), Unsent> {
-        self.sending.settle_all(batch)
+        self.sending.drain(batch)
     }
 }
 

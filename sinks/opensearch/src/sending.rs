@@ -4,11 +4,12 @@
 //! The batch is netted: it has each key only once. So the order in which requests arrive does not
 //! matter.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use mz_sink_guest::convergent::{Parts, Place, RejectedRow, Rejections, Unsent};
+use mz_sink_guest::convergent::{Place, RejectedRow, Rejections, Unsent};
+use mz_sink_guest::requests::{InFlight, RequestLoop, Requests, Split};
 use mz_sink_guest::throttle::{Round, Throttle, is_throttling};
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http, Log};
 
@@ -40,7 +41,7 @@ const ANSWER: &str = "require_alias=true&filter_path=errors,items.*.status,items
      items.*.error.index,items.*.error.caused_by.reason";
 
 /// Rows of one chunk that must be sent.
-struct Work {
+pub(crate) struct Work {
     chunk: Rc<Chunk>,
     rows: Vec<u32>,
     kind: Kind,
@@ -48,13 +49,32 @@ struct Work {
     attempts: u32,
     /// The same in each attempt, so that the host recognises a repeated request.
     written_at_ms: u64,
+    /// The body of their next request, or empty until it is encoded.
+    body: Vec<u8>,
 }
 
-struct InFlight<E> {
-    exchange: E,
-    work: Work,
-    round: Round,
-    bytes: usize,
+impl Work {
+    fn new(chunk: Rc<Chunk>, rows: Vec<u32>, kind: Kind, written_at_ms: u64) -> Self {
+        Self {
+            chunk,
+            rows,
+            kind,
+            attempts: 0,
+            written_at_ms,
+            body: Vec::new(),
+        }
+    }
+}
+
+impl Split for Work {
+    fn split_off(&mut self, at: usize) -> Self {
+        Self {
+            chunk: self.chunk.clone(),
+            rows: self.rows.split_off(at),
+            body: Vec::new(),
+            ..*self
+        }
+    }
 }
 
 /// The writes of one batch.
@@ -73,216 +93,85 @@ pub(crate) struct Sending<'a, H: Http> {
     pull_bytes: u32,
     /// Called before the first row of each view is sent.
     check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
-    throttle: Throttle,
-    in_flight: VecDeque<InFlight<H::Exchange>>,
-    queue: VecDeque<Work>,
+    requests: Requests<'a, H, Work, H::Exchange>,
     /// Measured on the last request, so that the next one is allocated with the right size.
     bytes_per_row: usize,
     /// The views that have rows in the batch.
     views: BTreeMap<usize, Written>,
 }
 
-impl<'a, H: Http + Clock + Log> Sending<'a, H> {
-    pub(crate) fn new(
-        client: &'a Client<H>,
-        tables: &'a [Table],
-        places: &'a [Option<Place>],
-        config: &Config,
-        check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
-    ) -> Self {
-        Sending {
-            client,
-            tables,
-            places,
-            refused_rows: config.refused_rows,
-            rejections: tables
-                .iter()
-                .map(|table| Rejections::new(&table.view))
-                .collect(),
-            max_bytes: config.max_request_bytes as usize,
-            max_row_bytes: config.max_request_bytes as usize,
-            // JSON is at most about twice as large as columns.
-            pull_bytes: (config.max_request_bytes / 2).min(MAX_PULL_BYTES),
-            check,
-            in_flight: VecDeque::new(),
-            throttle: Throttle::new(config.requests_in_flight as usize),
-            queue: VecDeque::new(),
-            bytes_per_row: 0,
-            views: BTreeMap::new(),
-        }
+impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, H> {
+    type Job = Work;
+    type Pending = H::Exchange;
+    type Error = Unsent;
+
+    fn requests(&mut self) -> &mut Requests<'a, H, Work, H::Exchange> {
+        &mut self.requests
     }
 
-    /// Starts to send all rows of a batch.
-    pub(crate) fn push_all<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
-        while let Some(chunk) = batch.next(self.pull_bytes)? {
-            let rows = (0..chunk.len() as u32).collect();
-            self.push(chunk, rows, batch)?;
-        }
-        Ok(())
-    }
-
-    /// Starts to send some rows of a chunk.
-    pub(crate) fn push<B: Batch>(
-        &mut self,
-        chunk: Chunk,
-        rows: Vec<u32>,
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        let rows = self.with_key(&chunk, rows, batch)?;
-        if let Entry::Vacant(entry) = self.views.entry(chunk.view()) {
-            (self.check)(chunk.view())?;
-            entry.insert(Written {
-                documents: 0,
-                min_timestamp: u64::MAX,
-            });
-        }
-        while let Some(oldest) = self
-            .in_flight
-            .pop_front_if(|oldest| oldest.exchange.poll_response(0) == Some(true))
+    /// Encodes the next request while the others are in flight, and halves it until it fits.
+    fn next_job(&mut self, batch: &mut B) -> Result<Option<Work>, Unsent> {
+        while let Some(mut work) = self
+            .requests
+            .waiting
+            .pop_front_if(|work| work.body.is_empty())
         {
-            self.settle(oldest, batch)?;
-        }
-        self.queue.push_back(Work {
-            chunk: Rc::new(chunk),
-            rows,
-            kind: Kind::Change,
-            attempts: 0,
-            written_at_ms: self.client.host().now_ms(),
-        });
-        self.send_queue(batch)
-    }
-
-    /// Waits until every item so far is stored or rejected.
-    pub(crate) fn settle_all<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
-        while let Some(oldest) = self.in_flight.pop_front() {
-            self.settle(oldest, batch)?;
-            self.send_queue(batch)?;
-        }
-        Ok(())
-    }
-
-    /// Waits for all items, and returns the views that have rows in the batch.
-    pub(crate) fn finish<B: Batch>(
-        mut self,
-        batch: &mut B,
-    ) -> Result<BTreeMap<usize, Written>, Unsent> {
-        self.settle_all(batch)?;
-        for rejections in &mut self.rejections {
-            rejections.flush(batch)?;
-        }
-        Ok(self.views)
-    }
-
-    /// Rejects the rows with a null in their key, because they have no id. Returns the others.
-    fn with_key<B: Batch>(
-        &self,
-        chunk: &Chunk,
-        all: Vec<u32>,
-        batch: &mut B,
-    ) -> Result<Vec<u32>, Error> {
-        let table = self.tables.get(chunk.view());
-        let table = table.filter(|table| table.columns.len() == chunk.columns().len());
-        let table = table.ok_or_else(|| {
-            Error::permanent(
-                "malformed-chunk",
-                "the columns of a chunk do not match its view",
-            )
-        })?;
-        let mut rows = Vec::with_capacity(all.len());
-        let key = table.key.iter().map(|column| &chunk.columns()[*column]);
-        let nullable: Vec<_> = key.filter(|column| column.has_nulls()).collect();
-        for row in all.into_iter().map(|row| row as usize) {
-            if nullable.iter().any(|column| column.is_null(row)) {
-                let why = format!("a key column of `{}` is null", table.view);
-                batch.reject(chunk.position(row), "null-key", &why)?;
-            } else {
-                rows.push(row as u32);
-            }
-        }
-        Ok(rows)
-    }
-
-    fn send_queue<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
-        while let Some(work) = self.queue.pop_front() {
-            self.send(&work, batch)?;
-        }
-        Ok(())
-    }
-
-    fn send<B: Batch>(&mut self, work: &Work, batch: &mut B) -> Result<(), Unsent> {
-        let (tables, places) = (self.tables, self.places);
-        let view = work.chunk.view();
-        let (Some(table), Some(Some(place))) = (tables.get(view), places.get(view)) else {
-            return Err(Unsent::Missing(view));
-        };
-        let path = format!("/{}/_bulk?{ANSWER}", segment(&rows_alias(&place.name)));
-        let mut parts = Parts::new(&work.rows, usize::MAX);
-        while let Some(part) = parts.next() {
-            let capacity = self.bytes_per_row * part.len() * 9 / 8 + 1024;
+            let (table, rows) = (&self.tables[work.chunk.view()], work.rows.len());
+            let capacity = self.bytes_per_row * rows * 9 / 8 + 1024;
             let body = lines::body(
                 table,
                 &work.chunk,
-                part,
+                &work.rows,
                 work.kind,
                 work.written_at_ms,
                 capacity,
             )?;
             let bytes = body.len();
-            if bytes > self.max_bytes {
-                let Err(row) = parts.halve(part) else {
-                    continue;
-                };
-                // The server's own limit is not known exactly, so a single row is always tried.
-                if bytes > self.max_row_bytes {
-                    let why = format!(
-                        "the row needs a request of {bytes} bytes, but `max_request_bytes` is {}",
-                        self.max_row_bytes
-                    );
-                    self.refuse(work, row, ("row-too-large", &why), None, batch)?;
-                    continue;
-                }
+            if bytes > self.max_bytes && rows > 1 {
+                self.requests.split(work, rows / 2);
+            } else if bytes > self.max_row_bytes {
+                // The server's own limit is not known exactly, so a smaller row is always tried.
+                let why = format!(
+                    "the row needs a request of {bytes} bytes, but `max_request_bytes` is {}",
+                    self.max_row_bytes
+                );
+                self.refuse(&work, work.rows[0], ("row-too-large", &why), None, batch)?;
+            } else if rows > 0 {
+                (self.bytes_per_row, work.body) = (bytes / rows, body);
+                self.requests.waiting.push_front(work);
             }
-            self.bytes_per_row = bytes / part.len().max(1);
-            while self.in_flight.len() >= self.throttle.limit()
-                && let Some(oldest) = self.in_flight.pop_front()
-            {
-                self.settle(oldest, batch)?;
-            }
-            let round = self.throttle.admit(self.client.host());
-            let exchange = self.client.start("POST", &path, body);
-            self.in_flight.push_back(InFlight {
-                round,
-                exchange: exchange.map_err(Trouble::of_idempotent)?,
-                work: Work {
-                    chunk: work.chunk.clone(),
-                    rows: part.to_vec(),
-                    ..*work
-                },
-                bytes,
-            });
         }
-        Ok(())
+        Ok(self.requests.pop_ready())
     }
 
-    /// Waits for a request. Rows that must be sent again are added to the queue.
-    fn settle<B: Batch>(
+    fn start(&mut self, work: &mut Work) -> Result<Option<(H::Exchange, usize)>, Unsent> {
+        let (view, bytes) = (work.chunk.view(), work.body.len());
+        let place = self.places[view].as_ref().ok_or(Unsent::Missing(view))?;
+        let path = format!("/{}/_bulk?{ANSWER}", segment(&rows_alias(&place.name)));
+        let exchange = self
+            .client
+            .start("POST", &path, std::mem::take(&mut work.body));
+        Ok(Some((exchange.map_err(Trouble::of_idempotent)?, bytes)))
+    }
+
+    fn receive(
         &mut self,
-        request: InFlight<H::Exchange>,
+        request: InFlight<Work, H::Exchange>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
         let InFlight {
-            exchange,
-            work,
+            job: work,
+            pending,
             round,
             bytes,
         } = request;
         let view = work.chunk.view();
-        let response = match answered(exchange.wait(), Quotable::HoldsRows) {
+        let response = match answered(pending.wait(), Quotable::HoldsRows) {
             Ok(response) => response,
             Err(Trouble::Refused(Refusal { status: 413, .. })) if work.rows.len() > 1 => {
                 // The server, or a proxy before it, has a lower limit.
                 self.max_bytes = (bytes / 2).max(1);
-                self.queue.push_back(work);
+                self.requests.waiting.push_front(work);
                 return Ok(());
             }
             Err(Trouble::Refused(Refusal { status: 413, .. })) => {
@@ -305,7 +194,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             Ok(None) => {
                 self.stored(&work.chunk, &work.rows);
                 acknowledge(&work, work.rows[0], batch);
-                self.throttle.succeeded();
+                self.requests.throttle.succeeded();
                 return Ok(());
             }
             Ok(Some(outcomes)) => outcomes,
@@ -343,10 +232,114 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         match last {
             Some(failure) => self.again(Work { rows: left, ..work }, round, failure, MAX_ATTEMPTS),
             None => {
-                self.throttle.succeeded();
+                self.requests.throttle.succeeded();
                 Ok(())
             }
         }
+    }
+}
+
+impl<'a, H: Http + Clock + Log> Sending<'a, H> {
+    pub(crate) fn new(
+        client: &'a Client<H>,
+        tables: &'a [Table],
+        places: &'a [Option<Place>],
+        config: &Config,
+        check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
+    ) -> Self {
+        let throttle = Rc::new(Throttle::new(config.requests_in_flight as usize));
+        Sending {
+            client,
+            tables,
+            places,
+            refused_rows: config.refused_rows,
+            rejections: tables
+                .iter()
+                .map(|table| Rejections::new(&table.view))
+                .collect(),
+            max_bytes: config.max_request_bytes as usize,
+            max_row_bytes: config.max_request_bytes as usize,
+            // JSON is at most about twice as large as columns.
+            pull_bytes: (config.max_request_bytes / 2).min(MAX_PULL_BYTES),
+            check,
+            requests: Requests::new(client.host(), throttle, usize::MAX),
+            bytes_per_row: 0,
+            views: BTreeMap::new(),
+        }
+    }
+
+    /// Starts to send all rows of a batch.
+    pub(crate) fn push_all<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
+        while let Some(chunk) = batch.next(self.pull_bytes)? {
+            let rows = (0..chunk.len() as u32).collect();
+            self.push(chunk, rows, batch)?;
+        }
+        Ok(())
+    }
+
+    /// Starts to send some rows of a chunk.
+    pub(crate) fn push<B: Batch>(
+        &mut self,
+        chunk: Chunk,
+        rows: Vec<u32>,
+        batch: &mut B,
+    ) -> Result<(), Unsent> {
+        let rows = self.with_key(&chunk, rows, batch)?;
+        if let Entry::Vacant(entry) = self.views.entry(chunk.view()) {
+            (self.check)(chunk.view())?;
+            entry.insert(Written {
+                documents: 0,
+                min_timestamp: u64::MAX,
+            });
+        }
+        let has_arrived =
+            |oldest: &InFlight<_, H::Exchange>| oldest.pending.poll_response(0) == Some(true);
+        while self.requests.in_flight.front().is_some_and(has_arrived) {
+            self.advance(batch)?;
+        }
+        let now_ms = self.client.host().now_ms();
+        self.submit(Work::new(Rc::new(chunk), rows, Kind::Change, now_ms), batch)
+    }
+
+    /// Waits for all items, and returns the views that have rows in the batch.
+    pub(crate) fn finish<B: Batch>(
+        mut self,
+        batch: &mut B,
+    ) -> Result<BTreeMap<usize, Written>, Unsent> {
+        self.drain(batch)?;
+        for rejections in &mut self.rejections {
+            rejections.flush(batch)?;
+        }
+        Ok(self.views)
+    }
+
+    /// Rejects the rows with a null in their key, because they have no id. Returns the others.
+    fn with_key<B: Batch>(
+        &self,
+        chunk: &Chunk,
+        all: Vec<u32>,
+        batch: &mut B,
+    ) -> Result<Vec<u32>, Error> {
+        let table = self.tables.get(chunk.view());
+        let table = table.filter(|table| table.columns.len() == chunk.columns().len());
+        let table = table.ok_or_else(|| {
+            Error::permanent(
+                "malformed-chunk",
+                "the columns of a chunk do not match its view",
+            )
+        })?;
+        let mut rows = Vec::with_capacity(all.len());
+        let key = table.key.iter().map(|column| &chunk.columns()[*column]);
+        let nullable: Vec<_> = key.filter(|column| column.has_nulls()).collect();
+        for row in all.into_iter().map(|row| row as usize) {
+            if nullable.iter().any(|column| column.is_null(row)) {
+                let why = format!("a key column of `{}` is null", table.view);
+                batch.reject(chunk.position(row), "null-key", &why)?;
+            } else {
+                rows.push(row as u32);
+            }
+        }
+        Ok(rows)
     }
 
     fn stored(&mut self, chunk: &Chunk, rows: &[u32]) {
@@ -366,27 +359,22 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
     /// Sends rows again after a pause, with fewer requests in flight.
     fn again(
         &mut self,
-        work: Work,
+        mut work: Work,
         round: Round,
         failure: Failure,
         attempts: u32,
     ) -> Result<(), Unsent> {
-        let host = self.client.host();
         let is_brief =
             work.attempts < attempts && failure.retry_after_ms.unwrap_or(0) <= MAX_PAUSE_MS;
         // Repeating the batch would use the same quota again, or pay for its embeddings again.
         let is_costly = self.is_snapshot()
-            || (is_throttling(&failure) && self.throttle.has_succeeded())
+            || (is_throttling(&failure) && self.requests.throttle.has_succeeded())
             || !self.tables[work.chunk.view()].embedders.is_empty();
-        if !((is_brief || is_costly) && self.throttle.failed(host, round, &failure)) {
+        if !is_brief && !is_costly {
             return Err(Error::Retryable(failure).into());
         }
-        self.throttle.admit(host);
-        self.queue.push_back(Work {
-            attempts: work.attempts + 1,
-            ..work
-        });
-        Ok(())
+        work.attempts += 1;
+        Ok(self.requests.retry(work, round, &failure)?)
     }
 
     /// Rejects a row, with a category and a message, and hides the older document of its key. An index
@@ -419,13 +407,13 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             None => batch.reject(position, category, message)?,
         }
         if place.is_some_and(|place| !place.is_new) {
-            self.queue.push_back(Work {
-                chunk: work.chunk.clone(),
-                rows: vec![row],
-                kind: Kind::Hide,
-                attempts: 0,
-                written_at_ms: self.client.host().now_ms(),
-            });
+            let hide = Work::new(
+                work.chunk.clone(),
+                vec![row],
+                Kind::Hide,
+                self.client.host().now_ms(),
+            );
+            self.requests.waiting.push_back(hide);
         }
         Ok(())
     }

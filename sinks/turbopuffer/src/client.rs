@@ -3,10 +3,11 @@
 mod response;
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::rc::Rc;
 
 use mz_sink_guest::convergent::retry;
-use mz_sink_guest::throttle::{Round, Throttle, is_throttling};
+use mz_sink_guest::requests::{InFlight, RequestLoop, Requests};
+use mz_sink_guest::throttle::{Throttle, is_throttling};
 use mz_sink_guest::{Clock, Error, Exchange, Failure, Http, HttpError, Log, Request, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -71,7 +72,7 @@ pub(crate) struct Client<H> {
     base_url: String,
     authorization: String,
     pub(crate) timeout_ms: u32,
-    pub(crate) throttle: Throttle,
+    pub(crate) throttle: Rc<Throttle>,
     /// Whether requests wait out a 429. A batch of several requests sets this, because repeating the batch
     /// would use the same quota again.
     pub(crate) waits_for_quota: Cell<bool>,
@@ -104,7 +105,7 @@ impl<H: Http + Clock + Log> Client<H> {
             base_url: config.base_url()?,
             authorization: format!("Bearer {{{{secret:{}}}}}", config.api_key_secret),
             timeout_ms: config.timeout_ms,
-            throttle: Throttle::new(config.requests_in_flight as usize),
+            throttle: Rc::new(Throttle::new(config.requests_in_flight as usize)),
             waits_for_quota: Cell::new(false),
         })
     }
@@ -113,18 +114,9 @@ impl<H: Http + Clock + Log> Client<H> {
         &self.host
     }
 
-    /// Waits for any pause, and returns the round of a request that starts now.
-    pub(crate) fn admit(&self) -> Round {
-        self.throttle.admit(&self.host)
-    }
-
-    /// Pauses after a temporary failure. Returns false if the host should get the failure instead.
-    pub(crate) fn back_off(&self, round: Round, failure: &Failure) -> bool {
-        let retries = self.throttle.failed(&self.host, round, failure);
-        if retries {
-            self.admit();
-        }
-        retries
+    /// Creates the state of a request loop. All loops share the throttle, and so pause together.
+    pub(crate) fn requests<J, P>(&self, max_bytes: usize) -> Requests<'_, H, J, P> {
+        Requests::new(&self.host, self.throttle.clone(), max_bytes)
     }
 
     /// Makes a request for each item, with several in flight. Stops at the first error of `finish`, but
@@ -135,39 +127,26 @@ impl<H: Http + Clock + Log> Client<H> {
         items: &[T],
         outlasts_outages: bool,
         start: impl Fn(&T) -> P,
-        mut finish: impl FnMut(&T, P) -> Result<(), Trouble>,
+        finish: impl FnMut(&T, P) -> Result<(), Trouble>,
     ) -> Result<(), Trouble> {
-        let (mut waiting, mut in_flight) = (VecDeque::from_iter(items), VecDeque::new());
-        let mut has_succeeded = false;
-        loop {
-            while in_flight.len() < self.throttle.limit()
-                && let Some(item) = waiting.pop_front()
-            {
-                in_flight.push_back((item, self.admit(), start(item)));
-            }
-            let Some((item, round, started)) = in_flight.pop_front() else {
-                return Ok(());
-            };
-            let Err(trouble) = finish(item, started) else {
-                has_succeeded = true;
-                self.throttle.succeeded();
-                continue;
-            };
-            let retries = trouble.passing().is_some_and(|failure| {
-                (outlasts_outages || (has_succeeded && is_throttling(failure)))
-                    && self.back_off(round, failure)
-            });
-            if !retries {
-                return Err(trouble);
-            }
-            waiting.push_front(item);
-        }
+        let requests = self.requests(usize::MAX);
+        let mut each = ForEach {
+            requests,
+            start,
+            finish,
+            outlasts_outages,
+            has_succeeded: false,
+        };
+        items
+            .iter()
+            .try_for_each(|item| each.submit(item, &mut ()))?;
+        each.drain(&mut ())
     }
 
     /// Sends a small request and waits for its response.
     fn send(&self, request: Request) -> Result<Response, HttpError> {
         loop {
-            let round = self.admit();
+            let round = self.throttle.admit(&self.host);
             let response = self.host.send(request.clone())?;
             if response.status != 429 || !self.waits_for_quota.get() {
                 if response.status == 200 {
@@ -176,7 +155,11 @@ impl<H: Http + Clock + Log> Client<H> {
                 return Ok(response);
             }
             let failure = Failure::new("rate-limited", "turbopuffer returned 429");
-            if !self.back_off(round, &failure.retry_after_ms(response.retry_after_ms())) {
+            if !self.throttle.failed(
+                &self.host,
+                round,
+                &failure.retry_after_ms(response.retry_after_ms()),
+            ) {
                 return Ok(response);
             }
         }
@@ -380,6 +363,49 @@ impl<H: Http + Clock + Log> Client<H> {
         request: impl FnMut() -> Result<T, Trouble>,
     ) -> Result<T, Trouble> {
         retry(&self.host, Trouble::transient, request)
+    }
+}
+
+/// The request loop of [`Client::pipeline`].
+struct ForEach<'a, H, J, P, S, F> {
+    requests: Requests<'a, H, J, P>,
+    start: S,
+    finish: F,
+    outlasts_outages: bool,
+    has_succeeded: bool,
+}
+
+impl<'a, H: Clock + Log, J: Copy, P, S, F> RequestLoop<'a, H> for ForEach<'a, H, J, P, S, F>
+where
+    S: Fn(J) -> P,
+    F: FnMut(J, P) -> Result<(), Trouble>,
+{
+    type Job = J;
+    type Pending = P;
+    type Error = Trouble;
+
+    fn requests(&mut self) -> &mut Requests<'a, H, J, P> {
+        &mut self.requests
+    }
+
+    fn start(&mut self, item: &mut J) -> Result<Option<(P, usize)>, Trouble> {
+        Ok(Some(((self.start)(*item), 0)))
+    }
+
+    fn receive(&mut self, request: InFlight<J, P>, (): &mut ()) -> Result<(), Trouble> {
+        let Err(trouble) = (self.finish)(request.job, request.pending) else {
+            self.has_succeeded = true;
+            self.requests.throttle.succeeded();
+            return Ok(());
+        };
+        let is_retried = trouble.passing().is_some_and(|failure| {
+            (self.outlasts_outages || (self.has_succeeded && is_throttling(failure)))
+                && self
+                    .requests
+                    .retry(request.job, request.round, failure)
+                    .is_ok()
+        });
+        if is_retried { Ok(()) } else { Err(trouble) }
     }
 }
 

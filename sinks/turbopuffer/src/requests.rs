@@ -6,7 +6,6 @@
 
 mod embedding;
 mod flight;
-mod lane;
 mod pipeline;
 mod probe;
 mod recovery;
@@ -28,7 +27,7 @@ use crate::tenants::registry::PAGE;
 use crate::tenants::template;
 
 pub(crate) use writes::Loads;
-use writes::{Input, Writes};
+use writes::{Content, Input, Writes};
 
 /// The number of chunks that are grouped by tenant at once: 40 MiB by default.
 const JOINED_CHUNKS: usize = 10;
@@ -158,7 +157,7 @@ fn send_rows<'a, H: Http + Clock + Log, B: Batch>(
     let most = writes.limits.rows.min(fitting.max(1));
     if table.transforms.is_empty() {
         for part in rows.accepted.chunks(most) {
-            writes.send(table, input, part, Rc::default(), batch)?;
+            writes.send(table, input, part, Content::Rows(Rc::default()), batch)?;
         }
     } else {
         for part in rows.accepted.chunks(most.min(MAX_TRANSFORMED_ROWS)) {
@@ -167,5 +166,5 @@ fn send_rows<'a, H: Http + Clock + Log, B: Batch>(
     }
     rows.keyed
         .chunks(most)
-        .try_for_each(|part| writes.hide(table, input, part, batch))
+        .try_for_each(|part| writes.send(table, input, part, Content::Tombstones, batch))
 }

@@ -3,31 +3,43 @@
 //! A failed request is retried after a short backoff. If the endpoint keeps failing, the write
 //! fails and the host calls `write` again later. Events that were accepted are not sent again.
 //!
-//! The backoff normally pauses all keys. With [`RetryMode::PerKey`], requests go through a
-//! [`RetryQueue`] instead, in which a failed request waits without pausing other keys. When only
-//! waiting requests are left, the write is *deferred*: it returns to the host, which can add newer
-//! changes to the batch before the next attempt.
+//! The backoff normally pauses all keys. With [`RetryMode::PerKey`], a failed request instead waits
+//! without pausing other keys. When only waiting requests are left, the write is *deferred*: it
+//! returns to the host, which can add newer changes to the batch before the next attempt.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::rc::Rc;
 
-use super::retry_queue::RetryQueue;
 use super::transport::total_bytes;
 use super::{Deliverable, EventReader, Outcome, Progress, RetryMode, RowId, Transport, Verdict};
 use crate::backoff::Policy;
-use crate::throttle::{Round, Throttle, is_throttling};
+use crate::requests::{InFlight, RequestLoop, Requests};
+use crate::throttle::{Throttle, is_throttling};
 use crate::{Batch, Clock, Error, Exchange, Failure, Http, HttpError, Level, Log, Result};
+
+/// The limits for waiting requests, above which the sink pulls no more rows.
+const MAX_WAITING: usize = 1000;
+const MAX_WAITING_BYTES: usize = 8 << 20;
 
 /// The events to resend after a backoff that pauses all keys, and the failure that caused the
 /// backoff. `None` if there are no such events.
 type Unsettled<E> = Option<(Vec<E>, Failure)>;
 
-/// A request in flight, with at least one event.
-struct Flight<H: Http, E> {
+/// The events of one request, of which there is at least one.
+pub struct Job<E> {
     events: Vec<E>,
-    exchange: H::Exchange,
-    /// The throttle's round (the period between two pauses) in which the request started.
-    round: Round,
+    start: Start,
+}
+
+/// When the request of a job starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Start {
+    /// From this monotonic time in milliseconds, after all earlier changes of its keys.
+    Due(u64),
+    /// Next, because it has failed.
+    Retry { is_throttled: bool },
+    /// Next, and no other request starts until it is settled.
+    Exclusive,
 }
 
 /// One attempt to deliver a batch. Call [`Self::send`] for each request in order, and then
@@ -42,16 +54,83 @@ pub struct Delivery<'a, H: Http, T: Transport> {
     can_grow: bool,
     /// The rows that this attempt and earlier attempts have accepted, rejected or skipped.
     pub progress: &'a mut Progress,
-    flights: VecDeque<Flight<H, T::Event>>,
+    requests: Requests<'a, H, Job<T::Event>, H::Exchange>,
     /// The ordering keys of the events in flight.
     busy: HashSet<Rc<str>>,
-    bytes_in_flight: usize,
-    throttle: Throttle,
-    /// The requests that wait for a retry or a free slot. Used only with [`RetryMode::PerKey`].
-    queue: RetryQueue<T::Event>,
     /// The monotonic time at which the last sleep was due to end. The `now_ms` method never returns
     /// an earlier time, even if the host's clock is coarse.
     slept_until_ms: u64,
+}
+
+impl<'a, H: Http + Clock + Log, T: Transport> RequestLoop<'a, H, u64> for Delivery<'a, H, T> {
+    type Job = Job<T::Event>;
+    type Pending = H::Exchange;
+    type Error = Error;
+
+    fn requests(&mut self) -> &mut Requests<'a, H, Self::Job, H::Exchange> {
+        &mut self.requests
+    }
+
+    /// Requests may overtake each other, unless they share a key.
+    fn next_job(&mut self, now_ms: &mut u64) -> Result<Option<Self::Job>> {
+        if !self.requests.has_room() {
+            return Ok(None);
+        }
+        let mut blocked = HashSet::new();
+        let ready = self.requests.waiting.iter().position(|job| {
+            let keys = job.events.iter().map(Deliverable::ordering_key);
+            let is_free = |key| !self.busy.contains(key) && !blocked.contains(key);
+            let is_due = matches!(job.start, Start::Due(due_ms) if due_ms <= *now_ms);
+            let is_ready = is_due && keys.clone().all(is_free);
+            blocked.extend(keys);
+            is_ready
+        });
+        Ok(ready.and_then(|at| self.requests.waiting.remove(at)))
+    }
+
+    fn start(
+        &mut self,
+        Job { events, .. }: &mut Self::Job,
+    ) -> Result<Option<(H::Exchange, usize)>> {
+        let request = self.transport.request(events);
+        match request.map(|request| self.host.start(request)) {
+            Ok(Ok(exchange)) => {
+                self.busy
+                    .extend(events.iter().map(|event| event.ordering_key().clone()));
+                return Ok(Some((exchange, total_bytes(events))));
+            }
+            Ok(Err(error)) => self.reject_or_fail(events, error)?,
+            Err(rejection) => self.reject_all(events, &rejection)?,
+        }
+        Ok(None)
+    }
+
+    fn receive(&mut self, request: InFlight<Self::Job, H::Exchange>, _: &mut u64) -> Result {
+        let Some((events, mut failure)) = self.read(request.job.events, request.pending)? else {
+            return Ok(());
+        };
+        let start = match request.job.start {
+            Start::Exclusive => Start::Exclusive,
+            _ => Start::Retry {
+                is_throttled: is_throttling(&failure),
+            },
+        };
+        if self
+            .requests
+            .retry(Job { events, start }, request.round, &failure)
+            .is_ok()
+        {
+            return Ok(());
+        }
+        // Before failing, read the responses to all requests in flight, so that the next attempt
+        // does not resend accepted events.
+        while let Some(request) = self.requests.in_flight.pop_front() {
+            if let Some((_, other)) = self.read(request.job.events, request.pending)? {
+                failure.retry_after_ms = failure.retry_after_ms.max(other.retry_after_ms);
+            }
+        }
+        Err(Error::Retryable(failure))
+    }
 }
 
 impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
@@ -66,9 +145,9 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     ) -> Self {
         let info = &reader.info;
         progress.begin(reader);
+        let throttle = Rc::new(Throttle::resumable(transport.max_in_flight()));
         Self {
             host,
-            throttle: Throttle::resumable(transport.max_in_flight()),
             transport,
             batch,
             can_grow: info.snapshot_of.is_empty()
@@ -77,10 +156,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
                     .committed
                     .is_some_and(|committed| committed < info.upper),
             progress,
-            flights: VecDeque::new(),
+            requests: Requests::new(host, throttle, usize::MAX),
             busy: HashSet::new(),
-            bytes_in_flight: 0,
-            queue: RetryQueue::new(),
             slept_until_ms: 0,
         }
     }
@@ -102,15 +179,10 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             // request with exactly these events.
             return self.send(events);
         }
+        let start = Start::Due(self.progress.due_ms(&events));
         if self.max_retries().is_some() {
-            let due_ms = self.progress.due_ms(&events);
-            self.queue.push_back(events, due_ms);
-            return self
-                .run_while(|delivery| {
-                    delivery.queue.is_full()
-                        || !delivery.has_free_slot() && !delivery.queue.is_empty()
-                })
-                .map(drop);
+            self.requests.waiting.push_back(Job { events, start });
+            return self.run_while(Self::is_backlogged).map(drop);
         }
         while !self.has_free_slot()
             || events
@@ -119,7 +191,18 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         {
             self.settle_oldest()?;
         }
-        self.launch(events)
+        self.launch(Job { events, start }).map(drop)
+    }
+
+    fn is_backlogged(&self) -> bool {
+        let waiting = &self.requests.waiting;
+        waiting.len() > MAX_WAITING
+            || (!waiting.is_empty() && !self.has_free_slot())
+            || waiting
+                .iter()
+                .map(|job| total_bytes(&job.events))
+                .sum::<usize>()
+                > MAX_WAITING_BYTES
     }
 
     fn max_retries(&self) -> Option<u32> {
@@ -134,38 +217,37 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.flights.is_empty()
+        self.requests.in_flight.is_empty()
     }
 
     pub(crate) fn bytes_in_flight(&self) -> usize {
-        self.bytes_in_flight
+        self.requests.bytes_in_flight()
     }
 
     pub(crate) fn has_free_slot(&self) -> bool {
-        self.flights.len() < self.throttle.limit()
+        self.requests.has_room()
     }
 
-    fn launch(&mut self, events: Vec<T::Event>) -> Result {
-        if let Some(flight) = self.start(events)? {
-            self.busy.extend(
-                flight
-                    .events
-                    .iter()
-                    .map(|event| event.ordering_key().clone()),
-            );
-            self.bytes_in_flight += total_bytes(&flight.events);
-            self.flights.push_back(flight);
-        }
-        Ok(())
+    /// Returns the earliest time after `now_ms` at which a waiting request becomes due.
+    fn next_due_ms(&self, now_ms: u64) -> Option<u64> {
+        let times = self
+            .requests
+            .waiting
+            .iter()
+            .filter_map(|job| match job.start {
+                Start::Due(due_ms) if due_ms > now_ms => Some(due_ms),
+                _ => None,
+            });
+        times.min()
     }
 
     /// Waits for all outstanding requests. If only delayed retries remain and the host can add
     /// newer changes to the batch, returns a retryable error instead of sleeping. That error defers
     /// the write until the next retry is due.
     pub fn finish(mut self) -> Result {
-        let now_ms = self.run_while(|delivery| !delivery.flights.is_empty())?;
+        let now_ms = self.run_while(|delivery| !delivery.is_idle())?;
         if self.can_grow
-            && let Some(due_ms) = self.queue.next_due_ms(now_ms)
+            && let Some(due_ms) = self.next_due_ms(now_ms)
         {
             self.progress.is_deferred = true;
             let failure = Failure::new("mz-deferred", "events are waiting for their next retry");
@@ -173,7 +255,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
                 failure.retry_after_ms(Some((due_ms - now_ms) as u32)),
             ));
         }
-        self.run_while(|delivery| !delivery.flights.is_empty() || !delivery.queue.is_empty())
+        self.run_while(|delivery| !delivery.is_idle() || !delivery.requests.waiting.is_empty())
             .map(drop)
     }
 
@@ -181,18 +263,14 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     /// `must_wait` returns true. Returns the time of the last check for ready requests.
     fn run_while(&mut self, must_wait: fn(&Self) -> bool) -> Result<u64> {
         loop {
-            let now_ms = self.now_ms();
-            while self.has_free_slot()
-                && let Some(events) = self.queue.pop_ready(now_ms, &self.busy)
-            {
-                self.launch(events)?;
-            }
+            let mut now_ms = self.now_ms();
+            self.dispatch(&mut now_ms)?;
             if !must_wait(self) {
                 return Ok(now_ms);
             }
-            if !self.flights.is_empty() {
+            if !self.is_idle() {
                 self.settle_oldest()?;
-            } else if let Some(due_ms) = self.queue.next_due_ms(now_ms) {
+            } else if let Some(due_ms) = self.next_due_ms(now_ms) {
                 self.host.sleep_ms((due_ms - now_ms) as u32);
                 self.slept_until_ms = due_ms;
             }
@@ -206,9 +284,9 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     /// Ends a failed attempt. First reads the responses to all requests in flight, so that accepted
     /// events are not sent again.
     pub(crate) fn abort(mut self) {
-        while let Some(flight) = self.flights.pop_front() {
+        while let Some(request) = self.requests.in_flight.pop_front() {
             // Ignore further errors, because the caller reports the error that ended the attempt.
-            drop(self.receive(flight));
+            drop(self.read(request.job.events, request.pending));
         }
     }
 
@@ -234,66 +312,27 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
 
     /// Waits for the oldest request in flight, and retries its failed events.
     pub(crate) fn settle_oldest(&mut self) -> Result {
-        let Some(oldest) = self.flights.pop_front() else {
-            return Ok(());
-        };
-        self.bytes_in_flight -= total_bytes(&oldest.events);
-        for event in &oldest.events {
-            self.busy.remove(event.ordering_key());
-        }
-        match self.complete(oldest)? {
-            // Retry concurrently: retrying throttled requests one at a time would leave part of the
-            // rate limit unused.
-            Some((events, failure))
+        let mut awaited = self.requests.in_flight.pop_front();
+        loop {
+            if let Some(request) = awaited.take() {
+                self.receive(request, &mut 0)?;
+            }
+            let is_next = |job: &mut Job<_>| !matches!(job.start, Start::Due(_));
+            let Some(mut job) = self.requests.waiting.pop_front_if(is_next) else {
+                return Ok(());
+            };
+            // Retrying throttled requests one at a time would leave part of the rate limit unused.
+            let throttle = &self.requests.throttle;
+            let is_concurrent = matches!(job.start, Start::Retry { is_throttled }
                 if self.transport.retry_mode() == RetryMode::Concurrent
-                    || (is_throttling(&failure)
-                        && self.throttle.is_established()
-                        && self.throttle.limit() > 1) =>
-            {
-                self.launch(events)
+                    || (is_throttled && throttle.is_established() && throttle.limit() > 1));
+            if !is_concurrent {
+                job.start = Start::Exclusive;
             }
-            Some((events, _)) => self.settle(events),
-            None => Ok(()),
-        }
-    }
-
-    /// Sends the events and retries them, one request at a time, until all are settled.
-    fn settle(&mut self, mut events: Vec<T::Event>) -> Result {
-        while let Some(flight) = self.start(events)?
-            && let Some((unsettled, _)) = self.complete(flight)?
-        {
-            events = unsettled;
-        }
-        Ok(())
-    }
-
-    /// Waits for the response to `flight`, and backs off if any of its events must be resent.
-    /// Returns those events.
-    fn complete(&mut self, flight: Flight<H, T::Event>) -> Result<Unsettled<T::Event>> {
-        let round = flight.round;
-        let Some((events, failure)) = self.receive(flight)? else {
-            return Ok(None);
-        };
-        self.back_off(round, failure.clone())?;
-        Ok(Some((events, failure)))
-    }
-
-    /// Starts a request for `events`. Returns `None` if the events became dead letters instead.
-    fn start(&mut self, events: Vec<T::Event>) -> Result<Option<Flight<H, T::Event>>> {
-        let round = self.throttle.admit(self.host);
-        let request = self.transport.request(&events);
-        match request.map(|request| self.host.start(request)) {
-            Ok(Ok(exchange)) => {
-                return Ok(Some(Flight {
-                    events,
-                    exchange,
-                    round,
-                }));
+            if self.launch(job)? && !is_concurrent {
+                awaited = self.requests.in_flight.pop_back();
             }
-            Ok(Err(error)) => self.reject_or_fail(&events, error)?,
-            Err(rejection) => self.reject_all(&events, &rejection)?,
         }
-        Ok(None)
     }
 
     /// Makes dead letters of the events if their values caused `error`. Otherwise returns the
@@ -304,9 +343,15 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     }
 
     /// Waits for a response and applies the transport's verdict. Returns the events to resend.
-    fn receive(&mut self, flight: Flight<H, T::Event>) -> Result<Unsettled<T::Event>> {
-        let events = flight.events;
-        let response = match flight.exchange.wait() {
+    fn read(
+        &mut self,
+        events: Vec<T::Event>,
+        exchange: H::Exchange,
+    ) -> Result<Unsettled<T::Event>> {
+        for event in &events {
+            self.busy.remove(event.ordering_key());
+        }
+        let response = match exchange.wait() {
             Ok(response) => response,
             Err(HttpError::NotSent(why)) => {
                 return Ok(Some((events, Failure::new("not-sent", why))));
@@ -318,23 +363,26 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             }
             Err(error) => return self.reject_or_fail(&events, error).map(|()| None),
         };
-        match self.transport.verdict(&events, &response)? {
-            Verdict::Halve => {
-                let halves = self.progress.halve(events);
-                self.resend(halves).map(|()| None)
-            }
-            Verdict::Isolate => {
-                let singles = events.into_iter().map(|event| vec![event]);
-                self.resend(singles).map(|()| None)
-            }
+        let parts = match self.transport.verdict(&events, &response)? {
+            Verdict::Halve => Vec::from(self.progress.halve(events)),
+            Verdict::Isolate => events.into_iter().map(|event| vec![event]).collect(),
             Verdict::Each {
                 outcomes,
                 is_throttled,
-            } => match self.apply(events, outcomes)? {
-                Some((events, failure)) if !is_throttled => self.retry(events, failure),
-                unsettled => Ok(unsettled),
-            },
+            } => {
+                return match self.apply(events, outcomes)? {
+                    Some((events, failure)) if !is_throttled => self.retry(events, failure),
+                    unsettled => Ok(unsettled),
+                };
+            }
+        };
+        let start = self
+            .max_retries()
+            .map_or(Start::Exclusive, |_| Start::Due(0));
+        for events in parts.into_iter().rev() {
+            self.requests.waiting.push_front(Job { events, start });
         }
+        Ok(None)
     }
 
     fn apply(
@@ -346,7 +394,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
             .iter()
             .any(|outcome| matches!(outcome, Outcome::Accepted))
         {
-            self.throttle.succeeded();
+            self.requests.throttle.succeeded();
         }
         let missing = || Outcome::Retry(Failure::new("maybe-sent", "the response omits an event"));
         let outcomes = outcomes.into_iter().chain(std::iter::repeat_with(missing));
@@ -370,20 +418,6 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         stop.map_or(Ok(retry), |failure| Err(Error::Permanent(failure)))
     }
 
-    /// Sends the smaller requests into which a refused request was split.
-    fn resend(
-        &mut self,
-        parts: impl IntoIterator<Item = Vec<T::Event>, IntoIter: DoubleEndedIterator>,
-    ) -> Result {
-        if self.max_retries().is_some() {
-            for part in parts.into_iter().rev() {
-                self.queue.push_front(part, 0);
-            }
-            return Ok(());
-        }
-        parts.into_iter().try_for_each(|part| self.settle(part))
-    }
-
     /// Handles failed events in [`RetryMode::PerKey`]: counts the failure towards `max_retries`,
     /// and then requeues, splits or rejects the events. In other modes, or if the server's
     /// `Retry-After` is too long, returns the events for the caller to handle.
@@ -399,7 +433,8 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         let failures = counts.min().unwrap_or(1);
         if failures <= max_retries {
             let pause = Policy::SHORT.delay_ms(failures - 1, &failure);
-            self.log_retry(&failure, pause);
+            let message = format!("{}; retrying in {pause} ms", failure.message);
+            self.host.log(Level::Info, &message, &[]);
             self.requeue(events, pause);
         } else if events.len() > 1 {
             // Split the request, because an event becomes a dead letter only after it has failed in
@@ -414,29 +449,11 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
         Ok(None)
     }
 
+    /// Puts events first in the queue, because they are older than any waiting change of their keys.
     fn requeue(&mut self, events: Vec<T::Event>, pause_ms: u32) {
         let due_ms = self.now_ms() + u64::from(pause_ms);
         self.progress.set_due_ms(&events, due_ms);
-        self.queue.push_front(events, due_ms);
-    }
-
-    fn log_retry(&self, failure: &Failure, pause_ms: u32) {
-        let message = format!("{}; retrying in {pause_ms} ms", failure.message);
-        self.host.log(Level::Info, &message, &[]);
-    }
-
-    fn back_off(&mut self, round: Round, mut failure: Failure) -> Result {
-        if !self.throttle.failed(self.host, round, &failure) {
-            // Before failing, read the responses to all requests in flight, so that the next
-            // attempt does not resend accepted events.
-            for flight in std::mem::take(&mut self.flights) {
-                if let Some((_, other)) = self.receive(flight)? {
-                    failure.retry_after_ms = failure.retry_after_ms.max(other.retry_after_ms);
-                }
-            }
-            return Err(Error::Retryable(failure));
-        }
-        self.throttle.admit(self.host);
-        Ok(())
+        let start = Start::Due(due_ms);
+        self.requests.waiting.push_front(Job { events, start });
     }
 }

@@ -9,7 +9,6 @@
 mod engine;
 mod progress;
 mod reader;
-mod retry_queue;
 mod rounds;
 mod settled;
 mod transport;

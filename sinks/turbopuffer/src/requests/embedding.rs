@@ -5,6 +5,7 @@ use std::rc::{Rc, Weak};
 
 use mz_sink_guest::convergent::Unsent;
 use mz_sink_guest::embeddings::{Embedded, Embedder, EmbeddingQueue, Event};
+use mz_sink_guest::requests::RequestLoop;
 use mz_sink_guest::{Batch, Chunk, Clock, Http, Log};
 
 use super::pipeline::{Part, Step};
@@ -119,7 +120,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             Some(Event::Flush) => self.flush(batch)?,
             Some(Event::Stalled) => {
                 self.flush(batch)?;
-                while self.settle_oldest(batch)? {}
+                self.drain(batch)?;
             }
             None => return Ok(false),
         }

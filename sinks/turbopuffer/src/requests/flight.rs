@@ -1,175 +1,180 @@
-//! Keeps writes in flight, and repeats those that fail temporarily. They share the client's throttle, so
-//! they wait once and are repeated together.
+//! Encodes writes for the request loop, and interprets their responses.
 
 use mz_sink_guest::convergent::Unsent;
+use mz_sink_guest::requests::{InFlight, RequestLoop, Requests, Split};
 use mz_sink_guest::throttle::{Round, is_throttling};
 use mz_sink_guest::{Batch, Clock, Error, Failure, Http, Log};
 
-use super::pipeline::Part;
-use super::writes::{Write, Writes};
+use super::writes::{Content, Write, Writes};
 use crate::client::{Trouble, Writing};
 
 /// How long the responses of turbopuffer may go unread while the sink waits for embeddings.
 const OVERDUE_NS: u64 = 10_000_000_000;
 
 /// A write to turbopuffer.
-pub(super) enum Job<'a> {
-    Upsert {
-        write: Write<'a>,
-        rows: Vec<u32>,
-        /// Whether an earlier attempt may have stored the rows.
-        is_repeated: bool,
-    },
-    Patch(Part<'a>),
+pub(super) struct Job<'a> {
+    pub(super) write: Write<'a>,
+    pub(super) rows: Vec<u32>,
+    /// The body of its next request, or empty until it is encoded.
+    body: Vec<u8>,
+    /// Whether an earlier attempt had these rows.
+    pub(super) is_repeated: bool,
 }
 
-pub(super) struct InFlight<'a, E> {
-    job: Job<'a>,
-    round: Round,
-    writing: Result<Writing<E>, Trouble>,
+impl<'a> Job<'a> {
+    pub(super) fn new(write: Write<'a>, rows: Vec<u32>) -> Self {
+        Self {
+            write,
+            rows,
+            body: Vec::new(),
+            is_repeated: false,
+        }
+    }
+
+    pub(super) fn is_patch(&self) -> bool {
+        matches!(self.write.content, Content::Patch { .. })
+    }
+}
+
+impl Split for Job<'_> {
+    fn split_off(&mut self, at: usize) -> Self {
+        Self {
+            is_repeated: self.is_repeated,
+            ..Self::new(self.write.clone(), self.rows.split_off(at))
+        }
+    }
+}
+
+pub(super) type Pending<H> = Result<Writing<<H as Http>::Exchange>, Trouble>;
+
+impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H> {
+    type Job = Job<'a>;
+    type Pending = Pending<H>;
+    type Error = Unsent;
+
+    fn requests(&mut self) -> &mut Requests<'a, H, Job<'a>, Pending<H>> {
+        &mut self.requests
+    }
+
+    /// Encodes the next write while the others are in flight, and splits it until it fits.
+    fn next_job(&mut self, batch: &mut B) -> Result<Option<Job<'a>>, Unsent> {
+        while let Some(mut job) = self
+            .requests
+            .waiting
+            .pop_front_if(|job| job.body.is_empty())
+        {
+            // Each response can change the limit.
+            let limit = self.limits.rows.min(job.write.row_limit(&job.rows).get());
+            let rows = job.rows.len();
+            if rows > limit {
+                self.requests.split(job, limit);
+                continue;
+            }
+            let body = self.body(&job.write, &job.rows)?;
+            let bytes = body.len();
+            if bytes <= self.limits.bytes || matches!(job.write.content, Content::Tombstones) {
+                self.started += usize::from(!job.is_repeated);
+                self.client
+                    .waits_for_quota
+                    .update(|waits| waits || self.started > 1);
+                (self.bytes_per_row, job.body) = (bytes / rows, body);
+                self.requests.waiting.push_front(job);
+            } else if rows > 1 {
+                self.requests.split(job, rows / 2);
+            } else {
+                let message = format!(
+                    "the row needs a request of {bytes} bytes, which exceeds `max_request_bytes`"
+                );
+                let position = job.write.input.chunk.position(job.rows[0] as usize);
+                batch.reject(position, "row-too-large", &message)?;
+                // Hide the older document of the key.
+                if !job.write.input.place.is_new {
+                    job.write.content = Content::Tombstones;
+                    self.requests.waiting.push_front(job);
+                }
+            }
+        }
+        Ok(self.requests.pop_ready())
+    }
+
+    fn start(&mut self, job: &mut Job<'a>) -> Result<Option<(Pending<H>, usize)>, Unsent> {
+        let (bytes, body) = (job.body.len(), std::mem::take(&mut job.body));
+        let writing = self
+            .client
+            .start_write_of_rows(&job.write.input.place.name, body);
+        Ok(Some((writing, bytes)))
+    }
+
+    fn receive(
+        &mut self,
+        request: InFlight<Job<'a>, Pending<H>>,
+        batch: &mut B,
+    ) -> Result<(), Unsent> {
+        let (mut job, round) = (request.job, request.round);
+        let response = request.pending.and_then(Writing::wait);
+        match response.as_ref().err().and_then(Trouble::passing) {
+            Some(failure) if self.repeats(&job, round, failure) => {
+                job.is_repeated = true;
+                return Ok(self.requests.retry(job, round, failure)?);
+            }
+            None if response.is_ok() => self.client.throttle.succeeded(),
+            _ => {}
+        }
+        if job.is_patch() {
+            return self.receive_patch(job, response, batch);
+        }
+        let (write, rows) = (&job.write, &job.rows);
+        let written = match response {
+            Ok(written) => written.rows_upserted(),
+            Err(trouble) => {
+                self.client.throttle.shrink();
+                return self.recover(write, rows, trouble, batch);
+            }
+        };
+        self.accepted(write, rows, batch);
+        self.confirmed_ns = self.client.host().monotonic_ns();
+        // In a new namespace, only a repeated request finds documents that its condition skips.
+        if write.input.place.is_new && !job.is_repeated && written != rows.len() as u64 {
+            let message = format!(
+                "turbopuffer wrote only {written} of {} rows of a snapshot",
+                rows.len()
+            );
+            return Err(Error::retryable("incomplete-load", message).into());
+        }
+        Ok(())
+    }
 }
 
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
-    /// Starts a write once there is room for it.
-    pub(super) fn submit<B: Batch>(
-        &mut self,
-        job: Job<'a>,
-        body: Vec<u8>,
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        self.patches += usize::from(matches!(job, Job::Patch(_)));
-        while self.lane.is_full(self.client.throttle.limit()) {
-            self.settle_oldest(batch)?;
-        }
-        self.launch(job, body);
-        Ok(())
-    }
-
-    fn launch(&mut self, job: Job<'a>, body: Vec<u8>) {
-        let input = match &job {
-            Job::Upsert { write, .. } => &write.input,
-            Job::Patch(part) => &part.input,
-        };
-        let (round, bytes) = (self.client.admit(), body.len());
-        let writing = self.client.start_write_of_rows(&input.place.name, body);
-        self.lane.push(
-            InFlight {
-                job,
-                round,
-                writing,
-            },
-            bytes,
-        );
-    }
-
-    /// Waits for the oldest write, and repeats the failed ones that there is room for. Returns false if
-    /// no write is left.
-    pub(super) fn settle_oldest<B: Batch>(&mut self, batch: &mut B) -> Result<bool, Unsent> {
-        let Some(oldest) = self.lane.pop() else {
-            return Ok(false);
-        };
-        self.settle(oldest, batch)?;
-        while !self.lane.is_full(self.client.throttle.limit())
-            && let Some(job) = self.failed.pop_front()
-        {
-            let body = match &job {
-                Job::Upsert { write, rows, .. } => self.body(write, rows)?,
-                Job::Patch(part) => self.patch_body(part, &part.rows)?,
-            };
-            self.launch(job, body);
-        }
-        Ok(true)
-    }
-
     /// Reads the responses that have arrived, or all if no write has been confirmed for a while. Behind a
-    /// slow embeddings service, the lane would take too long to fill, and the host would see no progress.
+    /// slow embeddings service, the host would otherwise see no progress.
     pub(super) fn settle_due<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
         let now_ns = self.client.host().monotonic_ns();
         let is_overdue = now_ns.saturating_sub(self.confirmed_ns) >= OVERDUE_NS;
-        let is_due = |oldest: &InFlight<'a, H::Exchange>| {
-            is_overdue || oldest.writing.as_ref().is_ok_and(Writing::has_response)
+        let is_due = |oldest: &InFlight<_, Pending<H>>| {
+            is_overdue || oldest.pending.as_ref().is_ok_and(Writing::has_response)
         };
-        while self.lane.iter().next().is_some_and(is_due) {
-            self.settle_oldest(batch)?;
+        while self.requests.in_flight.front().is_some_and(is_due) {
+            self.advance(batch)?;
         }
         Ok(())
     }
 
     /// Lets the writes of a failed batch complete, so that its retry finds their vectors.
     pub(super) fn let_writes_complete(&mut self) {
-        while let Some(request) = self.lane.pop() {
+        for request in self.requests.in_flight.drain(..) {
             // The caller reports the first error.
-            let _ = request.writing.and_then(Writing::wait);
-        }
-    }
-
-    fn settle<B: Batch>(
-        &mut self,
-        request: InFlight<'a, H::Exchange>,
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        let InFlight {
-            mut job,
-            round,
-            writing,
-        } = request;
-        let response = writing.and_then(Writing::wait);
-        match response.as_ref().err().and_then(Trouble::passing) {
-            Some(failure) if self.repeats(&job, round, failure) => {
-                if !self.client.back_off(round, failure) {
-                    return Err(Error::Retryable(failure.clone()).into());
-                }
-                if let Job::Upsert { is_repeated, .. } = &mut job {
-                    *is_repeated = true;
-                }
-                self.failed.push_back(job);
-                return Ok(());
-            }
-            None if response.is_ok() => self.client.throttle.succeeded(),
-            _ => {}
-        }
-        match job {
-            Job::Upsert {
-                write,
-                rows,
-                is_repeated,
-            } => {
-                let written = match response {
-                    Ok(written) => written.rows_upserted(),
-                    Err(trouble) => {
-                        self.client.throttle.shrink();
-                        return self.recover(&write, &rows, trouble, batch);
-                    }
-                };
-                self.accepted(&write, &rows, batch);
-                self.confirmed_ns = self.client.host().monotonic_ns();
-                // In a new namespace, only a repeated request finds documents that its condition skips.
-                if write.input.place.is_new && !is_repeated && written != rows.len() as u64 {
-                    let message = format!(
-                        "turbopuffer wrote only {written} of {} rows of a snapshot",
-                        rows.len()
-                    );
-                    return Err(Error::retryable("incomplete-load", message).into());
-                }
-                Ok(())
-            }
-            Job::Patch(part) => {
-                self.patches -= 1;
-                self.receive_patch(&part, response, batch)
-            }
+            let _ = request.pending.and_then(Writing::wait);
         }
     }
 
     /// Whether a write that has failed temporarily is sent again as it is.
     fn repeats(&self, job: &Job<'a>, round: Round, failure: &Failure) -> bool {
-        let Job::Upsert { write, rows, .. } = job else {
-            return true;
-        };
         if !is_throttling(failure) {
-            return self.is_costly_to_repeat(write.table);
+            return self.is_costly_to_repeat(job.write.table);
         }
-        let may_exceed_token_rate = rows.len() > 1
-            && write.is_embedded(rows)
+        let may_exceed_token_rate = job.rows.len() > 1
+            && job.write.is_embedded(&job.rows)
             && self.client.throttle.is_still_failing(round);
         self.client.waits_for_quota.get() && !may_exceed_token_rate
     }

@@ -8,17 +8,18 @@
 //! ```
 //!
 //! A batch has each key once, so only the stages of one part need an order. A response queues the next
-//! step of its parts. Later stages run first, and a step waits for room in its [lane](super::lane), so the
-//! lanes bound the vectors in memory.
+//! step of its parts. Later stages run first, and a step waits until its request has started, which
+//! bounds the vectors in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::Unsent;
+use mz_sink_guest::requests::RequestLoop;
 use mz_sink_guest::{Batch, Chunk, Clock, Http, Log, Op};
 
 use super::reuse::Lookup;
-use super::writes::{Input, Writes};
+use super::writes::{Content, Input, Writes};
 use crate::encode::{self, Made};
 use crate::schema::Table;
 use crate::transform::is_native;
@@ -73,7 +74,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     ) -> Result<(), Unsent> {
         let is_delete = |row: &u32| input.chunk.op(*row as usize) == Op::Delete;
         let (deletes, rows): (Vec<u32>, _) = rows.iter().copied().partition(is_delete);
-        self.send(table, input, &deletes, Rc::default(), batch)?;
+        self.send(table, input, &deletes, Content::Rows(Rc::default()), batch)?;
         if rows.is_empty() {
             return Ok(());
         }
@@ -116,18 +117,22 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     pub(super) fn finish<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
         loop {
             self.run_queued(batch)?;
-            if let Some(oldest) = self.lookups.pop() {
-                self.receive_lookup(oldest)?;
+            if self.lookups.advance(&mut self.queues)? {
                 continue;
             }
             // The responses to patches can still fill a request for embeddings.
-            if self.patches == 0 {
+            if !self
+                .requests
+                .in_flight
+                .iter()
+                .any(|request| request.job.is_patch())
+            {
                 self.embeddings.queue.seal();
                 if self.settle_embeddings(batch)? {
                     continue;
                 }
             }
-            if !self.settle_oldest(batch)? {
+            if !self.advance(batch)? {
                 return Ok(());
             }
         }
@@ -142,7 +147,17 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 self.settle_embeddings(batch)?;
             } else {
                 match self.queues.steps.pop_front() {
-                    Some(Step::Patch(part)) => self.start_patch(part, batch)?,
+                    Some(Step::Patch(Part {
+                        table, input, rows, ..
+                    })) => {
+                        self.send(
+                            table,
+                            &input,
+                            &rows,
+                            Content::Patch { is_probed: false },
+                            batch,
+                        )?;
+                    }
                     Some(Step::Lookup(lookup)) => self.start_lookup(lookup)?,
                     Some(Step::Embed(part)) => self.queue_texts(part),
                     Some(step @ Step::AwaitEmbeddings) => {
@@ -175,9 +190,9 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 rejected.push(row);
             }
         }
-        self.hide(table, input, &rejected, batch)?;
+        self.send(table, input, &rejected, Content::Tombstones, batch)?;
         groups
             .values()
-            .try_for_each(|rows| self.send(table, input, rows, made.clone(), batch))
+            .try_for_each(|rows| self.send(table, input, rows, Content::Rows(made.clone()), batch))
     }
 }

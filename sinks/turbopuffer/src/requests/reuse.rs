@@ -2,17 +2,17 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use mz_sink_guest::convergent::{Parts, Unsent};
-use mz_sink_guest::throttle::Round;
+use mz_sink_guest::convergent::Unsent;
+use mz_sink_guest::requests::{InFlight, RequestLoop, Requests};
 use mz_sink_guest::{Batch, Clock, Error, Http, Log};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::flight::Job;
-use super::pipeline::{Part, Step};
-use super::writes::Writes;
-use crate::client::{Querying, Trouble, Written};
-use crate::encode;
+use super::pipeline::{Part, Queues, Step};
+use super::writes::{Content, Write, Writes};
+use crate::client::{Client, Querying, Trouble, Written};
+use crate::encode::{self, Made};
 use crate::transform::SOURCE_HASH;
 use crate::vector;
 
@@ -42,11 +42,10 @@ pub(super) struct Lookup<'a> {
     searching: Vec<(u32, Option<String>)>,
 }
 
-/// A lookup with a query in flight.
-pub(super) struct PendingLookup<'a, E> {
-    lookup: Lookup<'a>,
-    round: Round,
-    query: Querying<E>,
+/// The queries of lookups.
+pub(super) struct Lookups<'a, H: Http> {
+    client: &'a Client<H>,
+    requests: Requests<'a, H, Lookup<'a>, Querying<H::Exchange>>,
 }
 
 impl<'a> Lookup<'a> {
@@ -103,9 +102,67 @@ impl<'a> Lookup<'a> {
     }
 }
 
+impl<'a, H: Http + Clock + Log> Lookups<'a, H> {
+    pub(super) fn new(client: &'a Client<H>, max_bytes: usize) -> Self {
+        let requests = client.requests(max_bytes);
+        Self { client, requests }
+    }
+}
+
+impl<'a, H: Http + Clock + Log> RequestLoop<'a, H, Queues<'a>> for Lookups<'a, H> {
+    type Job = Lookup<'a>;
+    type Pending = Querying<H::Exchange>;
+    type Error = Error;
+
+    fn requests(&mut self) -> &mut Requests<'a, H, Lookup<'a>, Self::Pending> {
+        &mut self.requests
+    }
+
+    fn next_job(&mut self, _: &mut Queues<'a>) -> Result<Option<Lookup<'a>>, Error> {
+        let namespace = self.requests.waiting.front().map(|next| &next.sources[0]);
+        let in_flight = self.requests.in_flight.iter();
+        let same = in_flight.filter(|query| Some(&query.job.sources[0]) == namespace);
+        let has_room = same.count() < MAX_QUERIES_PER_NAMESPACE;
+        Ok(has_room.then(|| self.requests.pop_ready()).flatten())
+    }
+
+    fn start(&mut self, lookup: &mut Lookup<'a>) -> Result<Option<(Self::Pending, usize)>, Error> {
+        let query = self
+            .client
+            .start_query_by_key(&lookup.sources[0], lookup.query()?);
+        // The part keeps the vectors of all its queries until it is written.
+        let vectors = lookup.part.rows.len() + lookup.searching.len() * JSON_FACTOR;
+        Ok(Some((query, vectors * lookup.part.table.least_bytes())))
+    }
+
+    fn receive(
+        &mut self,
+        query: InFlight<Lookup<'a>, Self::Pending>,
+        queues: &mut Queues<'a>,
+    ) -> Result<(), Error> {
+        let (mut lookup, page) = (query.job, query.pending.wait::<Page>());
+        if let Some(failure) = page.as_ref().err().and_then(Trouble::passing) {
+            return self.requests.retry(lookup, query.round, failure);
+        }
+        self.requests.throttle.succeeded();
+        match page {
+            Ok(page) => lookup.record(&page),
+            // It was deleted, or written with other settings.
+            Err(Trouble::NoNamespace(_) | Trouble::BadRequest(_)) => lookup.unsearched.clear(),
+            Err(trouble) => return Err(trouble.of_idempotent()),
+        }
+        if lookup.unsearched.is_empty() {
+            lookup.sources.pop_front();
+            lookup.unsearched = lookup.missing();
+        }
+        queues.steps.push_back(Step::Lookup(lookup));
+        Ok(())
+    }
+}
+
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     /// Starts the next query of a lookup, or passes its rows on if it is complete.
-    pub(super) fn start_lookup(&mut self, mut lookup: Lookup<'a>) -> Result<(), Unsent> {
+    pub(super) fn start_lookup(&mut self, mut lookup: Lookup<'a>) -> Result<(), Error> {
         if lookup.sources.is_empty() || lookup.unsearched.is_empty() {
             let (missing, mut part) = (lookup.missing(), lookup.part);
             self.embed_later(part.with_rows(missing));
@@ -117,143 +174,54 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         let count = (QUERY_BYTES / table.least_bytes()).clamp(1, lookup.unsearched.len());
         let hashed = |row: u32| (row, encode::source_hash(table, chunk, row as usize));
         lookup.searching = lookup.unsearched.drain(..count).map(hashed).collect();
-        while !self.has_room_for_query(&lookup.sources[0])
-            && let Some(oldest) = self.lookups.pop()
-        {
-            self.receive_lookup(oldest)?;
-        }
-        let round = self.client.admit();
-        let query = (self.client).start_query_by_key(&lookup.sources[0], lookup.query()?);
-        // The part keeps the vectors of all its queries until it is written.
-        let bytes = (lookup.part.rows.len() + count * JSON_FACTOR) * table.least_bytes();
-        self.lookups.push(
-            PendingLookup {
-                lookup,
-                round,
-                query,
-            },
-            bytes,
-        );
-        Ok(())
-    }
-
-    fn has_room_for_query(&self, namespace: &str) -> bool {
-        let same = self
-            .lookups
-            .iter()
-            .filter(|pending| pending.lookup.sources[0] == namespace);
-        same.count() < MAX_QUERIES_PER_NAMESPACE
-            && !self.lookups.is_full(self.client.throttle.limit())
-    }
-
-    pub(super) fn receive_lookup(
-        &mut self,
-        pending: PendingLookup<'a, H::Exchange>,
-    ) -> Result<(), Unsent> {
-        let PendingLookup {
-            mut lookup,
-            round,
-            query,
-        } = pending;
-        let page = query.wait::<Page>();
-        match page.as_ref().err().and_then(Trouble::passing) {
-            Some(failure) if self.client.back_off(round, failure) => {
-                lookup
-                    .unsearched
-                    .splice(..0, lookup.searching.drain(..).map(|(row, _)| row));
-                self.queues.steps.push_back(Step::Lookup(lookup));
-                return Ok(());
-            }
-            Some(_) => {}
-            None => self.client.throttle.succeeded(),
-        }
-        match page {
-            Ok(page) => lookup.record(&page),
-            // It was deleted, or written with other settings.
-            Err(Trouble::NoNamespace(_) | Trouble::BadRequest(_)) => lookup.unsearched.clear(),
-            Err(trouble) => return Err(trouble.of_idempotent().into()),
-        }
-        if lookup.unsearched.is_empty() {
-            lookup.sources.pop_front();
-            lookup.unsearched = lookup.missing();
-        }
-        self.queues.steps.push_back(Step::Lookup(lookup));
-        Ok(())
-    }
-
-    /// Starts to patch the documents that keep their vectors.
-    pub(super) fn start_patch<B: Batch>(
-        &mut self,
-        part: Part<'a>,
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        let body = self.patch_body(&part, &part.rows)?;
-        let bytes = body.len();
-        if bytes <= self.limits.bytes {
-            self.submit(Job::Patch(part), body, batch)?;
-        } else if let [row] = part.rows[..] {
-            self.too_large(part.table, &part.input, row, bytes, batch)?;
-        } else {
-            for half in part.rows.chunks(part.rows.len().div_ceil(2)) {
-                let half = part.with_rows(half.to_vec());
-                self.queues.steps.push_back(Step::Patch(half));
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn patch_body(&self, part: &Part<'_>, rows: &[u32]) -> Result<Vec<u8>, Error> {
-        let body = encode::patch(part.table, &part.input.chunk, rows, self.stamp)?;
-        Ok(self.schemas.adapt(part.table, &part.input.place.name, body))
+        self.lookups.submit(lookup, &mut self.queues)
     }
 
     /// Passes on the rows that the patch skipped. A rejected patch is bisected.
     pub(super) fn receive_patch<B: Batch>(
         &mut self,
-        part: &Part<'a>,
+        mut job: Job<'a>,
         response: Result<Written, Trouble>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let (table, chunk, place) = (part.table, &part.input.chunk, &part.input.place);
-        let (mut parts, mut first) = (Parts::new(&part.rows, usize::MAX), Some(response));
-        let (mut skipped, mut is_probed) = (Vec::new(), false);
-        let mut repeated = None;
-        while let Some(rows) = repeated.take().or_else(|| parts.next()) {
-            let body = match first {
-                Some(Ok(_)) => Vec::new(),
-                _ => self.patch_body(part, rows)?,
-            };
-            let written = self.client.retrying(|| {
-                first.take().unwrap_or_else(|| {
-                    (self.client.start_write_of_rows(&place.name, body.clone()))?.wait()
-                })
-            });
-            let written = match written {
-                Ok(written) => written,
+        let Write {
+            table,
+            input,
+            content,
+        } = job.write.clone();
+        let (chunk, place, count) = (&input.chunk, &input.place, job.rows.len());
+        let patched: HashSet<String> = match response {
+            Ok(written) => written.patched_ids().iter().map(Value::to_string).collect(),
+            Err(Trouble::RowsRejected(..)) => {
+                job.write.content = Content::Patch { is_probed: true };
+                if matches!(content, Content::Patch { is_probed: false })
+                    && self.probe(table, chunk.view(), place)?
+                {
+                    self.requests.waiting.push_front(job);
+                    return Ok(());
+                } else if count > 1 {
+                    self.requests.split(job, count / 2);
+                    return Ok(());
+                }
                 // A row that cannot be patched is upserted, which rejects it if necessary.
-                Err(Trouble::RowsRejected(..)) => {
-                    if !std::mem::replace(&mut is_probed, true)
-                        && self.probe(table, chunk.view(), place)?
-                    {
-                        repeated = Some(rows);
-                    } else {
-                        skipped.extend(parts.halve(rows).err());
-                    }
-                    continue;
-                }
-                Err(trouble) => return Err(self.explain(trouble, table, chunk.view(), place)),
-            };
-            let ids = written.patched_ids().iter().map(Value::to_string);
-            let patched: HashSet<String> = ids.collect();
-            for &row in rows {
-                if patched.contains(&encode::id(table, chunk, row as usize)?.to_string()) {
-                    batch.acknowledge(chunk.position(row as usize), 1);
-                } else {
-                    skipped.push(row);
-                }
+                HashSet::new()
+            }
+            Err(trouble) => return Err(self.explain(trouble, table, chunk.view(), place)),
+        };
+        let mut rows = Vec::new();
+        for row in job.rows {
+            if patched.contains(&encode::id(table, chunk, row as usize)?.to_string()) {
+                batch.acknowledge(chunk.position(row as usize), 1);
+            } else {
+                rows.push(row);
             }
         }
-        self.embed_later(part.with_rows(skipped));
+        self.embed_later(Part {
+            table,
+            input,
+            rows,
+            made: Made::new(),
+        });
         Ok(())
     }
 

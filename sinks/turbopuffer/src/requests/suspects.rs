@@ -95,7 +95,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
     ) -> Result<(), Error> {
         let (table, chunk, index) = (write.table, &write.input.chunk, row as usize);
         let sent = match write.content {
-            Content::Rows(_) => Sent::Row {
+            Content::Rows(_) | Content::Patch { .. } => Sent::Row {
                 tombstone: (!write.input.place.is_new)
                     .then(|| encode::tombstones(table, chunk, &[row], self.stamp))
                     .transpose()?,

@@ -1,16 +1,16 @@
 //! Writes of rows. They are split by size, and several are in flight.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use mz_sink_guest::convergent::{Parts, Place, Rejections, Unsent};
+use mz_sink_guest::convergent::{Place, Rejections, Unsent};
+use mz_sink_guest::requests::{RequestLoop, Requests};
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log};
 
 use super::embedding::Embeddings;
-use super::flight::{InFlight, Job};
-use super::lane::Lane;
+use super::flight::{Job, Pending};
 use super::pipeline::Queues;
-use super::reuse::PendingLookup;
+use super::reuse::Lookups;
 use super::suspects::Suspects;
 use crate::checkpoint::ControlDocument;
 use crate::client::Client;
@@ -29,8 +29,9 @@ const MAX_PULL_BYTES: u32 = 4 << 20;
 /// The memory for each write that may be in flight. Larger ones leave room for fewer.
 const BYTES_PER_WRITE: usize = 4 << 20;
 
-/// The least memory for a lane. It is also the most with transforms, whose vectors stay in the guest.
-const LANE_BYTES: usize = 64 << 20;
+/// The least memory for the requests of one kind in flight. It is also the most with transforms, whose
+/// vectors stay in the guest.
+const IN_FLIGHT_BYTES: usize = 64 << 20;
 
 /// What a snapshot has written, by namespace.
 pub(crate) type Loads = BTreeMap<String, Load>;
@@ -61,19 +62,16 @@ pub(super) struct Writes<'a, H: Http> {
     pub(super) token_rate: &'a TokenRate,
     pub(super) queues: Queues<'a>,
     pub(super) embeddings: Embeddings<'a, H>,
-    /// Queries have their own lane, because they would wait behind the much slower writes.
-    pub(super) lookups: Lane<PendingLookup<'a, H::Exchange>>,
-    pub(super) lane: Lane<InFlight<'a, H::Exchange>>,
-    /// The writes that wait for room in `lane` to be repeated.
-    pub(super) failed: VecDeque<Job<'a>>,
+    /// Queries have their own loop, because they would wait behind the much slower writes.
+    pub(super) lookups: Lookups<'a, H>,
+    pub(super) requests: Requests<'a, H, Job<'a>, Pending<H>>,
     pub(super) schemas: &'a SchemaState,
-    /// How many unfinished writes are patches.
-    pub(super) patches: usize,
     /// When an upsert last succeeded.
     pub(super) confirmed_ns: u64,
     /// Measured on the last body, so that the next one is allocated with the right size.
-    bytes_per_row: usize,
-    started: usize,
+    pub(super) bytes_per_row: usize,
+    /// The number of writes so far, without repeated ones.
+    pub(super) started: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -119,6 +117,11 @@ pub(super) enum Content {
     Rows(Rc<Made>),
     /// Tombstones for their keys.
     Tombstones,
+    /// The rows without vectors, for documents whose vectors are still valid.
+    Patch {
+        /// Whether a probe has shown that the namespace accepts other writes.
+        is_probed: bool,
+    },
 }
 
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
@@ -130,9 +133,9 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         let (config, tables) = (&sink.config, &sink.tables);
         let in_flight = config.requests_in_flight as usize;
         let write_bytes = if config.transforms.is_empty() {
-            (in_flight * BYTES_PER_WRITE).max(LANE_BYTES)
+            (in_flight * BYTES_PER_WRITE).max(IN_FLIGHT_BYTES)
         } else {
-            LANE_BYTES
+            IN_FLIGHT_BYTES
         };
         Writes {
             client: &sink.client,
@@ -154,11 +157,9 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             },
             queues: Queues::default(),
             embeddings: Embeddings::new(&sink.client, in_flight),
-            lane: Lane::new(write_bytes),
-            failed: VecDeque::new(),
+            requests: sink.client.requests(write_bytes),
             schemas: &sink.schemas,
-            lookups: Lane::new(LANE_BYTES),
-            patches: 0,
+            lookups: Lookups::new(&sink.client, IN_FLIGHT_BYTES),
             confirmed_ns: sink.client.host().monotonic_ns(),
             bytes_per_row: 0,
             started: 0,
@@ -170,60 +171,25 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         }
     }
 
-    /// Writes rows of a chunk, with the vectors that were computed for them. Rejects a row that is too
-    /// large for a request.
+    /// Starts to write rows of a chunk. Rejects a row that is too large for a request. Skips tombstones
+    /// for a namespace that is being loaded, because it has no older documents to hide.
     pub(super) fn send<B: Batch>(
         &mut self,
         table: &'a Table,
         input: &Rc<Input>,
         rows: &[u32],
-        made: Rc<Made>,
+        content: Content,
         batch: &mut B,
     ) -> Result<(), Unsent> {
+        if rows.is_empty() || (input.place.is_new && matches!(content, Content::Tombstones)) {
+            return Ok(());
+        }
         let write = Write {
             table,
             input: input.clone(),
-            content: Content::Rows(made),
+            content,
         };
-        self.start_all(&write, rows, batch)
-    }
-
-    fn start_all<B: Batch>(
-        &mut self,
-        write: &Write<'a>,
-        rows: &[u32],
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        let mut rest = rows;
-        while !rest.is_empty() {
-            // Each response can change the limit.
-            let limit = self.limits.rows.min(write.row_limit(rest).get());
-            let (first, others) = rest.split_at(limit.min(rest.len()));
-            self.start_fitting(write, first, batch)?;
-            rest = others;
-        }
-        Ok(())
-    }
-
-    /// Starts as many requests as the limit on bytes requires.
-    fn start_fitting<B: Batch>(
-        &mut self,
-        write: &Write<'a>,
-        rows: &[u32],
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        let mut parts = Parts::new(rows, usize::MAX);
-        while let Some(part) = parts.next() {
-            let body = self.body(write, part)?;
-            let bytes = body.len();
-            if bytes <= self.limits.bytes || matches!(write.content, Content::Tombstones) {
-                self.bytes_per_row = bytes / part.len();
-                self.start(write, part, body, batch)?;
-            } else if let Err(row) = parts.halve(part) {
-                self.too_large(write.table, &write.input, row, bytes, batch)?;
-            }
-        }
-        Ok(())
+        self.submit(Job::new(write, rows.to_vec()), batch)
     }
 
     pub(super) fn body(&self, write: &Write<'_>, rows: &[u32]) -> Result<Vec<u8>, Error> {
@@ -234,66 +200,9 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 encode::body(table, chunk, rows, self.stamp, vectors, made, capacity)
             }
             Content::Tombstones => encode::tombstones(table, chunk, rows, self.stamp),
+            Content::Patch { .. } => encode::patch(table, chunk, rows, self.stamp),
         };
         Ok(self.schemas.adapt(table, &write.input.place.name, body?))
-    }
-
-    /// Rejects a row that alone makes a request of so many bytes, and hides the older document of its key.
-    pub(super) fn too_large<B: Batch>(
-        &mut self,
-        table: &'a Table,
-        input: &Rc<Input>,
-        row: u32,
-        bytes: usize,
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        let message =
-            format!("the row needs a request of {bytes} bytes, which exceeds `max_request_bytes`");
-        batch.reject(
-            input.chunk.position(row as usize),
-            "row-too-large",
-            &message,
-        )?;
-        self.hide(table, input, &[row], batch)
-    }
-
-    /// Hides older documents of the keys of rejected rows. A namespace that is being loaded has
-    /// none.
-    pub(super) fn hide<B: Batch>(
-        &mut self,
-        table: &'a Table,
-        input: &Rc<Input>,
-        rows: &[u32],
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        if input.place.is_new {
-            return Ok(());
-        }
-        let write = Write {
-            table,
-            input: input.clone(),
-            content: Content::Tombstones,
-        };
-        self.start_all(&write, rows, batch)
-    }
-
-    fn start<B: Batch>(
-        &mut self,
-        write: &Write<'a>,
-        rows: &[u32],
-        body: Vec<u8>,
-        batch: &mut B,
-    ) -> Result<(), Unsent> {
-        self.started += 1;
-        if self.started > 1 {
-            self.client.waits_for_quota.set(true);
-        }
-        let job = Job::Upsert {
-            write: write.clone(),
-            rows: rows.to_vec(),
-            is_repeated: false,
-        };
-        self.submit(job, body, batch)
     }
 
     fn is_snapshot(&self) -> bool {
