@@ -30,6 +30,15 @@ pub struct Info {
     pub snapshot_of: Vec<u32>,
 }
 
+impl Info {
+    /// Returns whether the batch is a repair or a replay, whose rows are below the committed
+    /// frontier. Internal.
+    #[doc(hidden)]
+    pub fn is_repair(&self) -> bool {
+        self.committed == Some(self.upper) && self.snapshot_of.is_empty() && self.rows > 0
+    }
+}
+
 /// The rows of one write. The sink pulls them in chunks, so they need not fit into memory.
 pub trait Batch {
     /// Returns the size of the batch and its position in the stream.

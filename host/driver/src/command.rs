@@ -4,13 +4,17 @@
 //! A command claims the sink by storing the next epoch, and releases it with its last write. A
 //! running worker waits in between.
 
+use std::time::Duration;
+
 use mz_sink_core::batch::{BatchInfo, SinkError};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::message::Message;
-use mz_sink_core::replay::Writes;
+use mz_sink_core::replay::{ReplayError, Writes};
 use mz_sink_core::session::SessionError;
+use tokio::sync::{Mutex, Notify};
 
 use crate::command_rows::Rows;
+use crate::replay::ReplayFailure;
 use crate::sink::Sink;
 use crate::writer::{Payload, WriteError, Writer};
 
@@ -80,6 +84,66 @@ pub(crate) async fn write(
         Ok(stored) if stored.as_deref() == expected => Err(error.into()),
         // Either the read failed, or another writer committed before or after this write.
         Ok(_) | Err(_) => Err(CommandFailure::Unknown(error)),
+    }
+}
+
+/// How often a claim is renewed. A worker takes over once the checkpoint is unchanged for a minute.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+
+/// The checkpoint with which a command keeps a worker waiting.
+pub(crate) struct Claim<'a> {
+    pub(crate) stored: String,
+    writes: &'a Writes,
+    renewals: usize,
+}
+
+impl<'a> Claim<'a> {
+    pub(crate) fn new(writes: &'a Writes) -> Self {
+        Self {
+            stored: writes.claim.clone(),
+            writes,
+            renewals: 0,
+        }
+    }
+
+    /// Returns a new checkpoint that also keeps the worker waiting.
+    pub(crate) fn next(&mut self) -> Result<String, ReplayError> {
+        self.renewals += 1;
+        self.writes.held(self.renewals - 1)
+    }
+
+    /// Awaits `work`, and renews the claim meanwhile.
+    pub(crate) async fn renew_during<T>(
+        &mut self,
+        writer: &Mutex<Writer<'_, impl Sink>>,
+        work: impl Future<Output = T>,
+    ) -> Result<T, ReplayFailure> {
+        let done = Notify::new();
+        let work = async {
+            let output = work.await;
+            done.notify_one();
+            output
+        };
+        // Neither future is cancelled, because that could interrupt a call to the sink.
+        let renew = async {
+            while tokio::time::timeout(RENEWAL_INTERVAL, done.notified())
+                .await
+                .is_err()
+            {
+                let (next, nothing) = (self.next()?, Rows::none(self.writes.info(&[])));
+                write(
+                    &mut *writer.lock().await,
+                    nothing,
+                    Some(&self.stored),
+                    &next,
+                )
+                .await?;
+                self.stored = next;
+            }
+            Ok(())
+        };
+        let (output, renewed) = tokio::join!(work, renew);
+        renewed.map(|()| output)
     }
 }
 

@@ -34,6 +34,7 @@ pub(crate) struct Rows {
     /// The log for rows that the sink rejects during a repair. `None` for a replay, whose rows are
     /// already dead letters.
     dead_letters: Option<Arc<dyn DeadLetters>>,
+    ignores_rejections: bool,
 }
 
 impl Rows {
@@ -49,6 +50,7 @@ impl Rows {
             refused: Arc::default(),
             resync_of: Vec::new(),
             dead_letters: None,
+            ignores_rejections: false,
         }
     }
 
@@ -111,6 +113,12 @@ impl Rows {
         self
     }
 
+    /// Ignores rejections, because a later write offers the same rows again.
+    pub(crate) fn without_rejections(mut self) -> Self {
+        self.ignores_rejections = true;
+        self
+    }
+
     /// Returns a handle from which the rejected rows can be read after the write.
     pub(crate) fn refused(&self) -> Refused {
         self.refused.clone()
@@ -150,6 +158,9 @@ impl BatchRows for Rows {
         message: &str,
         server_message: Option<&str>,
     ) -> Result<u64, PullError> {
+        if self.ignores_rejections {
+            return Ok(0);
+        }
         let mut first = 0;
         for chunk in &self.chunks {
             let rows = chunk.rows() as u64;

@@ -1,6 +1,7 @@
 //! Replays dead letters into a target. A running worker waits meanwhile.
 
 mod prefetch;
+mod prepare;
 mod read;
 
 use std::pin::Pin;
@@ -13,8 +14,9 @@ use mz_sink_core::pairing;
 use mz_sink_core::replay::events::EventKind;
 use mz_sink_core::replay::{ReplayError, Replayed, Writes};
 use mz_sink_core::session::{SessionConfig, SessionError};
+use tokio::sync::Mutex;
 
-use crate::command::{CommandFailure, MAX_ATTEMPTS, release, write};
+use crate::command::{Claim, CommandFailure, MAX_ATTEMPTS, release, write};
 use crate::command_rows::Rows;
 use crate::dead_letter::DeadLetters;
 use crate::open::{Inspection, Opened, admit, inspect_any_environment, open};
@@ -22,6 +24,7 @@ use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
 use crate::writer::Writer;
 use prefetch::Prefetch;
+use prepare::prepare;
 use read::{PageReader, for_current_rows, read_all};
 
 /// Why a replay failed. Nothing was written unless the error says so.
@@ -81,6 +84,8 @@ pub struct ReplayOptions {
     /// Whether to read a small set of affected keys with a filtered query, instead of reading the
     /// whole view.
     pub selects_keys: bool,
+    /// Whether the sink gets the rows once before the worker is paused, to compute their embeddings.
+    pub prepares_rows: bool,
 }
 
 /// A future that pauses the worker's writes, and resolves to [`ReplayOptions::owner_epoch`].
@@ -236,11 +241,15 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
         pause,
         mut prefetch_sources,
     } = hooks;
-    let writer = &mut Writer::for_command(sink, config, seed);
+    if options.prepares_rows && !options.is_rehearsal {
+        prepare::<S, R>(source, sink, config, entries.clone(), options).await?;
+    }
+    let mut shared = Mutex::new(Writer::for_command(sink, config, seed));
+    let writer = shared.get_mut();
     if options.is_rehearsal {
         let opened = open(source, writer, config).await?;
         let opened = opened.ok_or(ReplayError::NothingCommitted)?;
-        return read_all::<S, R>(source, writer, config, &opened, entries, options).await;
+        return read_all::<S, R>(source, &shared, config, &opened, entries, options).await;
     }
     let inspection = inspect_any_environment(source, writer, config).await?;
     let prefetches =
@@ -250,20 +259,25 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
         None => options.owner_epoch,
     };
     let (opened, writes) = claim(source, writer, config, seed, owner_epoch, inspection).await?;
-    let mut held = writes.claim.clone();
+    let mut claim = Claim::new(&writes);
     let outcome = async {
-        let mut replayed = Vec::new();
-        for prefetch in prefetches {
-            replayed.extend(prefetch.finish(&opened, &mut entries).await);
-        }
-        let remaining = read_all::<S, R>(source, writer, config, &opened, entries, options);
-        replayed.extend(remaining.await?);
+        let read = async {
+            let mut replayed = Vec::new();
+            for prefetch in prefetches {
+                replayed.extend(prefetch.finish(&opened, &mut entries).await);
+            }
+            let remaining = read_all::<S, R>(source, &shared, config, &opened, entries, options);
+            replayed.extend(remaining.await?);
+            Ok::<_, ReplayFailure>(replayed)
+        };
+        let mut replayed = claim.renew_during(&shared, read).await??;
+        let writer = shared.get_mut();
         // Write the original events before the views' current rows, which are newer.
         replayed.sort_by_key(|group| group.events.is_none());
         let events = replayed.partition_point(|group| group.events.is_some());
         let (events, current) = replayed.split_at_mut(events);
-        for (number, run) in events.chunks_mut(1).enumerate() {
-            let next = writes.held(number)?;
+        for run in events.chunks_mut(1) {
+            let next = claim.next()?;
             write_rows(
                 writer,
                 config,
@@ -271,17 +285,17 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
                 &writes,
                 run,
                 (options, None),
-                (&held, &next),
+                (&claim.stored, &next),
             )
             .await?;
-            held = next;
+            claim.stored = next;
             // Reopen the sink, so that it does not mistake the next write for a retry of the
             // previous write.
             let reopened = writer.open(&opened.views).await;
             reopened.map_err(|error| SessionError::of_sink("open", error))?;
         }
         let next = writes.next_for(current)?;
-        let texts = (held.as_str(), next.as_str());
+        let texts = (claim.stored.as_str(), next.as_str());
         write_rows(
             writer,
             config,
@@ -296,7 +310,7 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
     }
     .await;
     if outcome.is_err() {
-        release(writer, &held, &writes).await;
+        release(shared.get_mut(), &claim.stored, &writes).await;
     }
     outcome
 }

@@ -200,6 +200,7 @@ async fn replay(
     let mut options = ReplayOptions::default();
     options.stores_state = deployment.declares("mz:stores-state");
     options.replays_snapshots = deployment.declares("mz:replays-snapshots");
+    options.prepares_rows = deployment.prepares_repairs();
     options.pairs_rows = deployment.pairs_rows();
     options.is_rehearsal = is_dry_run;
     mz_sink_driver::replay_with(

@@ -212,6 +212,15 @@ impl Deployment {
         previous_rows::declares(&self.config, &self.inspection, keyword)
     }
 
+    /// Returns whether the sink computes embeddings, and can do so before a repair claims it.
+    pub(crate) fn prepares_repairs(&self) -> bool {
+        let schema = serde_json::from_str::<serde_json::Value>(&self.inspection.config_schema);
+        let schema = schema.unwrap_or_default();
+        let setting = schema["mz:embeddings"].as_str();
+        self.declares("mz:prepares-repairs")
+            && setting.is_none_or(|name| self.config.sink[name].get(0).is_some())
+    }
+
     /// Returns whether the sink receives each change together with its previous row.
     pub(crate) fn pairs_rows(&self) -> bool {
         previous_rows::pairs_rows(&self.config, &self.inspection)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::convergent::{self, Cleanup, Place, Unread, Unsent};
 use mz_sink_guest::embeddings::{
-    Element, StoresEmbeddings, Transform, VectorStore, Vectors, embed_batch,
+    Element, Embedder, StoresEmbeddings, Transform, VectorStore, Vectors, embed_batch,
 };
 use mz_sink_guest::requests::RequestLoop;
 use mz_sink_guest::{Batch, Clock, Context, Error, Exchange, Http, Log, Sink};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::client::{Client, Trouble};
 use crate::config::{Config, RefusedRows, invalid};
 use crate::fields::Table;
-use crate::lines::mismatch;
+use crate::lines::{self, mismatch};
 use crate::requests::segment;
 use crate::sending::Sending;
 use crate::sink::OpenSearch;
@@ -96,8 +96,6 @@ struct Indices<'a, 's, H: Http> {
     sink: &'a OpenSearch<H>,
     sending: &'a mut Sending<'s, H>,
     places: &'a [Option<Place>],
-    /// A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
-    /// target may also have changed its vector, so nothing is reused.
     is_repair: bool,
 }
 
@@ -109,8 +107,8 @@ impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
         let active = sink.control.incarnations().active.swap_remove(view);
         let is_snapshot = self.places[view].as_ref().is_some_and(|place| place.is_new);
         let failed = sink.failed[view].iter().filter(|_| is_snapshot);
-        for index in active.iter().chain(failed).filter(|_| !self.is_repair) {
-            sink.reuse(index, &sink.tables[view], vectors)?;
+        for index in active.iter().chain(failed) {
+            sink.reuse(index, &sink.tables[view], vectors, self.is_repair)?;
         }
         Ok(())
     }
@@ -155,12 +153,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         places: &[Option<Place>],
         batch: &mut impl Batch,
     ) -> Result<(), Unsent> {
-        let info = batch.info();
         let mut indices = Indices {
             sink: self,
             sending,
             places,
-            is_repair: info.committed == Some(info.upper) && info.snapshot_of.is_empty(),
+            is_repair: batch.info().is_repair(),
         };
         let embedders = Vec::from_iter(self.tables.iter().map(|table| &*table.embedders));
         embed_batch(
@@ -172,24 +169,43 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         )
     }
 
-    /// Adds the missing vectors that the documents of an index have.
-    fn reuse(&self, index: &str, table: &Table, vectors: &mut Vectors<'_>) -> Result<(), Error> {
+    /// Adds the missing vectors that the documents of an index have. Whoever has edited a stored text may
+    /// have edited its vector too, so a repair compares the text itself and not only its hash.
+    fn reuse(
+        &self,
+        index: &str,
+        table: &Table,
+        vectors: &mut Vectors<'_>,
+        is_repair: bool,
+    ) -> Result<(), Error> {
         let (chunk, fields) = (vectors.chunk(), table.embedding_fields());
-        let names: Vec<_> = fields.iter().flatten().map(|field| &field.name).collect();
-        let rows: BTreeSet<_> = vectors.missing().map(|(_, row, _)| row).collect();
-        let documents = rows.into_iter().filter_map(|row| {
-            // A row with a null in its key has no document.
+        let sources = table.embedders.iter().flat_map(Embedder::source_columns);
+        let sources = BTreeSet::from_iter(sources.filter(|_| is_repair));
+        let texts = Vec::from_iter(
+            table
+                .fields
+                .iter()
+                .filter(|field| sources.contains(&field.column)),
+        );
+        let names = fields.iter().flatten().chain(texts.iter().copied());
+        let names = json!(Vec::from_iter(names.map(|field| &field.name)));
+        let (mut documents, mut right_texts) = (Vec::new(), Vec::new());
+        for row in BTreeSet::from_iter(vectors.missing().map(|(_, row, _)| row)) {
             let (mut scratch, mut document) = (Vec::new(), br#"{"_id":"#.to_vec());
             let mut has_key = table.id.push(chunk, row, &mut scratch, &mut document);
             if let Some(routing) = &table.routing {
                 document.extend_from_slice(br#","routing":"#);
                 has_key &= routing.push(chunk, row, &mut scratch, &mut document);
             }
-            document.extend(format!(r#","_source":{}}}"#, json!(names)).bytes());
-            has_key.then(|| serde_json::from_slice::<Value>(&document))
-        });
-        let documents: Result<Vec<_>, _> = documents.collect();
-        let documents = documents.map_err(|_| mismatch(table))?;
+            document.extend(format!(r#","_source":{names}}}"#).bytes());
+            // A row with a null in its key has no document.
+            if has_key {
+                documents
+                    .push(serde_json::from_slice::<Value>(&document).map_err(|_| mismatch(table))?);
+                let right = lines::fields(&texts, chunk, row).unwrap_or_default();
+                right_texts.push(serde_json::from_slice::<Value>(&right).unwrap_or_default());
+            }
+        }
         if documents.is_empty() {
             return Ok(());
         }
@@ -203,7 +219,18 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             response => response.map_err(Trouble::of_idempotent)?,
         };
         let found: Found<'_> = serde_json::from_slice(&response.body)?;
-        for Document { source } in &found.docs {
+        for (Document { source }, right) in found.docs.iter().zip(right_texts) {
+            let stored = |name| {
+                source
+                    .get(name)
+                    .and_then(|raw| serde_json::from_str::<Value>(raw.get()).ok())
+            };
+            if texts
+                .iter()
+                .any(|field| stored(&field.name).unwrap_or_default() != right[&field.name])
+            {
+                continue;
+            }
             for ([vector, hash], embedder) in fields.iter().zip(&table.embedders) {
                 let hash = source
                     .get(&hash.name)

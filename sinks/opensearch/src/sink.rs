@@ -64,11 +64,14 @@ enum Purpose {
     Changes,
     /// Rows below the committed frontier are written again for an operator.
     Repair,
+    /// Some of these rows are written ahead, while a worker may commit.
+    Preparation,
 }
 
 impl Purpose {
-    fn of(info: &Info) -> Self {
+    fn of(info: &Info, keeps_checkpoint: bool) -> Self {
         match info.committed == Some(info.upper) {
+            true if info.rows > 0 && keeps_checkpoint => Purpose::Preparation,
             true if info.rows > 0 => Purpose::Repair,
             _ if info.upper == info.lower => Purpose::Checkpoint,
             _ => Purpose::Changes,
@@ -108,7 +111,7 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         let info = batch.info();
         self.epoch = info.epoch;
         self.is_long_snapshot = info.rows > SHORT_SNAPSHOT_ROWS && !info.snapshot_of.is_empty();
-        self.purpose = Purpose::of(&info);
+        self.purpose = Purpose::of(&info, expected == Some(next));
         if self.purpose != Purpose::Checkpoint && self.control.text() == expected {
             self.add_fields(&info)?;
         }
@@ -226,7 +229,7 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
 
     fn show(&mut self) -> Result<(), Error> {
         match self.purpose {
-            Purpose::Nothing => Ok(()),
+            Purpose::Nothing | Purpose::Preparation => Ok(()),
             // An operator must be able to retire the sink, for example, when the alias belongs to
             // something else. The next commit of a worker tries again.
             Purpose::Checkpoint => {
@@ -341,7 +344,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     pub(crate) fn check_not_fenced(&self) -> Result<(), Error> {
         // The copy keeps this read from changing the version that the next compare-and-set expects.
         let stored = self.document.clone().read(&self.client)?.map(|it| it.text);
-        if stored.as_deref() != self.control.text() {
+        if stored.as_deref() != self.control.text() && self.purpose != Purpose::Preparation {
             return Err(Error::Conflict(stored));
         }
         Ok(())

@@ -16,6 +16,7 @@ use crate::changes::Changes;
 use crate::config::Settings;
 use crate::fit;
 use crate::names::{self, qualified, quoted};
+use crate::relation::Relation;
 use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::Table;
 
@@ -67,22 +68,27 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
             return self.write(batch, expected, next);
         };
         self.check_vector_columns()?;
+        let is_repair = batch.info().is_repair();
+        let is_preparation = is_repair && expected == Some(next);
         let staging = EmbeddingStage {
             host: self.host.clone(),
             connection: self.config.connection.clone(),
-            sink_id: self.checkpoint.sink_id.clone(),
+            sink_id: self.staging_id(is_repair),
             sql: qualified(&self.config.schema, &name),
         };
-        let info = batch.info();
         let mut pass = FirstPass {
             sink: self,
             staging: &staging,
             expected,
-            is_repair: info.committed == Some(info.upper) && info.snapshot_of.is_empty(),
+            is_repair,
+            is_preparation,
             refused: HashSet::new(),
         };
         let by_view = Vec::from_iter(embedders(&self.tables));
         embed_batch(&self.host, &by_view, IN_FLIGHT, batch, &mut pass)?;
+        if is_preparation {
+            return Ok(());
+        }
         let refused = pass.refused;
         batch.rewind();
 
@@ -100,11 +106,21 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
 }
 
 impl<H: Postgres + Log> TableSink<H> {
-    /// Deletes the sink's staged vectors. `None` if it has no transforms.
-    pub(crate) fn clear_staging(&self) -> Option<Statement> {
+    /// A repair stages its vectors under an id of its own, because a worker commits meanwhile.
+    fn staging_id(&self, is_repair: bool) -> String {
+        let suffix = if is_repair { " (repair)" } else { "" };
+        format!("{}{suffix}", self.checkpoint.sink_id)
+    }
+
+    /// Deletes the sink's staged vectors, optionally with those of repairs. `None` if it has no transforms.
+    pub(crate) fn clear_staging(&self, with_repairs: bool) -> Option<Statement> {
         let sql = qualified(&self.config.schema, &staging_name(&self.config)?);
-        let delete = Statement::new(format!("DELETE FROM {sql} WHERE sink_id = $1"));
-        Some(delete.param(self.checkpoint.sink_id.as_str()))
+        let delete = Statement::new(format!("DELETE FROM {sql} WHERE sink_id IN ($1, $2)"));
+        Some(
+            delete
+                .param(self.staging_id(false))
+                .param(self.staging_id(with_repairs)),
+        )
     }
 
     /// Refuses to overwrite a column with values. The sink's own has a column for hashes beside it.
@@ -145,9 +161,9 @@ struct FirstPass<'a, H> {
     sink: &'a TableSink<H>,
     staging: &'a EmbeddingStage<H>,
     expected: Option<&'a str>,
-    /// A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
-    /// target may also have changed its vector, so the table's vectors are not reused.
     is_repair: bool,
+    /// Whether the pass precedes the repair's claim, so that a worker may commit meanwhile.
+    is_preparation: bool,
     /// The hashes of the texts that the service rejects.
     refused: HashSet<String>,
 }
@@ -157,17 +173,14 @@ impl<H: Postgres + Log + Http + Clock> VectorStore for FirstPass<'_, H> {
 
     /// A vector that is staged already is added as an empty string.
     fn look_up(&mut self, vectors: &mut Vectors<'_>) -> Result {
-        if !self.is_repair {
-            let chunk = vectors.chunk();
-            self.staging
-                .copy_stored(&self.sink.tables[chunk.view()], chunk, vectors)?;
-        }
+        let table = &self.sink.tables[vectors.chunk().view()];
+        self.staging.copy_stored(table, vectors, self.is_repair)?;
         self.staging.read(vectors, "''")
     }
 
     fn check_not_fenced(&mut self) -> Result {
         let stored = self.sink.run(self.sink.checkpoint.read())?;
-        if stored.text() != self.expected {
+        if stored.text() != self.expected && !self.is_preparation {
             return Err(Error::Conflict(stored.text().map(str::to_owned)));
         }
         Ok(())
@@ -219,8 +232,10 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
         inserted.map(drop).map_err(of_repeatable)
     }
 
-    /// Stages the vectors of the rows whose text has not changed.
-    fn copy_stored(&self, table: &Table, chunk: &Chunk, vectors: &Vectors<'_>) -> Result {
+    /// Stages the vectors of the rows whose text has not changed. Whoever has edited a stored text may
+    /// have edited its vector too, so a repair compares the text itself and not only its hash.
+    fn copy_stored(&self, table: &Table, vectors: &Vectors<'_>, is_repair: bool) -> Result {
+        let chunk = vectors.chunk();
         let hashes = Vec::from_iter(missing_hashes(vectors)).join(" ");
         if hashes.is_empty() {
             return Ok(());
@@ -228,7 +243,23 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
         let rows = Changes::new(table, chunk, 0..chunk.len()).puts;
         for ((vector, hash), embedder) in table.embedding_columns().zip(&table.embedders) {
             let key = format!("(t.{} || '{}')", hash.sql, embedder.scope());
-            let Statement { sql, params } = table.with_keys(chunk, &rows, ",");
+            let Statement {
+                mut sql,
+                mut params,
+            } = table.with_keys(chunk, &rows, ",");
+            if is_repair {
+                let columns =
+                    BTreeSet::from_iter(embedder.source_columns().chain(table.key.clone()));
+                let right = Relation::new(table, columns.into_iter(), chunk, &rows);
+                (sql, params) = (
+                    format!(", {} WHERE {}", right.sql, table.matches()),
+                    right.params,
+                );
+                for at in embedder.source_columns() {
+                    let (name, ty) = (&table.columns[at].sql, &table.columns[at].declared_type);
+                    sql += &format!(" AND t.{name}::text IS NOT DISTINCT FROM n.c{at}::{ty}::text");
+                }
+            }
             let (vector, last) = (&vector.sql, params.len());
             let sql = format!(
                 "INSERT INTO {} SELECT ${}::text, {key}, \

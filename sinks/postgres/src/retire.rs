@@ -40,7 +40,7 @@ impl<H: Postgres + Log> Retire for TableSink<H> {
             transaction.rollback()?;
             return Err(Error::Conflict(mz_sink_guest::Sink::checkpoint(self)?));
         }
-        if let Some(clear) = self.clear_staging() {
+        if let Some(clear) = self.clear_staging(true) {
             transaction.run(clear)?;
         }
         for view in &self.recreated {

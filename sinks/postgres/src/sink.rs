@@ -230,7 +230,10 @@ impl<H: Postgres + Log> TableSink<H> {
                 work.push(self.checkpoint.unmark(&self.tables[view].name))?;
             }
         }
-        if let Some(clear) = self.clear_staging().filter(|_| info.rows > 0) {
+        if let Some(clear) = self
+            .clear_staging(info.is_repair())
+            .filter(|_| info.rows > 0)
+        {
             work.push(clear)?;
         }
         for claim in claims {

@@ -41,7 +41,7 @@ const STORED_SETTINGS: &[&str] = &[
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:native-types" = ["bytea", "jsonb"]))]
 #[schemars(extend("mz:schema-changes" = true, "mz:typed-values" = true, "mz:stored-settings" = STORED_SETTINGS))]
-#[schemars(extend("mz:embeddings" = "transforms"))]
+#[schemars(extend("mz:embeddings" = "transforms", "mz:prepares-repairs" = true))]
 pub struct Config {
     /// Region, such as `aws-us-east-1`. Set either this or `base_url`.
     pub region: Option<String>,

@@ -18,6 +18,7 @@ use crate::{array, ids};
 pub(crate) struct Stamp {
     pub(crate) generation: u64,
     pub(crate) written_at_ms: u64,
+    pub(crate) is_repair: bool,
 }
 
 /// A write that is late or was sent twice finds a document that is not older, and skips it. Snapshots need
@@ -33,6 +34,9 @@ const NEWER_WINS: &str = concat!(
     r#"["And",[["mz_timestamp","Eq",{"$ref_new":"mz_timestamp"}],["deleted","Eq",true]]],"#,
     r#"["mz_timestamp","Eq",null]]]"#
 );
+
+/// A repair has the view's rows at the last committed time, and a damaged document can have that time too.
+const NOT_OLDER_WINS: &str = r#"]},"upsert_condition":["Or",[["mz_timestamp","Lte",{"$ref_new":"mz_timestamp"}],["mz_timestamp","Eq",null]]]"#;
 
 /// A document whose vectors are still valid keeps them, also when its batch is retried.
 /// All other rows are upserted afterwards.
@@ -106,7 +110,12 @@ pub(crate) fn body(
     if !table.transforms.is_empty() {
         push_source_hash(table, chunk, rows, &mut out);
     }
-    close(table, &mut out);
+    if stamp.is_repair {
+        out.extend_from_slice(NOT_OLDER_WINS.as_bytes());
+        close_schema(table, &mut out);
+    } else {
+        close(table, &mut out);
+    }
     Ok(out)
 }
 
@@ -145,6 +154,18 @@ pub(crate) fn id(table: &Table, chunk: &Chunk, row: usize) -> Result<serde_json:
     let sound = ids::push_id(&table.id, chunk, row, &mut Vec::new(), &mut out);
     let id = serde_json::from_slice(&out).ok().filter(|_| sound);
     id.ok_or_else(|| mismatch(table))
+}
+
+/// The value of a row's attribute; null if it cannot be written.
+pub(crate) fn value(attribute: &Attribute, chunk: &Chunk, row: u32) -> serde_json::Value {
+    let mut out = Vec::new();
+    push_column(
+        attribute,
+        &chunk.columns()[attribute.column],
+        &[row],
+        &mut out,
+    );
+    serde_json::from_slice(&out).unwrap_or_default()
 }
 
 pub(crate) fn open_column(name: &str, out: &mut Vec<u8>) {

@@ -49,7 +49,7 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
     batch: &mut B,
     places: &[Option<Place>],
 ) -> Result<Sent, Unsent> {
-    let mut writes = Writes::new(sink, places, batch.info().generation);
+    let mut writes = Writes::new(sink, places, &batch.info());
     let mut chunks = Vec::new();
     while let Some(chunk) = writes.pull(batch)? {
         let table = sink.tables.get(chunk.view()).ok_or_else(|| {

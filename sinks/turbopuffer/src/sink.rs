@@ -141,7 +141,9 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         {
             return Err(error.clone());
         }
-        if info.upper > info.lower {
+        // A worker is still running while a repair is prepared, so leave the schema updates to it.
+        let updates_schemas = info.upper > info.lower && expected != Some(next);
+        if updates_schemas {
             self.check_template(|view| info.snapshot_of.contains(&(view as u32)))?;
             self.begin_schema_updates()?;
         }
@@ -167,7 +169,7 @@ impl<H: Http + Clock + Log> Sink for Turbopuffer<H> {
         let written = convergent::write(self, batch, expected, next);
         self.client.waits_for_quota.set(false);
         written?;
-        if info.upper > info.lower {
+        if updates_schemas {
             self.continue_schema_updates();
         }
         Ok(())

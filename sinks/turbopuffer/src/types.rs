@@ -61,6 +61,17 @@ pub(crate) enum Encoding {
     },
 }
 
+impl Encoding {
+    /// Whether values are written as strings, or arrays of them.
+    pub(crate) fn is_string(self) -> bool {
+        use Encoding::{Array, IsoText, JsonText, Plain, Text};
+        matches!(
+            self,
+            Text | Plain(_) | IsoText(_) | JsonText | Array(AttributeType::String)
+        )
+    }
+}
+
 /// How a column that is not a vector is stored.
 pub(crate) struct Mapping {
     /// The type of the attribute, or of its elements.

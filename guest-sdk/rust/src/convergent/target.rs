@@ -202,6 +202,10 @@ pub fn write<T: Target, B: Batch>(
             return Err(error);
         }
     };
+    // The host only prepares a repair; see `mz:prepares-repairs`.
+    if info.is_repair() && expected == Some(next) {
+        return Ok(());
+    }
     let is_first_claim = info.committed.is_none() && info.upper == info.lower;
     let commit = Commit {
         frontier: (!is_first_claim).then_some(info.upper),

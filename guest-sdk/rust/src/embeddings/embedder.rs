@@ -81,6 +81,11 @@ impl Embedder {
         matches!(self.sources[..], [(only, _)] if only == column)
     }
 
+    /// Returns the indexes of the source columns.
+    pub fn source_columns(&self) -> impl Iterator<Item = usize> {
+        self.sources.iter().map(|(column, _)| *column)
+    }
+
     /// Returns the suffix that [`Vectors`](super::Vectors) appends to text hashes to form its
     /// lookup keys. The suffix is empty unless two endpoints have a model with the same name. In
     /// that case it is a hex digest of the endpoint, which keeps the two models' vectors apart.

@@ -74,6 +74,7 @@ impl<C: JsonSchema> JsonSchema for WithTransforms<C> {
         let mut schema = C::json_schema(generator);
         let members = schema.ensure_object();
         members.insert("mz:embeddings".into(), "transforms".into());
+        members.insert("mz:prepares-repairs".into(), true.into());
         if let Some(Value::Object(properties)) = members.get_mut("properties") {
             properties.insert("transforms".into(), transforms.into());
         }

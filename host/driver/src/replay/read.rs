@@ -17,6 +17,7 @@ use mz_sink_core::slice::Relation;
 use mz_sink_core::statements::{self, Isolation};
 use mz_sink_core::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
 use mz_sink_core::verify::PageError;
+use tokio::sync::Mutex;
 
 use super::{ReplayFailure, ReplayOptions};
 use crate::cursor::{Consumer, Cursor};
@@ -42,7 +43,7 @@ pub(super) trait PageReader<S> {
 
 pub(super) async fn read_all<S, R: PageReader<S>>(
     source: &mut impl Source,
-    sink: &mut Writer<'_, S>,
+    sink: &Mutex<Writer<'_, S>>,
     config: &SessionConfig,
     opened: &Opened,
     entries: Vec<Entry>,
@@ -106,7 +107,7 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         if config.envelope == Envelope::Diff && !sends_events {
             let slices = count_slices(source, found, budget).await;
             let scan = |as_of| scan_with(config, as_of, slices);
-            let page = R::page(sink, index as u32, None)
+            let page = R::page(&mut *sink.lock().await, index as u32, None)
                 .await
                 .map_err(read_back_error)?;
             let first = page.as_ref().map(|page| page.rows.as_str());
@@ -239,7 +240,7 @@ fn read_back_error(error: SinkError) -> SessionError {
 }
 
 async fn read_target<S, R: PageReader<S>>(
-    sink: &mut Writer<'_, S>,
+    sink: &Mutex<Writer<'_, S>>,
     view: u32,
     mut page: Option<Page>,
     replay: &mut CountedReplay,
@@ -252,7 +253,7 @@ async fn read_target<S, R: PageReader<S>>(
         if !seen_tokens.insert(next.clone()) {
             return Err(ReplayError::from(PageError::NoRows).into());
         }
-        page = R::page(sink, view, Some(next))
+        page = R::page(&mut *sink.lock().await, view, Some(next))
             .await
             .map_err(read_back_error)?;
     }

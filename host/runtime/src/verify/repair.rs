@@ -160,6 +160,7 @@ pub(super) async fn write_rows(
     let mut options = ReplayOptions::default();
     options.is_rehearsal = dry_run;
     options.selects_keys = true;
+    options.prepares_rows = deployment.prepares_repairs();
     options.writes_first_rows = keeps_duplicated_keys(deployment);
     let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
     let (session, seed) = (deployment.session(), random_seed());

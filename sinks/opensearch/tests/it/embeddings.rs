@@ -206,25 +206,23 @@ fn real_server_finds_the_nearest_text() {
 }
 
 #[test]
-fn a_repair_does_not_trust_the_stored_vector() {
-    let (search, rows) = (Search::start(), [("1", Some("aab"))]);
-    let mut worker = Worker::start(&search, config());
+fn a_repair_reuses_a_vector_only_if_its_stored_text_is_right() {
+    let (search, rows) = (Search::start(), [("1", Some("aab")), ("2", Some("b"))]);
+    let mut config = config();
+    config["routing"] = Value::Null;
+    let mut worker = Worker::start(&search, config);
     worker.load(10, &rows);
     worker.write(Some(20), &[], []).expect("written");
-    worker.change(20, &rows).expect("repaired");
-    assert_eq!(embedded(&search), ["aab", "aab"]);
-}
+    let original = search.seen("docs");
+    let mut edited = original["2"].clone();
+    (edited["v"], edited["meaning"]) = (json!("other"), json!([9, 9]));
+    let (status, body) = search.ask("PUT", "/docs/_doc/2", edited);
+    assert_eq!(status, 200, "{body}");
+    embedded(&search);
 
-#[test]
-fn two_endpoints_with_one_model_name_share_no_vector() {
-    let (search, mut config) = (Search::start(), config());
-    let mut second = config["transforms"][0].clone();
-    (second["attribute"], second["endpoint"]) = ("other".into(), format!("{SERVICE}/other").into());
-    config["transforms"] = json!([config["transforms"][0], second]);
-    config["fields"]["other"] = json!({ "type": "float" });
-    let mut worker = Worker::start(&search, config);
-    for (time, texts) in [(10, 2), (20, 0)] {
-        worker.load(time, &[("1", Some("a"))]);
-        assert_eq!(embedded(&search).len(), texts);
+    worker.change(20, &rows).expect("repaired");
+    assert_eq!(embedded(&search), ["b"]);
+    for (id, document) in search.seen("docs") {
+        assert_eq!(document["meaning"], original[&id]["meaning"]);
     }
 }

@@ -343,3 +343,33 @@ fn two_endpoints_with_one_model_name_share_no_vector_and_each_keeps_its_own() {
     let first = world.query("SELECT meaning, other, length(mz_hash_other) FROM t WHERE id = 1");
     assert_eq!(first, ["{0,0}|{9,9}|32"]);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_repair_embeds_only_wrong_texts_and_does_so_in_its_preparation() {
+    let rows = ["0 + 1|aab|0", "0 + 2|bb|0", "0 + 3|a|0"];
+    let mut world = deployed(t(COLUMNS), config(), &rows);
+    let (all, embedded) = (
+        "SELECT * FROM t WHERE id < 4 ORDER BY id",
+        world.server.service.embedded.clone(),
+    );
+    let original = world.query(all);
+    world.run("UPDATE t SET likes = 7; UPDATE t SET body = 'x', meaning = '{9,9}' WHERE id = 2; DELETE FROM t WHERE id = 3");
+    let damaged = world.query(all);
+    embedded.lock().unwrap().clear();
+
+    world.prepare(&rows, "an older checkpoint").unwrap();
+    assert_eq!(world.query(all), damaged);
+    world.write(&["0 + 4|new|0"]).unwrap();
+    assert_eq!(*embedded.lock().unwrap(), ["bb", "a", "new"]);
+
+    world
+        .commit_with(&world.rows(&rows), Vec::new(), 0)
+        .unwrap();
+    assert_eq!(world.query(all), original);
+    assert_eq!(embedded.lock().unwrap().len(), 3);
+    assert_eq!(
+        world.query("SELECT count(*) FROM mz_wasm_sink_embeddings"),
+        ["0"]
+    );
+}

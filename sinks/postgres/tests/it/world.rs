@@ -108,7 +108,10 @@ impl World {
             bytes: 0,
             snapshot_of,
         };
-        let next = format!("checkpoint {}", info.upper);
+        let mut next = format!("checkpoint {}", info.upper);
+        if step == 0 {
+            next = format!("{} repaired", self.checkpoint.as_ref().unwrap_or(&next));
+        }
         let mut batch = TestBatch::new(&self.views, info, rows, self.in_chunk);
         let sink = self.sink.as_mut().unwrap();
         let outcome = sink.write(&mut batch, self.checkpoint.as_deref(), &next);
@@ -117,6 +120,22 @@ impl World {
         self.frontier += step;
         self.checkpoint = Some(next);
         Ok(())
+    }
+
+    /// Prepares a repair of these rows, as if the checkpoint `read` were still stored.
+    pub fn prepare(&mut self, changes: &[&str], read: &str) -> Outcome {
+        let info = Info {
+            lower: self.frontier,
+            upper: self.frontier,
+            committed: Some(self.frontier),
+            rows: changes.len() as u64,
+            ..Info::default()
+        };
+        let mut batch = TestBatch::new(&self.views, info, &self.rows(changes), self.in_chunk);
+        self.sink
+            .as_mut()
+            .unwrap()
+            .write(&mut batch, Some(read), read)
     }
 
     pub fn rows(&self, changes: &[&str]) -> Vec<Row> {

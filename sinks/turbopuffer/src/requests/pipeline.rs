@@ -84,17 +84,12 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             rows,
             made: Made::new(),
         };
-        // A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
-        // target may also have changed its vector, so nothing is reused.
-        let info = batch.info();
-        let is_repair = info.committed == Some(info.upper) && info.snapshot_of.is_empty();
-        self.queues.steps.push_back(if is_repair {
-            Step::Embed(part)
-        } else if input.place.is_new {
-            Step::Lookup(Lookup::new(part, sources))
-        } else if table.transforms.iter().any(is_native) {
-            // A patch of an embedded attribute would have to embed it again.
-            Step::Lookup(Lookup::new(part, std::slice::from_ref(&input.place.name)))
+        self.queues.steps.push_back(if input.place.is_new {
+            Step::Lookup(Lookup::new(part, sources, false))
+        } else if self.stamp.is_repair || table.transforms.iter().any(is_native) {
+            // A patch would keep the attributes of other writers, or embed a text again.
+            let own = std::slice::from_ref(&input.place.name);
+            Step::Lookup(Lookup::new(part, own, self.stamp.is_repair))
         } else {
             Step::Patch(part)
         });

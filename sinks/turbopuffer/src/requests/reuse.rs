@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use mz_sink_guest::convergent::Unsent;
+use mz_sink_guest::embeddings::Embedder;
 use mz_sink_guest::requests::{InFlight, RequestLoop, Requests};
 use mz_sink_guest::{Batch, Clock, Error, Http, Log};
 use serde::Deserialize;
@@ -13,6 +14,7 @@ use super::pipeline::{Part, Queues, Step};
 use super::writes::{Content, Write, Writes};
 use crate::client::{Client, Querying, Trouble, Written};
 use crate::encode::{self, Made};
+use crate::schema::Attribute;
 use crate::transform::SOURCE_HASH;
 use crate::vector;
 
@@ -40,6 +42,9 @@ pub(super) struct Lookup<'a> {
     unsearched: Vec<u32>,
     /// The rows of the query in flight, with their source hashes.
     searching: Vec<(u32, Option<String>)>,
+    /// The attributes that must equal the row's too. Whoever has edited a stored text may have edited its
+    /// vector, so a repair compares the text itself and not only its hash.
+    texts: Vec<&'a Attribute>,
 }
 
 /// The queries of lookups.
@@ -49,8 +54,19 @@ pub(super) struct Lookups<'a, H: Http> {
 }
 
 impl<'a> Lookup<'a> {
-    pub(super) fn new(part: Part<'a>, sources: &[String]) -> Self {
+    pub(super) fn new(part: Part<'a>, sources: &[String], is_repair: bool) -> Self {
+        let columns = part
+            .table
+            .transforms
+            .iter()
+            .flat_map(Embedder::source_columns);
+        let columns = Vec::from_iter(columns.filter(|_| is_repair));
+        // turbopuffer returns other types in another notation.
+        let is_text = |attribute: &&Attribute| {
+            columns.contains(&attribute.column) && attribute.encoding.is_string()
+        };
         Self {
+            texts: part.table.attributes.iter().filter(is_text).collect(),
             unsearched: part.rows.clone(),
             part,
             sources: sources.iter().cloned().collect(),
@@ -69,20 +85,37 @@ impl<'a> Lookup<'a> {
         let ids = rows.map(|(row, _)| encode::id(table, chunk, *row as usize));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
         let hashes = Vec::from_iter(self.searching.iter().map(|(_, hash)| hash));
+        let texts = self.texts.iter().map(|text| text.name.as_str());
         let query = json!({
             "rank_by": ["id", "asc"],
             "filters": ["And", [["id", "In", ids], [SOURCE_HASH, "In", hashes]]],
             "limit": self.searching.len(),
-            "include_attributes": Vec::from_iter(self.attributes().chain([SOURCE_HASH])),
+            "include_attributes": Vec::from_iter(self.attributes().chain([SOURCE_HASH]).chain(texts)),
         });
         Ok(query.to_string().into_bytes())
     }
 
     fn record(&mut self, page: &Page) {
-        let documents = page.rows.iter();
-        let by_hash: HashMap<_, _> = documents.map(|it| (it[SOURCE_HASH].as_str(), it)).collect();
+        let mut by_hash = HashMap::<_, Vec<_>>::new();
+        for document in &page.rows {
+            by_hash
+                .entry(document[SOURCE_HASH].as_str())
+                .or_default()
+                .push(document);
+        }
         for (row, hash) in std::mem::take(&mut self.searching) {
-            let Some(document) = by_hash.get(&hash.as_deref()) else {
+            let has_right_texts = |document: &&&Value| {
+                self.texts.iter().all(|text| {
+                    let (stored, right) = (
+                        &document[&text.name],
+                        encode::value(text, &self.part.input.chunk, row),
+                    );
+                    // An empty text is omitted if turbopuffer embeds it.
+                    *stored == right || (stored.is_null() && right == "")
+                })
+            };
+            let mut documents = by_hash.get(&hash.as_deref()).into_iter().flatten();
+            let Some(document) = documents.find(has_right_texts) else {
                 continue;
             };
             let vectors = self.attributes().map(|name| {

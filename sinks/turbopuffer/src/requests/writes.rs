@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use mz_sink_guest::convergent::{Place, Rejections, Unsent};
 use mz_sink_guest::requests::{RequestLoop, Requests};
-use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Log};
+use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Info, Log};
 
 use super::embedding::Embeddings;
 use super::flight::{Job, Pending};
@@ -125,11 +125,7 @@ pub(super) enum Content {
 }
 
 impl<'a, H: Http + Clock + Log> Writes<'a, H> {
-    pub(super) fn new(
-        sink: &'a Turbopuffer<H>,
-        places: &'a [Option<Place>],
-        generation: u64,
-    ) -> Self {
+    pub(super) fn new(sink: &'a Turbopuffer<H>, places: &'a [Option<Place>], info: &Info) -> Self {
         let (config, tables) = (&sink.config, &sink.tables);
         let in_flight = config.requests_in_flight as usize;
         let write_bytes = if config.transforms.is_empty() {
@@ -143,7 +139,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             tables,
             places,
             stamp: Stamp {
-                generation,
+                generation: info.generation,
+                is_repair: info.is_repair(),
                 written_at_ms: sink.client.host().now_ms(),
             },
             loads: tables.iter().map(|_| Loads::new()).collect(),

@@ -11,6 +11,7 @@ mod namespaces;
 mod native_embeddings;
 mod permissions;
 mod rejections;
+mod repairs;
 mod requests;
 mod service;
 mod support;

@@ -135,21 +135,6 @@ fn made(host: &FakeHost) -> Turbopuffer<FakeHost> {
 }
 
 #[test]
-fn a_repair_does_not_trust_the_stored_vector() {
-    let host = FakeHost::default();
-    let mut sink = made(&host);
-    host.answers(embedded(&[[1.0, 0.0]]));
-    host.answers(upserted(1)).answers(patched(1));
-    let mut repair = changes(rows(&["one"], &["{}"]), 1);
-    repair.info.committed = Some(repair.info.upper);
-    sink.write(&mut repair, Some("A"), "B").unwrap();
-    assert_eq!(
-        host.requests()[1].1["upsert_columns"]["meaning"],
-        json!([UNIT])
-    );
-}
-
-#[test]
 fn vectors_are_made_for_rows_whose_sources_changed_and_for_no_others() {
     let host = FakeHost::default();
     let mut sink = made(&host);

@@ -1,6 +1,7 @@
 //! A worker compares its target by itself, and repairs it or names the command that does.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod embeddings;
 mod pause;
 mod stopped;
 
@@ -314,11 +315,20 @@ async fn a_repair_that_must_wait_for_a_refresh_says_so() {
         .unwrap()
         .unwrap()
         .namespace;
-    // A repair gives its rows the last timestamp before the refresh, so a second one cannot win.
+    // A repair gives its rows the last timestamp before the refresh, so it cannot replace a later one.
     let repair = format!("verify --repair --yes {flags}");
-    fixture.tamper().await;
-    ended(&fixture.world, &repair).await;
-    fixture.tamper().await;
+    for _ in 0..2 {
+        fixture.tamper().await;
+        ended(&fixture.world, &repair)
+            .await
+            .assert(0, &["now matches"]);
+    }
+    let later = fixture.documents().await[0]["mz_timestamp"]
+        .as_u64()
+        .unwrap()
+        + 1;
+    let patch = json!({ "patch_rows": [{ "id": "1", "v": "tampered", "mz_timestamp": later }] });
+    fixture.write(patch).await;
     for line in [repair, format!("run --once {REPAIRS} {flags}")] {
         ended(&fixture.world, &line)
             .await

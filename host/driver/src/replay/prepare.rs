@@ -1,0 +1,57 @@
+//! Lets a sink do the slow work of a repair or replay, such as computing embeddings, before the
+//! worker is paused. `wit/README.md` describes this under `mz:prepares-repairs`.
+
+use mz_sink_core::dead_letter::Entry;
+use mz_sink_core::replay::Writes;
+use mz_sink_core::session::SessionConfig;
+use mz_sink_core::types::Op;
+use tokio::sync::Mutex;
+
+use super::read::{PageReader, read_all};
+use super::{ReplayFailure, ReplayOptions};
+use crate::command::{CommandFailure, write};
+use crate::command_rows::Rows;
+use crate::open::open;
+use crate::sink::Sink;
+use crate::source::Source;
+use crate::state::Intent;
+use crate::writer::Writer;
+
+/// Offers the sink the rows that `entries` have at the committed frontier, in a write that leaves
+/// the checkpoint unchanged.
+///
+/// The ledger is not involved: a convergent sink can store these rows as it would those of a late
+/// request, and another sink stores none.
+pub(super) async fn prepare<S: Sink, R: PageReader<S>>(
+    source: &mut impl Source,
+    sink: &mut S,
+    config: &SessionConfig,
+    entries: Vec<Entry>,
+    options: ReplayOptions,
+) -> Result<(), ReplayFailure> {
+    let mut writer = Mutex::new(Writer::new(sink, None).with_intent(Intent::Repair));
+    let Some(opened) = open(source, writer.get_mut(), config).await? else {
+        return Ok(());
+    };
+    let replayed = read_all::<S, R>(source, &writer, config, &opened, entries, options).await;
+    // The connection would be idle for as long as the sink takes.
+    source.disconnect().await;
+    // A running worker can let this frontier leave the history. The read after the claim reports
+    // any lasting error.
+    let Ok(replayed) = replayed else {
+        return Ok(());
+    };
+    let chunks = Vec::from_iter(replayed.into_iter().flat_map(|group| group.rows));
+    let info =
+        Writes::new(&opened.stored, &opened.found, &config.component_digest, 0)?.info(&chunks);
+    let mut rows =
+        Rows::new(&opened.admission, info, chunks, config, &opened.views).without_rejections();
+    rows.retain(|chunk| Vec::from_iter((0..chunk.rows()).map(|row| chunk.op(row) == Op::Put)));
+    if rows.chunks().is_empty() {
+        return Ok(());
+    }
+    match write(writer.get_mut(), rows, Some(&opened.stored), &opened.stored).await {
+        Ok(()) | Err(CommandFailure::Overtaken) => Ok(()),
+        Err(failure) => Err(failure.into()),
+    }
+}
