@@ -60,9 +60,7 @@ fn push_element(
             scalar::push_datetime(micros.ok_or(InvalidValue::YearOutOfRange)?, out);
         }
         _ if value.len() > max_len => return Err(InvalidValue::TooLong(max_len)),
-        AttributeType::String | AttributeType::Bool | AttributeType::Uuid => {
-            ty.write_json(value, out)
-        }
+        _ => ty.write_json(value, out),
     }
     Ok(())
 }

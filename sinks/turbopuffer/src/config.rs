@@ -35,7 +35,7 @@ const STORED_SETTINGS: &[&str] = &[
 
 /// Configuration of the turbopuffer sink.
 ///
-/// `filterable`, `types`, `rename`, `full_text_search`, `vectors` and the sources of transforms name
+/// `filterable`, `types`, `rename`, `full_text_search`, `schema`, `vectors` and the sources of transforms name
 /// columns: `"column"` in every view that has it, or `"view.column"`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -98,6 +98,10 @@ pub struct Config {
     /// Text columns with a full-text index: `true`, or the index's options.
     #[serde(default)]
     pub full_text_search: BTreeMap<String, FullText>,
+    /// turbopuffer's schema options for a column or for a transform's attribute, such as
+    /// `{ fuzzy = true }` or `{ filterable = false }`. They are sent as they are.
+    #[serde(default)]
+    pub schema: BTreeMap<String, serde_json::Map<String, serde_json::Value>>,
     /// Columns that hold vectors: arrays or lists of numbers.
     #[serde(default)]
     pub vectors: BTreeMap<String, Vector>,

@@ -450,6 +450,12 @@ fn push_column(
                 push_text(&json, out);
             });
         }
+        (Encoding::SparseVector, Values::Texts(texts)) => {
+            push_values(column, rows, out, |row, out| {
+                let weights = vector::sparse(&attribute.value_type, texts.get(row));
+                out.extend(weights.unwrap_or_default().to_string().bytes());
+            })
+        }
         (Encoding::Array(element), Values::Texts(texts)) => {
             let (ty, mut sound) = (&attribute.value_type, true);
             push_values(column, rows, out, |row, out| {

@@ -317,7 +317,11 @@ fn normalizations(table: &Table) -> Value {
         };
         Some((table.columns[attribute.column].as_str(), normalization))
     };
-    table.attributes.iter().filter_map(of_column).collect()
+    let verified = table
+        .attributes
+        .iter()
+        .filter(|attribute| attribute.is_verified);
+    verified.filter_map(of_column).collect()
 }
 
 fn row(table: &Table, positions: &Positions, mut document: Document) -> Row {

@@ -30,7 +30,7 @@ pub(crate) const EXACT_KEY: &str = "mz_key";
 
 /// turbopuffer's limits in bytes: attribute name, filterable value, any value.
 const MAX_NAME_LEN: usize = 128;
-const MAX_FILTERABLE_LEN: usize = 4 << 10;
+pub(crate) const MAX_FILTERABLE_LEN: usize = 4 << 10;
 pub(crate) const MAX_VALUE_LEN: usize = 8 << 20;
 
 /// turbopuffer's limit of attributes in a namespace.
@@ -133,10 +133,12 @@ pub(crate) fn tables(config: &Config, views: &[View]) -> Result<Vec<Table>, Erro
 
 /// Refuses settings for unknown columns. A deployed sink only warns, because columns come and go.
 pub(crate) fn check_column_settings(config: &Config, views: &[View]) -> Result<(), Error> {
+    let is_column = |name: &&String| config.transforms.iter().all(|t| t.attribute != **name);
     let named = [
         ("filterable", config.filterable.iter().collect::<Vec<_>>()),
         ("types", config.types.keys().collect()),
         ("full_text_search", config.full_text_search.keys().collect()),
+        ("schema", config.schema.keys().filter(is_column).collect()),
         ("vectors", config.vectors.keys().collect()),
         ("rename", config.rename.keys().collect()),
     ];
@@ -175,7 +177,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
     schema.insert("deleted".into(), json!("bool"));
     schema.insert("written_at".into(), json!("uint"));
 
-    let mut placeholders = Vec::new();
+    let (mut placeholders, mut options) = (Vec::new(), Vec::new());
     let mut attributes: Vec<Attribute> = Vec::with_capacity(view.columns.len());
     for (index, column) in view.columns.iter().enumerate() {
         let setting = Setting { view, column };
@@ -206,6 +208,8 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             );
             return Err(Setting { view, column }.rename(config, &why));
         }
+        let own_options = setting.of(|name| config.schema.get(name));
+        options.extend(own_options.map(|own| (name.clone(), own)));
         if let Some(vector) = vector {
             if !matches!(column.ty, ColumnType::Other(_)) || view.key.contains(&index) {
                 return Err(invalid(format!(
@@ -242,7 +246,13 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         })?;
         let asked = setting.of(|name| config.filterable.iter().find(|entry| *entry == name));
         let is_typed_key = typed.is_some() && view.key.contains(&index);
-        let filterable = !mapping.may_be_long || is_typed_key || asked.is_some();
+        let is_opaque = matches!(
+            mapping.ty,
+            AttributeType::Bytes | AttributeType::SparseVector
+        );
+        let filterable = own_options.and_then(|own| own.get("filterable")?.as_bool());
+        let filterable = filterable
+            .unwrap_or(asked.is_some() || !is_opaque && (!mapping.may_be_long || is_typed_key));
         let Mapping {
             ty,
             encoding,
@@ -262,6 +272,9 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             Some(FullText::Switch(true)) => entry["full_text_search"] = json!(true),
             Some(FullText::Options(options)) => entry["full_text_search"] = json!(options),
         }
+        if ty == AttributeType::SparseVector {
+            entry["sparse_knn"] = json!({ "distance_metric": "dot_product" });
+        }
         schema.insert(name.clone(), entry);
         attributes.push(Attribute {
             column: index,
@@ -269,7 +282,7 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             encoding,
             value_type,
             rounding,
-            is_verified: typed.is_some() || rounding.is_none(),
+            is_verified: rounding.is_none() || typed.is_some() && ty != AttributeType::SparseVector,
             sorts_as_string: filterable && ty == AttributeType::String && is_number(&column.ty),
             max_len: if filterable {
                 MAX_FILTERABLE_LEN
@@ -321,6 +334,15 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
             "attribute": transform.settings.attribute,
             "dims": transform.settings.dimensions,
         });
+    }
+    let of_transforms = transforms
+        .iter()
+        .filter_map(|t| config.schema.get_key_value(&t.settings.attribute));
+    for (name, own) in options
+        .into_iter()
+        .chain(of_transforms.map(|(name, own)| (name.clone(), own)))
+    {
+        add_options(&name, &mut schema[&name], own)?;
     }
     if embedded_columns.len() > MAX_EMBEDDED {
         return Err(invalid(format!(
@@ -375,6 +397,27 @@ fn table(config: &Config, view: &View) -> Result<Table, Error> {
         attributes,
         schema: Value::Object(schema).to_string(),
     })
+}
+
+/// Adds the operator's options to an attribute's entry, except those that would change how it is written.
+fn add_options(
+    attribute: &str,
+    entry: &mut Value,
+    options: &Map<String, Value>,
+) -> Result<(), Error> {
+    for (name, value) in options {
+        match (name.as_str(), &mut entry[name], value) {
+            (_, Value::Object(members), Value::Object(more)) => members.extend(more.clone()),
+            ("type" | "embed", own, _) if own != value => {
+                return Err(invalid(format!(
+                    "`schema` cannot change `{name}` of the attribute `{attribute}`: use `types`, `vectors` \
+                     or `transforms`"
+                )));
+            }
+            (_, own, _) => *own = value.clone(),
+        }
+    }
+    Ok(())
 }
 
 /// The attribute that a column becomes unless it is renamed.

@@ -222,7 +222,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         })
     }
 
-    /// Whether a single namespace lacks an attribute, or differs in what is filterable. If its metadata
+    /// Whether a single namespace lacks an attribute, or differs in an index that is switched on or off. If its metadata
     /// cannot be read, the next maintenance asks again.
     fn lacks_schema(&self, table: &Table, namespace: &str) -> bool {
         if self.schemas.current.borrow().contains(namespace) {
@@ -235,10 +235,12 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let wanted: Map<String, Value> = serde_json::from_str(&table.schema).unwrap_or_default();
         let differs = wanted.iter().any(|(name, entry)| {
             stored.get(name).is_none_or(|stored| {
-                let both = entry["filterable"]
-                    .as_bool()
-                    .zip(stored["filterable"].as_bool());
-                both.is_some_and(|(wanted, stored)| wanted != stored)
+                // The metadata omits an index that is off. It need not report options that are new.
+                let is_on =
+                    |option: &str| !matches!(stored[option], Value::Null | Value::Bool(false));
+                let differs = |option: &&str| entry[option].as_bool() == Some(!is_on(option));
+                ["fuzzy", "regex", "glob"].iter().any(differs)
+                    || (stored["filterable"].is_boolean() && differs(&"filterable"))
             })
         });
         if !differs {

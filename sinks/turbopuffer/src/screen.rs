@@ -9,7 +9,7 @@ use mz_sink_guest::{Batch, Chunk, Error, Op, Values};
 use crate::array;
 use crate::ids::IdRule;
 use crate::scalar::{self, DATETIME_MICROS, MICROS_PER_DAY};
-use crate::schema::{Attribute, Table};
+use crate::schema::{Attribute, MAX_FILTERABLE_LEN, Table};
 use crate::types::Encoding;
 use crate::vector::{self, ColumnVectors};
 
@@ -31,6 +31,12 @@ impl InvalidValue {
             Self::Negative => ("negative-value", "is negative and declared as uint".into()),
             Self::NotFinite => ("not-finite", keep("is NaN or infinite")),
             Self::YearOutOfRange => ("year-out-of-range", keep("is outside the years 1 to 9999")),
+            Self::TooLong(max @ MAX_FILTERABLE_LEN) => (
+                "value-too-long",
+                format!(
+                    "is longer than {max} bytes: set `filterable = false` for it in `schema` to keep it"
+                ),
+            ),
             Self::TooLong(max) => ("value-too-long", format!("is longer than {max} bytes")),
             Self::NotFlat => (
                 "not-a-flat-array",
@@ -187,6 +193,14 @@ fn screen_attribute(
                 scratch.len() > attribute.max_len
             }),
             InvalidValue::TooLong(attribute.max_len).describe(),
+        ),
+        (Encoding::SparseVector, Values::Texts(texts)) => refuse(
+            &mut (0..chunk.len())
+                .filter(|&row| vector::sparse(&attribute.value_type, texts.get(row)).is_none()),
+            (
+                "not-a-vector",
+                "is not an object of numbers that fit 16-bit floats".into(),
+            ),
         ),
         (Encoding::Array(element), Values::Texts(texts)) => {
             let (ty, max_len) = (&attribute.value_type, attribute.max_len);

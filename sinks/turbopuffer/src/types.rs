@@ -24,6 +24,11 @@ pub enum AttributeType {
     Uuid,
     /// Milliseconds: microseconds are truncated. A row outside the years 1 to 9999 is rejected.
     Datetime,
+    /// A `bytea`; not filterable.
+    Bytes,
+    /// A sparse vector with 16-bit weights, from a `jsonb` object or a map of numbers.
+    #[serde(rename = "{}f16")]
+    SparseVector,
 }
 
 /// How a value is written into JSON.
@@ -55,6 +60,8 @@ pub(crate) enum Encoding {
     JsonText,
     /// An array or list with elements of this type.
     Array(AttributeType),
+    /// A JSON object or a map of numbers, as an object.
+    SparseVector,
     /// An array or list with this many numbers.
     Vector {
         dimensions: u32,
@@ -114,6 +121,10 @@ impl Mapping {
             _ => exact,
         });
         let encoding = match (encoding(scalar, ty).ok_or(ty)?, typed) {
+            (Encoding::SparseVector, None) if *column == ColumnType::Json => Encoding::SparseVector,
+            (Encoding::SparseVector, Some(Type::Json | Type::Map(_))) => Encoding::SparseVector,
+            (Encoding::SparseVector, _) => return Err(ty),
+            _ if element.is_some() && ty == AttributeType::Bytes => return Err(ty),
             _ if element.is_some() => Encoding::Array(ty),
             (Encoding::Plain(plain), Some(Type::Date | Type::Timestamp | Type::TimestampTz)) => {
                 Encoding::IsoText(plain)
@@ -190,6 +201,8 @@ fn encoding(ty: &ColumnType, attribute: AttributeType) -> Option<Encoding> {
     use AttributeType as To;
     Some(match (ty, attribute) {
         (_, To::String) => PlainText::of(ty).map_or(Encoding::Text, Encoding::Plain),
+        (ColumnType::Bytes, To::Bytes) => Encoding::Plain(PlainText::Base64),
+        (_, To::SparseVector) => Encoding::SparseVector,
         (ColumnType::Boolean, To::Bool) => Encoding::Bool,
         (ColumnType::Int16 | ColumnType::Int32 | ColumnType::Int64, To::Int | To::Float)
         | (ColumnType::Uint16 | ColumnType::Uint32, To::Int | To::Uint | To::Float)
@@ -214,6 +227,7 @@ fn rounding(ty: &ColumnType, attribute: AttributeType) -> Option<Rounding> {
         (Numeric(_) | Int64 | Uint64 | MzTimestamp, AttributeType::Float) => {
             Some(Rounding::Float64)
         }
+        (_, AttributeType::SparseVector) => Some(Rounding::Float16),
         _ => None,
     }
 }
@@ -231,5 +245,7 @@ pub(crate) fn type_name(ty: AttributeType) -> &'static str {
         AttributeType::Bool => "bool",
         AttributeType::Uuid => "uuid",
         AttributeType::Datetime => "datetime",
+        AttributeType::Bytes => "bytes",
+        AttributeType::SparseVector => "{}f16",
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use base64_simd::STANDARD;
 use mz_sink_guest::Error;
+use mz_sink_guest::text::Type;
 use serde_json::{Value, json};
 
 use crate::config::{Element, Vector, invalid};
@@ -11,6 +12,8 @@ use crate::config::{Element, Vector, invalid};
 /// turbopuffer's limits: numbers in a vector, vectors in a document.
 const MAX_DIMENSIONS: u32 = 10_752;
 pub(crate) const MAX_VECTORS: usize = 8;
+
+const MAX_F16: f64 = 65_504.0;
 
 /// The [`parsed`] vectors of a chunk, by column and row.
 pub(crate) type ColumnVectors = HashMap<(usize, usize), Vec<[u8; 4]>>;
@@ -53,6 +56,22 @@ pub(crate) fn push_encoded(numbers: &[[u8; 4]], out: &mut Vec<u8>) {
     out.push(b'"');
     STANDARD.encode_append(numbers.as_flattened(), out);
     out.push(b'"');
+}
+
+/// The weights of a sparse vector in a `jsonb` object or a map. `None` unless all of them fit 16-bit floats.
+pub(crate) fn sparse(ty: &Type, text: &str) -> Option<Value> {
+    let mut json = Vec::new();
+    match ty {
+        Type::Map(_) => ty.write_json(text, &mut json),
+        _ => json.extend_from_slice(text.as_bytes()),
+    }
+    let mut weights: Value = serde_json::from_slice(&json).ok()?;
+    for weight in weights.as_object_mut()?.values_mut() {
+        // Typed JSON has each numeric as a string.
+        let number = weight.as_f64().or_else(|| weight.as_str()?.parse().ok())?;
+        *weight = (number.abs() <= MAX_F16).then_some(number)?.into();
+    }
+    Some(weights)
 }
 
 /// The little-endian numbers of an array or list as Materialize writes it, such as `{0.25,-1e-3}`. `None` unless

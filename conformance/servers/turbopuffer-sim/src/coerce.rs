@@ -1,5 +1,8 @@
 //! Converts JSON values to an attribute's type, and checks the limits of values.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use crate::error::{Refusal, Result};
 use crate::limits::Limits;
 use crate::schema::{Attribute, Kind, Type};
@@ -77,6 +80,23 @@ pub(crate) fn coerce(value: &mut Value, ty: Type) -> std::result::Result<(), Str
             other => Err(mismatch(&ty.name(), other)),
         },
         Type::Vector { dims, half } => coerce_vector(value, dims, half),
+        Type::Bytes | Type::Sparse => match value {
+            Value::Absent | Value::Null => Ok(()),
+            Value::Text(text) if ty == Type::Bytes => STANDARD
+                .decode(text.as_bytes())
+                .map(drop)
+                .map_err(|_| "failed to parse as base64".to_owned()),
+            Value::Sparse(weights) if ty == Type::Sparse => {
+                weights.iter_mut().try_for_each(|(_, weight)| {
+                    *weight = round_to_f16(*weight);
+                    weight
+                        .is_finite()
+                        .then_some(())
+                        .ok_or_else(|| "vector elements must be finite".to_owned())
+                })
+            }
+            other => Err(mismatch(&ty.name(), other)),
+        },
     }
 }
 

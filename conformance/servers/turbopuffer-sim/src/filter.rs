@@ -13,6 +13,7 @@ use serde_json::Value as Json;
 
 use crate::coerce::{coerce, coerce_id};
 use crate::error::{Refusal, Result};
+use crate::pattern::Pattern;
 use crate::schema::{Kind, Schema, Type};
 use crate::value::{Id, Value, View};
 
@@ -67,6 +68,8 @@ pub(crate) enum Filter {
     ArrayEq(usize, Value),
     /// The value, or any element of an array, is in this sorted list.
     In(Field, Vec<Value>),
+    /// The string, or any element of an array, matches.
+    Pattern(usize, Pattern),
     And(Vec<Filter>),
     Or(Vec<Filter>),
     Not(Box<Filter>),
@@ -122,6 +125,13 @@ impl Filter {
                         stored => contains(stored.map_or(View::Null, Value::view)),
                     },
                     Field::Id => contains(subject.id.view()),
+                }
+            }
+            Filter::Pattern(index, pattern) => {
+                let matches = |value: &Value| matches!(value, Value::Text(text) if pattern.matches(text.as_str()));
+                match subject.stored.get(*index) {
+                    Some(Value::Array(elements)) => elements.iter().any(matches),
+                    stored => stored.is_some_and(matches),
                 }
             }
             Filter::And(filters) => filters.iter().all(|filter| filter.matches(subject)),
@@ -206,6 +216,19 @@ impl Compiler<'_> {
             [Json::String(word), filter] if word == "Not" => {
                 Ok(Filter::Not(Box::new(self.filter(filter)?)))
             }
+            [
+                Json::String(key),
+                operator,
+                Json::String(query),
+                parameters @ ..,
+            ] if (operator == "Regex" && parameters.is_empty())
+                || (operator == "Fuzzy" && parameters.len() == 1) =>
+            {
+                let index = self.find(key)?;
+                let pattern =
+                    Pattern::compile(&self.schema.attributes[index], query, parameters.first())?;
+                Ok(Filter::Pattern(index, pattern))
+            }
             [Json::String(key), Json::String(operator), operand] => {
                 self.leaf(key, operator, operand)
             }
@@ -215,16 +238,20 @@ impl Compiler<'_> {
         }
     }
 
+    fn find(&self, key: &str) -> Result<usize> {
+        self.schema.find(key).ok_or_else(|| {
+            Refusal::bad(format_args!(
+                "filter error in key `{key}`: attribute not found in schema"
+            ))
+        })
+    }
+
     fn field(&self, key: &str) -> Result<(Field, Type)> {
         if key == "id" {
             let kind = self.schema.id.unwrap_or(Kind::Uint);
             return Ok((Field::Id, Type::Scalar(kind)));
         }
-        let index = self.schema.find(key).ok_or_else(|| {
-            Refusal::bad(format_args!(
-                "filter error in key `{key}`: attribute not found in schema"
-            ))
-        })?;
+        let index = self.find(key)?;
         let attribute = &self.schema.attributes[index];
         if attribute.ty.is_vector() || !attribute.filterable {
             return Err(Refusal::bad(format_args!(
@@ -269,12 +296,15 @@ impl Compiler<'_> {
                     filter
                 });
             }
+            "Regex" | "Fuzzy" => {
+                return Err(Refusal::shape(format_args!(
+                    "filter error in key `{key}`: invalid operands for {operator}"
+                )));
+            }
             "Glob"
             | "NotGlob"
             | "IGlob"
             | "NotIGlob"
-            | "Regex"
-            | "Fuzzy"
             | "ContainsAllTokens"
             | "ContainsAnyToken"
             | "ContainsTokenSequence" => {

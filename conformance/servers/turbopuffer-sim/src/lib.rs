@@ -56,6 +56,7 @@ mod filter;
 mod fusion;
 mod latency;
 mod limits;
+mod pattern;
 mod plan;
 mod query;
 mod rank;

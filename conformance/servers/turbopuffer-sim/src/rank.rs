@@ -1,6 +1,7 @@
 //! `rank_by`: the order of a query's rows.
 
 use std::cmp::Ordering;
+use std::collections::HashMap;
 
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -31,6 +32,8 @@ pub(crate) enum Rank {
     Attributes(Vec<Key>),
     /// By descending score, without the documents that score zero.
     Text(TextQuery),
+    /// By descending dot product with a sparse vector, without the documents that share no dimension.
+    Sparse(usize, HashMap<String, f64>),
     /// An exact search, for both `ANN` and `kNN`.
     Nearest {
         attribute: usize,
@@ -60,6 +63,15 @@ impl Rank {
             {
                 nearest(name, target, schema)
             }
+            Some([Json::String(name), word, target]) if word == "SparseKNN" => {
+                let has_index = |at: &usize| schema.attributes[*at].sparse_knn.is_some();
+                let attribute = schema.find(name).filter(has_index).ok_or_else(|| {
+                    Refusal::bad(format_args!(
+                        "rank_by: attribute `{name}` has no sparse_knn index"
+                    ))
+                })?;
+                Ok(Rank::Sparse(attribute, HashMap::deserialize(target)?))
+            }
             Some([Json::String(_), ..]) => TextQuery::compile(json, schema).map(Rank::Text),
             _ => Err(Refusal::bad(
                 "rank_by must be an array such as [\"id\",\"asc\"]",
@@ -80,23 +92,35 @@ impl Rank {
             stored,
             distance: None,
         };
+        let best = |mut rows: Vec<(f64, (&'a Id, &'a [Value]))>| {
+            rows.sort_unstable_by(|(a, (a_id, _)), (b, (b_id, _))| {
+                b.total_cmp(a).then(a_id.cmp(b_id))
+            });
+            let page = rows.into_iter().skip(offset).take(limit);
+            Vec::from_iter(page.map(|(score, row)| Ranked {
+                distance: Some(score),
+                ..ranked(row)
+            }))
+        };
         let matching = namespace.matching(filter);
         let keys = match self {
             Rank::Attributes(keys) => keys,
             Rank::Text(query) => {
                 let scores = query.scores(namespace);
                 let scored = matching.filter_map(|row| Some((*scores.get(row.0)?, row)));
-                let mut rows: Vec<_> = scored.filter(|(score, _)| *score > 0.0).collect();
-                rows.sort_unstable_by(|(a, (a_id, _)), (b, (b_id, _))| {
-                    b.total_cmp(a).then(a_id.cmp(b_id))
+                return best(scored.filter(|(score, _)| *score > 0.0).collect());
+            }
+            Rank::Sparse(attribute, target) => {
+                let scored = matching.filter_map(|row| {
+                    let Some(Value::Sparse(weights)) = row.1.get(*attribute) else {
+                        return None;
+                    };
+                    let products = weights
+                        .iter()
+                        .filter_map(|(name, weight)| Some(target.get(name)? * f64::from(*weight)));
+                    Some((products.reduce(|sum, product| sum + product)?, row))
                 });
-                let page = rows.into_iter().skip(offset).take(limit);
-                return page
-                    .map(|(score, row)| Ranked {
-                        distance: Some(score),
-                        ..ranked(row)
-                    })
-                    .collect();
+                return best(scored.collect());
             }
             Rank::Nearest {
                 attribute,

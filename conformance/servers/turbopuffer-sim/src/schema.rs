@@ -60,6 +60,9 @@ pub(crate) enum Type {
         dims: usize,
         half: bool,
     },
+    /// Stored and returned as base64.
+    Bytes,
+    Sparse,
 }
 
 impl Type {
@@ -68,11 +71,17 @@ impl Type {
             Type::Scalar(kind) => kind.name().to_owned(),
             Type::Array(kind) => format!("[]{}", kind.name()),
             Type::Vector { dims, half } => format!("[{dims}]f{}", if half { 16 } else { 32 }),
+            Type::Bytes => "bytes".to_owned(),
+            Type::Sparse => "{}f16".to_owned(),
         }
     }
 
     pub(crate) fn is_vector(self) -> bool {
         matches!(self, Type::Vector { .. })
+    }
+
+    fn can_be_filterable(self) -> bool {
+        matches!(self, Type::Scalar(_) | Type::Array(_))
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -96,8 +105,12 @@ impl Type {
                     .map(Type::Array)
             })
             .or_else(vector)
+            .or_else(|| {
+                [Type::Bytes, Type::Sparse]
+                    .into_iter()
+                    .find(|ty| ty.name() == text)
+            })
             .ok_or_else(|| match text {
-                "{}f16" => Refusal::unsupported("sparse vector type `{}f16`"),
                 _ if text.starts_with("[][") => {
                     Refusal::unsupported(format_args!("late-interaction type `{text}`"))
                 }
@@ -147,9 +160,10 @@ pub(crate) struct Attribute {
     pub(crate) full_text_search: Json,
     /// The configuration of native embeddings, as it was sent.
     pub(crate) embed: Option<Json>,
-    regex: bool,
+    pub(crate) regex: bool,
     glob: bool,
-    fuzzy: bool,
+    pub(crate) fuzzy: bool,
+    pub(crate) sparse_knn: Option<Json>,
 }
 
 /// All attributes of a namespace. The values of a document are in the order of `attributes`.
@@ -244,7 +258,6 @@ impl Schema {
                     .is_some_and(|embed| !embed["attribute"].is_string()),
                 "schema setting `embed` without `attribute`",
             ),
-            (entry.sparse_knn.is_some(), "schema setting `sparse_knn`"),
         ] {
             if sent {
                 return Err(Refusal::unsupported(what));
@@ -284,6 +297,26 @@ impl Schema {
                 ty.name()
             )));
         }
+        let is_text = matches!(ty, Type::Scalar(Kind::String) | Type::Array(Kind::String));
+        let is_dot_product = entry.sparse_knn == Some(json!({ "distance_metric": "dot_product" }));
+        for (option, is_on, is_valid) in [
+            ("filterable", entry.filterable, ty.can_be_filterable()),
+            ("regex", entry.regex, ty == Type::Scalar(Kind::String)),
+            ("glob", entry.glob, is_text),
+            ("fuzzy", entry.fuzzy, is_text),
+            (
+                "sparse_knn",
+                Some(entry.sparse_knn.is_some()),
+                ty == Type::Sparse && is_dot_product,
+            ),
+        ] {
+            if is_on == Some(true) && !is_valid {
+                return Err(Refusal::bad(format_args!(
+                    "{option} is not valid for `{name}`, which is {}",
+                    ty.name()
+                )));
+            }
+        }
         let index = match known {
             Some(index) if self.attributes[index].ty == ty => index,
             Some(index) => {
@@ -297,9 +330,10 @@ impl Schema {
         };
         let attribute = &mut self.attributes[index];
         attribute.embed = entry.embed.clone().or(attribute.embed.take());
+        attribute.sparse_knn = entry.sparse_knn.clone().or(attribute.sparse_knn.take());
         if let Some(full_text) = &entry.full_text_search {
             let on = !matches!(full_text, Json::Null | Json::Bool(false));
-            if on && !matches!(ty, Type::Scalar(Kind::String) | Type::Array(Kind::String)) {
+            if on && !is_text {
                 return Err(Refusal::bad(format_args!(
                     "full_text_search requires string or []string, `{name}` is {}",
                     ty.name()
@@ -359,12 +393,13 @@ impl Schema {
         self.attributes.push(Attribute {
             name: name.to_owned(),
             ty,
-            filterable: !ty.is_vector(),
+            filterable: ty.can_be_filterable(),
             full_text_search: Json::Null,
             embed: None,
             regex: false,
             glob: false,
             fuzzy: false,
+            sparse_knn: None,
         });
         let index = self.attributes.len() - 1;
         self.by_name.insert(name.to_owned(), index);
@@ -431,6 +466,9 @@ impl Schema {
                 if on {
                     entry[name] = json!(true);
                 }
+            }
+            if let Some(sparse_knn) = &attribute.sparse_knn {
+                entry["sparse_knn"] = sparse_knn.clone();
             }
             map.insert(attribute.name.clone(), entry);
         }

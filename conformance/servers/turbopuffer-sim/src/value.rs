@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 
 use crate::text::Text;
@@ -11,7 +11,7 @@ use crate::text::Text;
 /// One value of a document, or of a request that was not checked yet.
 ///
 /// After parsing, only the JSON kinds occur: `Null`, `Bool`, `Int` for negative integers, `Uint`,
-/// `Float`, `Text` and `Array`. The conversion to the attribute's type creates the others. After
+/// `Float`, `Text`, `Array` and `Sparse`. The conversion to the attribute's type creates the others. After
 /// that, all values of an attribute have the same kind or are null.
 #[derive(Clone)]
 pub(crate) enum Value {
@@ -28,6 +28,8 @@ pub(crate) enum Value {
     Text(Text),
     Array(Box<[Value]>),
     Vector(Box<[f32]>),
+    /// The weights of a sparse vector, by dimension.
+    Sparse(Box<[(String, f32)]>),
 }
 
 const _: () = assert!(size_of::<Value>() == 24);
@@ -75,7 +77,9 @@ impl Value {
     /// Arrays and vectors have no order. Other code compares them element by element.
     pub(crate) fn view(&self) -> View<'_> {
         match self {
-            Value::Absent | Value::Null | Value::Array(_) | Value::Vector(_) => View::Null,
+            Value::Absent | Value::Null | Value::Array(_) | Value::Vector(_) | Value::Sparse(_) => {
+                View::Null
+            }
             Value::Bool(value) => View::Bool(*value),
             Value::Int(value) | Value::Datetime(value) => View::Int(*value),
             Value::Uint(value) => View::Uint(*value),
@@ -95,6 +99,7 @@ impl Value {
             Value::Text(value) => value.len(),
             Value::Array(values) => values.iter().map(Value::logical_bytes).sum(),
             Value::Vector(values) => values.len() * 4,
+            Value::Sparse(weights) => weights.iter().map(|(name, _)| name.len() + 2).sum(),
         }
     }
 
@@ -107,6 +112,7 @@ impl Value {
             Value::Float(_) => "float",
             Value::Datetime(_) | Value::Uuid(_) | Value::Text(_) => "string",
             Value::Array(_) | Value::Vector(_) => "array",
+            Value::Sparse(_) => "map",
         }
     }
 }
@@ -150,6 +156,14 @@ impl<'de> Visitor<'de> for ValueVisitor {
         Ok(Value::Text(Text::new(value)))
     }
 
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        let mut weights = Vec::new();
+        while let Some(weight) = map.next_entry()? {
+            weights.push(weight);
+        }
+        Ok(Value::Sparse(weights.into()))
+    }
+
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
         let mut values = Vec::new();
         while let Some(value) = seq.next_element()? {
@@ -172,6 +186,9 @@ impl Serialize for Value {
             Value::Text(value) => serializer.serialize_str(value.as_str()),
             Value::Array(values) => serializer.collect_seq(values.iter()),
             Value::Vector(values) => serializer.collect_seq(values.iter()),
+            Value::Sparse(weights) => {
+                serializer.collect_map(weights.iter().map(|(name, weight)| (name, weight)))
+            }
         }
     }
 }

@@ -23,6 +23,7 @@ use super::writes::{Content, Input, Writes};
 use crate::encode::{self, Made};
 use crate::schema::Table;
 use crate::transform::is_native;
+use crate::types::Encoding;
 
 /// Rows of one chunk for one namespace, which are written together.
 pub(super) struct Part<'a> {
@@ -86,8 +87,14 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         };
         self.queues.steps.push_back(if input.place.is_new {
             Step::Lookup(Lookup::new(part, sources, false))
-        } else if self.stamp.is_repair || table.transforms.iter().any(is_native) {
-            // A patch would keep the attributes of other writers, or embed a text again.
+        } else if self.stamp.is_repair
+            || table.transforms.iter().any(is_native)
+            || table
+                .attributes
+                .iter()
+                .any(|a| a.encoding == Encoding::SparseVector)
+        {
+            // A patch would keep the attributes of other writers, embed a text again, or have a vector.
             let own = std::slice::from_ref(&input.place.name);
             Step::Lookup(Lookup::new(part, own, self.stamp.is_repair))
         } else {

@@ -147,6 +147,7 @@ fn upsert(table: &Table, document: Document, written_at_ms: u64) -> Result<Vec<u
             Some("uuid") => json!(UUID),
             Some("datetime") => json!("2000-01-01T00:00:00.000001Z"),
             Some("string") => json!("probe"),
+            Some("{}f16") => json!({ "0": 1 }),
             Some(ty) if ty.starts_with("[]") => json!([]),
             _ => json!(table.placeholder(name)),
         };

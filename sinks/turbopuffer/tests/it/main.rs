@@ -13,6 +13,7 @@ mod permissions;
 mod rejections;
 mod repairs;
 mod requests;
+mod schema_options;
 mod service;
 mod support;
 mod tenants;

@@ -163,7 +163,7 @@ async fn every_refused_write_leaves_the_namespace_as_it_was() {
             "missing field `id`",
             json!({ "upsert_columns": { "n": [1] } }),
         ),
-        (422, "expected an attribute value", with(2, "n", json!({}))),
+        (422, "expected f32", with(2, "n", json!({ "a": "b" }))),
         (
             422,
             "unknown variant `l2`",

@@ -1,0 +1,202 @@
+//! The setting `schema`, and the types `bytes` and `{}f16`.
+#![allow(clippy::unwrap_used, reason = "only tests use it")]
+
+use mz_sink_guest::testing::{ChunkBatch, set_value_types};
+use mz_sink_guest::{ColumnType, Context, Diagnose, Maintain, PackedBytes, ReadBack, Sink, Values};
+use serde_json::{Value, json};
+use turbopuffer_sink::Turbopuffer;
+
+use crate::support::world::{SERVICE, World, as_snapshot, rows_at};
+use crate::support::*;
+
+/// The response to a query of the active namespace.
+fn query(world: &World, mut query: Value) -> Value {
+    query["limit"] = json!(10);
+    world.call(
+        "POST",
+        &format!("/v2/namespaces/{}/query", world.active_name()),
+        &query,
+    )
+}
+
+/// The ids of the documents that a query finds.
+fn ids(world: &World, body: Value) -> Value {
+    let found = query(world, body);
+    let rows = found["rows"]
+        .as_array()
+        .unwrap_or_else(|| panic!("{found}"));
+    rows.iter().map(|row| row["id"].clone()).collect()
+}
+
+/// A world whose view has a key and a column `c` of this SQL type.
+fn with_column(sql: &str, settings: Value) -> World {
+    let ty = match sql {
+        "jsonb" => ColumnType::Json,
+        "bytea" => ColumnType::Bytes,
+        _ => ColumnType::Other(sql.into()),
+    };
+    let mut world = World::new(settings);
+    world.view = view("v", 1, &[("id", ColumnType::Uint64), ("c", ty)]);
+    set_value_types(&world.view, &["uint8", sql]);
+    world
+}
+
+/// Loads a snapshot, and returns its batch.
+fn load(world: &World, values: &[&str]) -> ChunkBatch {
+    let mut batch = as_snapshot(rows_at(100, values));
+    world.run(&mut batch).unwrap();
+    batch
+}
+
+#[test]
+fn fuzzy_and_regex_indexes_reach_an_idle_namespace_and_every_later_snapshot() {
+    let titles = ["The walrus den", "SKU-0042", "narwhal"];
+    let fuzzy = |text: &str| {
+        let distances =
+            json!([{"min_query_chars": 3, "distance": 0}, {"min_query_chars": 6, "distance": 1}]);
+        json!({"filters": ["title", "Fuzzy", text, {"max_edit_distance": distances}]})
+    };
+    let regex = json!({"filters": ["title", "Regex", r"^SKU-\d+$"]});
+    let mut world = World::new(json!({}));
+    load(&world, &titles);
+    for body in [fuzzy("walrus"), regex.clone()] {
+        assert_eq!(query(&world, body)["status"], "error");
+    }
+
+    world.settings["schema"] = json!({"title": {"type": "string", "fuzzy": true, "regex": true}});
+    let mut sink = world.run(&mut ChunkBatch::default()).unwrap();
+    assert!(
+        sink.diagnose()
+            .unwrap()
+            .concat()
+            .contains("has not reached")
+    );
+    sink.maintain(101).unwrap();
+    assert_eq!(sink.diagnose().unwrap(), [""; 0]);
+    for _ in 0..2 {
+        assert_eq!(ids(&world, fuzzy("walrys")), json!([1]));
+        assert_eq!(ids(&world, fuzzy("wolrys")), json!([]));
+        assert_eq!(ids(&world, fuzzy("narw")), json!([3]));
+        assert_eq!(ids(&world, regex.clone()), json!([2]));
+        load(&world, &titles);
+    }
+}
+
+#[test]
+fn an_unknown_option_is_sent_as_it_is_and_its_refusal_is_reported() {
+    for attribute in ["title", "meaning"] {
+        let mut world = World::embedding(SERVICE);
+        world.settings["schema"] = json!({attribute: {"phonetic": {"language": "de"}}});
+        let error = world.write(as_snapshot(rows_at(100, &["a"]))).unwrap_err();
+        assert!(error.to_string().contains("phonetic"), "{error}");
+    }
+}
+
+#[test]
+fn settings_that_would_change_what_is_written_are_refused() {
+    for (sql, settings, expected) in [
+        (
+            "bytea",
+            json!({"schema": {"c": {"type": "bytes"}}}),
+            "use `types`",
+        ),
+        (
+            "bytea",
+            json!({"schema": {"c": {"embed": "m"}}}),
+            "`transforms`",
+        ),
+        (
+            "bytea",
+            json!({"schema": {"d": {"fuzzy": true}}}),
+            "no view has",
+        ),
+        (
+            "bytea",
+            json!({"types": {"c": "{}f16"}}),
+            "cannot be converted",
+        ),
+        (
+            "bytea[]",
+            json!({"types": {"c": "bytes"}}),
+            "cannot be converted",
+        ),
+        (
+            "jsonb",
+            json!({"types": {"c": "bytes"}}),
+            "cannot be converted",
+        ),
+    ] {
+        let world = with_column(sql, settings);
+        let context = Context {
+            sink_id: "sink-1".into(),
+            config: config(world.settings.clone()),
+            views: vec![world.view.clone()],
+        };
+        let error = Turbopuffer::open(&world, context).err().unwrap();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_text_array_with_a_long_element_is_kept_once_it_is_unfilterable() {
+    let long = "x".repeat(5000);
+    let mut world = with_column("text[]", json!({}));
+    let rejected = load(&world, &[&format!("{{{long}}}")]).rejected;
+    assert!(
+        rejected[0].message.contains("`filterable = false`"),
+        "{rejected:?}"
+    );
+    world.settings["schema"] = json!({"c": {"filterable": false}});
+    world
+        .write(rows_at(200, &[&format!("{{{long}}}")]))
+        .unwrap();
+    assert_eq!(world.active()[0]["c"], json!([long]));
+}
+
+#[test]
+fn an_object_or_a_map_of_numbers_is_a_sparse_vector() {
+    for (sql, values) in [
+        (
+            "jsonb",
+            [
+                r#"{"1":0.5,"7":2}"#,
+                r#"{"7":3}"#,
+                "{}",
+                "[1]",
+                r#"{"1":1e9}"#,
+            ],
+        ),
+        (
+            "map[text=>numeric]",
+            ["{1=>0.5,7=>2}", "{7=>3}", "{}", "{1=>NULL}", "{1=>NaN}"],
+        ),
+    ] {
+        let world = with_column(sql, json!({"types": {"c": "{}f16"}}));
+        let rejected = load(&world, &values).rejected;
+        let rejected = Vec::from_iter(rejected.iter().map(|row| (row.row, &*row.category)));
+        assert_eq!(
+            rejected,
+            [(3, "not-a-vector"), (4, "not-a-vector")],
+            "{sql}"
+        );
+        assert_eq!(world.active()[0]["c"], json!({"1": 0.5, "7": 2.0}));
+        let nearest = json!({"rank_by": ["c", "SparseKNN", {"7": 1.0}]});
+        assert_eq!(ids(&world, nearest), json!([2, 1]));
+        let page = world.open(world.view.clone()).0.rows(0, None, 9).unwrap();
+        assert!(!page.rows.contains(r#""c":"#), "{}", page.rows);
+    }
+}
+
+#[test]
+fn a_bytea_can_be_stored_as_bytes_and_read_back() {
+    let world = with_column("bytea", json!({"types": {"c": "bytes"}}));
+    let bytes = Values::Bytes(PackedBytes::new(vec![0, 2], vec![0, 255]).unwrap());
+    let mut batch = as_snapshot(changes(vec![full(Values::Uints(vec![1])), full(bytes)], 1));
+    let page = world.run(&mut batch).unwrap().rows(0, None, 9).unwrap();
+    assert!(page.rows.contains(r#""c":"\\x00ff""#), "{}", page.rows);
+    let path = format!("/v2/namespaces/{}/metadata", world.active_name());
+    assert_eq!(
+        world.call("GET", &path, &json!({}))["schema"]["c"]["type"],
+        "bytes"
+    );
+}
