@@ -115,6 +115,8 @@ pub mod throttle;
 mod transition;
 mod versioned;
 mod view;
+#[doc(hidden)]
+pub mod wording;
 
 pub use self::http::{Exchange, Http, HttpError, Request, Response};
 pub use batch::{Batch, Info};

@@ -115,28 +115,7 @@ impl StoredView {
     #[must_use]
     pub fn column_type(&self, column: &str) -> Option<ColumnType> {
         let (_, ty) = self.columns.iter().find(|(name, _)| name == column)?;
-        Some(match ty.as_str() {
-            "boolean" => ColumnType::Boolean,
-            "smallint" => ColumnType::Int16,
-            "integer" => ColumnType::Int32,
-            "bigint" => ColumnType::Int64,
-            "uint2" => ColumnType::Uint16,
-            "uint4" | "oid" => ColumnType::Uint32,
-            "uint8" => ColumnType::Uint64,
-            "real" => ColumnType::Float32,
-            "double precision" => ColumnType::Float64,
-            "text" | "character varying" | "character" => ColumnType::Text,
-            "bytea" => ColumnType::Bytes,
-            "uuid" => ColumnType::Uuid,
-            "jsonb" => ColumnType::Json,
-            "date" => ColumnType::Date,
-            "time" => ColumnType::Time,
-            "timestamp without time zone" => ColumnType::Timestamp,
-            "timestamp with time zone" => ColumnType::TimestampTz,
-            "interval" => ColumnType::Interval,
-            "mz_timestamp" => ColumnType::MzTimestamp,
-            "numeric" => ColumnType::Numeric(None),
-            other => ColumnType::Other(crate::text::catalog_name(other)),
-        })
+        let other = || ColumnType::Other(crate::text::catalog_name(ty));
+        Some(ColumnType::from_catalog_name(ty).unwrap_or_else(other))
     }
 }

@@ -120,3 +120,33 @@ pub enum ColumnType {
     /// Any other type by its SQL name, as text.
     Other(String),
 }
+
+impl ColumnType {
+    /// Returns the scalar type with this name in Materialize's catalog. Internal.
+    #[doc(hidden)]
+    pub fn from_catalog_name(name: &str) -> Option<Self> {
+        Some(match name {
+            "boolean" => Self::Boolean,
+            "smallint" => Self::Int16,
+            "integer" => Self::Int32,
+            "bigint" => Self::Int64,
+            "uint2" => Self::Uint16,
+            "uint4" | "oid" => Self::Uint32,
+            "uint8" => Self::Uint64,
+            "real" => Self::Float32,
+            "double precision" => Self::Float64,
+            "text" | "character varying" | "character" => Self::Text,
+            "bytea" => Self::Bytes,
+            "uuid" => Self::Uuid,
+            "jsonb" => Self::Json,
+            "date" => Self::Date,
+            "time" => Self::Time,
+            "timestamp without time zone" => Self::Timestamp,
+            "timestamp with time zone" => Self::TimestampTz,
+            "interval" => Self::Interval,
+            "mz_timestamp" => Self::MzTimestamp,
+            "numeric" => Self::Numeric(None),
+            _ => return None,
+        })
+    }
+}

@@ -213,6 +213,69 @@ mod tests {
         async fn close(&mut self) {}
     }
 
+    /// A sink that replaces its checkpoint by compare-and-set, and keeps the earlier ones.
+    struct CheckpointLog(Vec<String>);
+
+    impl Sink for CheckpointLog {
+        async fn open(&mut self, _: &[View]) -> Result<Option<String>, SinkError> {
+            self.checkpoint().await
+        }
+
+        async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
+            Ok(self.0.last().cloned())
+        }
+
+        async fn write(
+            &mut self,
+            _: Box<dyn BatchRows>,
+            expected: Option<String>,
+            next: String,
+        ) -> Result<(), SinkError> {
+            if self.0.last() != expected.as_ref() {
+                return Err(SinkError::Conflict(self.0.last().cloned()));
+            }
+            self.0.push(next);
+            Ok(())
+        }
+
+        async fn close(&mut self) {}
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_claim_is_renewed_during_a_long_read_unless_it_was_lost() {
+        let found = Checkpoint {
+            format: mz_sink_core::checkpoint::FORMAT,
+            sink_id: "s".into(),
+            epoch: 4,
+            nonce: "n".into(),
+            generation: 2,
+            frontier: Some(100),
+            component: "c".into(),
+            views: Vec::new(),
+        };
+        let writes = Writes::new("", &found, "c", 1).unwrap();
+        let read_for = async |seconds, stored: &str| {
+            let (mut sink, mut claim) = (CheckpointLog(vec![stored.into()]), Claim::new(&writes));
+            let read = tokio::time::sleep(Duration::from_secs(seconds));
+            let outcome = claim
+                .renew_during(&Mutex::new(Writer::new(&mut sink, None)), read)
+                .await;
+            outcome.map(|()| (sink.0, claim.stored))
+        };
+        assert_eq!(read_for(1, &writes.claim).await.unwrap().0.len(), 1);
+
+        let (stored, held) = read_for(130, &writes.claim).await.unwrap();
+        assert_eq!((stored.len(), stored.last()), (7, Some(&held)));
+        assert!(stored.windows(2).all(|pair| pair[0] != pair[1]));
+        assert!(Checkpoint::parse(&held, "s").unwrap().is_held());
+
+        let lost = read_for(130, "of a worker").await.unwrap_err();
+        assert!(matches!(
+            lost,
+            ReplayFailure::Write(CommandFailure::Overtaken)
+        ));
+    }
+
     fn nothing() -> Rows {
         let info = BatchInfo {
             lower: 0,

@@ -3,14 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use mz_sink_guest::wording::{self, quotation, shortened};
 use mz_sink_guest::{Error, Exchange, Failure, Http, HttpError, Request, Response};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::config::Config;
-
-/// The maximum number of characters of the server's own text in a message.
-const MAX_SERVER_TEXT: usize = 300;
 
 /// How both servers begin the error for an index with too many fields.
 const FIELD_LIMIT: &str = "Limit of total fields";
@@ -135,36 +133,16 @@ impl<H: Http> Client<H> {
 }
 
 pub(crate) fn unanswered(error: HttpError) -> Trouble {
-    let failure = |code, why: &str, text: &str| {
-        Failure::new(
-            code,
-            format!("a request to the search server {why}: {text}"),
-        )
-    };
-    match &error {
-        // The host's text says what kind of grant is missing.
-        HttpError::Denied(text) => refused(0, Failure::new("http-denied", text)),
-        HttpError::NotSent(text) => {
-            Trouble::NotProcessed(failure("not-sent", "could not be sent", text))
-        }
-        HttpError::MaybeSent(text) => {
-            Trouble::MaybeProcessed(failure("no-answer", "got no response", text))
-        }
-        HttpError::Limit(text) => {
-            Trouble::NotProcessed(failure("http-limit", "exceeded a host limit", text))
-        }
-        HttpError::Invalid(text) => {
-            refused(0, failure("invalid-request", "is not valid HTTP", text))
-        }
+    match wording::unanswered("a request to the search server", error) {
+        Error::Retryable(failure) => Trouble::NotProcessed(failure),
+        Error::Unknown(failure) => Trouble::MaybeProcessed(failure),
+        Error::Permanent(failure) => Trouble::Refused(Refusal {
+            status: 0,
+            kind: String::new(),
+            failure,
+        }),
+        Error::Conflict(_) => unexpected(),
     }
-}
-
-fn refused(status: u16, failure: Failure) -> Trouble {
-    Trouble::Refused(Refusal {
-        status,
-        kind: String::new(),
-        failure,
-    })
 }
 
 /// The error of a response, or of an item of a bulk response.
@@ -388,23 +366,6 @@ pub(crate) fn unexpected() -> Trouble {
         "unexpected-answer",
         "the response is truncated, or is not from OpenSearch or Elasticsearch: check `url`",
     ))
-}
-
-/// Shortens a text and puts it on one line, without an end that does not fit before more text.
-fn shortened(text: &str) -> String {
-    let text = text.trim_end_matches([';', '.', ' ', '\n']);
-    let mut chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-    let mut short: String = chars.by_ref().take(MAX_SERVER_TEXT).collect();
-    if chars.next().is_some() {
-        short.push('…');
-    }
-    short
-}
-
-/// Marks the server's words as a quotation, from which the host takes no advice.
-fn quotation(text: &str) -> String {
-    let inner = shortened(text).replace(['“', '”'], "\"").replace('`', "'");
-    format!("“{inner}”")
 }
 
 /// Whether a name from the server can stand in a message without quotes.

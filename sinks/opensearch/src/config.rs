@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::convergent::Names;
+pub(crate) use mz_sink_guest::wording::invalid;
 use mz_sink_guest::{Error, View};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -231,9 +232,4 @@ fn check_name(field: &str, name: &str) -> Result<(), Error> {
         )));
     }
     Ok(())
-}
-
-/// A configuration error; the message names the field and the fix.
-pub(crate) fn invalid(message: impl Into<String>) -> Error {
-    Error::permanent("invalid-config", message)
 }

@@ -5,6 +5,7 @@ use mz_sink_guest::embeddings::{Embedder, Transform, with_columns};
 use mz_sink_guest::json::{PlainText, push_text};
 use mz_sink_guest::nested::Shape;
 use mz_sink_guest::text::Type;
+use mz_sink_guest::wording::check_names;
 use mz_sink_guest::{Column, ColumnType, Error, View};
 use serde_json::{Map, Value, json};
 
@@ -147,27 +148,8 @@ pub(crate) fn check_column_settings(config: &Config, tables: &[Table]) -> Result
         key: table.key.clone(),
     };
     let views = &Vec::from_iter(tables.iter().map(view));
-    let named = [
-        ("fields", config.fields.keys().collect::<Vec<_>>()),
-        ("rename", config.rename.keys().collect()),
-    ];
-    named
-        .into_iter()
-        .try_for_each(|(field, names)| check_names(field, names, views))
-}
-
-fn check_names<'a>(
-    field: &str,
-    names: impl IntoIterator<Item = &'a String>,
-    views: &[View],
-) -> Result<(), Error> {
-    let is_known = |name: &String| views.iter().any(|view| view.has_setting(name));
-    match names.into_iter().find(|name| !is_known(name)) {
-        Some(name) => Err(invalid(format!(
-            "`{field}` names `{name}`, which no view has: use a column's name, or `view.column`"
-        ))),
-        None => Ok(()),
-    }
+    check_names("fields", config.fields.keys(), views)?;
+    check_names("rename", config.rename.keys(), views)
 }
 
 fn table(config: &Config, transforms: &[Transform], view: &View) -> Result<Table, Error> {

@@ -57,11 +57,7 @@ pub(crate) fn body(
 }
 
 pub(crate) fn mismatch(table: &Table) -> Error {
-    let message = format!(
-        "a chunk of view `{}` has values that do not match its column types",
-        table.view
-    );
-    Error::permanent("malformed-chunk", message)
+    mz_sink_guest::wording::mismatch(&table.view)
 }
 
 /// An object with only these fields of a row; `None` if a value does not have its column's type.

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use mz_sink_guest::convergent::{Place, RejectedRow, Rejections, Unsent};
 use mz_sink_guest::requests::{InFlight, RequestLoop, Requests, Split};
 use mz_sink_guest::throttle::{Round, Throttle, is_throttling};
+use mz_sink_guest::wording::mismatch;
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Exchange, Failure, Http, Log};
 
 use crate::answer::{Outcome, Stop, outcomes};
@@ -83,14 +84,11 @@ pub(crate) struct Sending<'a, H: Http> {
     tables: &'a [Table],
     /// One for each view; `None` when the batch must not have rows for it.
     places: &'a [Option<Place>],
-    refused_rows: RefusedRows,
+    config: &'a Config,
     /// One for each view.
     rejections: Vec<Rejections>,
     /// The largest request with several rows. It becomes less when the server refuses one.
     max_bytes: usize,
-    /// The largest request with one row.
-    max_row_bytes: usize,
-    pull_bytes: u32,
     /// Called before the first row of each view is sent.
     check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
     requests: Requests<'a, H, Work, H::Exchange>,
@@ -129,11 +127,11 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
             let bytes = body.len();
             if bytes > self.max_bytes && rows > 1 {
                 self.requests.split(work, rows / 2);
-            } else if bytes > self.max_row_bytes {
+            } else if bytes > self.config.max_request_bytes as usize {
                 // The server's own limit is not known exactly, so a smaller row is always tried.
                 let why = format!(
                     "the row needs a request of {bytes} bytes, but `max_request_bytes` is {}",
-                    self.max_row_bytes
+                    self.config.max_request_bytes
                 );
                 self.refuse(&work, work.rows[0], ("row-too-large", &why), None, batch)?;
             } else if rows > 0 {
@@ -159,14 +157,9 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
         request: InFlight<Work, H::Exchange>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let InFlight {
-            job: work,
-            pending,
-            round,
-            bytes,
-        } = request;
+        let (work, round, bytes) = (request.job, request.round, request.bytes);
         let view = work.chunk.view();
-        let response = match answered(pending.wait(), Quotable::HoldsRows) {
+        let response = match answered(request.pending.wait(), Quotable::HoldsRows) {
             Ok(response) => response,
             Err(Trouble::Refused(Refusal { status: 413, .. })) if work.rows.len() > 1 => {
                 // The server, or a proxy before it, has a lower limit.
@@ -192,8 +185,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
         };
         let outcomes = match outcomes(&response, work.rows.len(), &self.tables[view]) {
             Ok(None) => {
-                self.stored(&work.chunk, &work.rows);
-                acknowledge(&work, work.rows[0], batch);
+                self.stored(&work.chunk, &work.rows, batch);
                 self.requests.throttle.succeeded();
                 return Ok(());
             }
@@ -207,10 +199,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
         let (mut left, mut last) = (Vec::new(), None);
         for (&row, outcome) in work.rows.iter().zip(outcomes) {
             match outcome {
-                Outcome::Done => {
-                    self.stored(&work.chunk, &[row]);
-                    acknowledge(&work, row, batch);
-                }
+                Outcome::Done => self.stored(&work.chunk, &[row], batch),
                 Outcome::Again(failure) => {
                     left.push(row);
                     last = Some(failure);
@@ -219,13 +208,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
                     message,
                     server_message,
                 } => {
-                    self.refuse(
-                        &work,
-                        row,
-                        ("refused", &message),
-                        Some(server_message),
-                        batch,
-                    )?;
+                    let why = ("refused", &*message);
+                    self.refuse(&work, row, why, Some(server_message), batch)?;
                 }
             }
         }
@@ -244,7 +228,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         client: &'a Client<H>,
         tables: &'a [Table],
         places: &'a [Option<Place>],
-        config: &Config,
+        config: &'a Config,
         check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
     ) -> Self {
         let throttle = Rc::new(Throttle::new(config.requests_in_flight as usize));
@@ -252,15 +236,12 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
             client,
             tables,
             places,
-            refused_rows: config.refused_rows,
+            config,
             rejections: tables
                 .iter()
                 .map(|table| Rejections::new(&table.view))
                 .collect(),
             max_bytes: config.max_request_bytes as usize,
-            max_row_bytes: config.max_request_bytes as usize,
-            // JSON is at most about twice as large as columns.
-            pull_bytes: (config.max_request_bytes / 2).min(MAX_PULL_BYTES),
             check,
             requests: Requests::new(client.host(), throttle, usize::MAX),
             bytes_per_row: 0,
@@ -270,7 +251,10 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
 
     /// Starts to send all rows of a batch.
     pub(crate) fn push_all<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
-        while let Some(chunk) = batch.next(self.pull_bytes)? {
+        // JSON is at most about twice as large as columns.
+        while let Some(chunk) =
+            batch.next((self.config.max_request_bytes / 2).min(MAX_PULL_BYTES))?
+        {
             let rows = (0..chunk.len() as u32).collect();
             self.push(chunk, rows, batch)?;
         }
@@ -322,12 +306,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
     ) -> Result<Vec<u32>, Error> {
         let table = self.tables.get(chunk.view());
         let table = table.filter(|table| table.columns.len() == chunk.columns().len());
-        let table = table.ok_or_else(|| {
-            Error::permanent(
-                "malformed-chunk",
-                "the columns of a chunk do not match its view",
-            )
-        })?;
+        let table = table.ok_or_else(|| mismatch(&chunk.view().to_string()))?;
         let mut rows = Vec::with_capacity(all.len());
         let key = table.key.iter().map(|column| &chunk.columns()[*column]);
         let nullable: Vec<_> = key.filter(|column| column.has_nulls()).collect();
@@ -342,7 +321,9 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         Ok(rows)
     }
 
-    fn stored(&mut self, chunk: &Chunk, rows: &[u32]) {
+    fn stored(&mut self, chunk: &Chunk, rows: &[u32], batch: &mut impl Batch) {
+        // This restarts the host's idle timeout, for which one row suffices.
+        batch.acknowledge(chunk.position(rows[0] as usize), 1);
         self.rejections[chunk.view()].accepted();
         if let Some(written) = self.views.get_mut(&chunk.view()) {
             let timestamps = rows.iter().map(|row| chunk.timestamps()[*row as usize]);
@@ -387,7 +368,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         server_message: Option<String>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        if work.kind == Kind::Hide || self.refused_rows == RefusedRows::Stop {
+        if work.kind == Kind::Hide || self.config.refused_rows == RefusedRows::Stop {
             let message = format!("a row was rejected: {message}");
             return Err(Error::permanent("row-refused", message).into());
         }
@@ -417,9 +398,4 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         }
         Ok(())
     }
-}
-
-/// Reports a stored row, which restarts the host's idle timeout.
-fn acknowledge(work: &Work, row: u32, batch: &mut impl Batch) {
-    batch.acknowledge(work.chunk.position(row as usize), 1);
 }

@@ -50,7 +50,10 @@ impl From<&ColumnType> for Form {
             "list" => Form::List,
             "map" => Form::Map,
             range if RANGES.contains(&range) => Form::Range(name.clone()),
-            name => match name.strip_suffix("[]").and_then(element) {
+            name => match name
+                .strip_suffix("[]")
+                .and_then(ColumnType::from_catalog_name)
+            {
                 Some(element) => Form::Array(element),
                 None => Form::Other,
             },
@@ -255,33 +258,6 @@ fn read_scalar(ty: &ColumnType, text: &str, json: &mut Vec<u8>) -> Option<()> {
         }
     }
     .ok()
-}
-
-/// The element type of an array from its name in Materialize's catalog.
-fn element(name: &str) -> Option<ColumnType> {
-    Some(match name {
-        "boolean" => ColumnType::Boolean,
-        "smallint" => ColumnType::Int16,
-        "integer" => ColumnType::Int32,
-        "bigint" => ColumnType::Int64,
-        "uint2" => ColumnType::Uint16,
-        "uint4" | "oid" => ColumnType::Uint32,
-        "uint8" => ColumnType::Uint64,
-        "real" => ColumnType::Float32,
-        "double precision" => ColumnType::Float64,
-        "numeric" => ColumnType::Numeric(None),
-        "text" | "character varying" | "character" => ColumnType::Text,
-        "bytea" => ColumnType::Bytes,
-        "uuid" => ColumnType::Uuid,
-        "jsonb" => ColumnType::Json,
-        "date" => ColumnType::Date,
-        "time" => ColumnType::Time,
-        "timestamp without time zone" => ColumnType::Timestamp,
-        "timestamp with time zone" => ColumnType::TimestampTz,
-        "interval" => ColumnType::Interval,
-        "mz_timestamp" => ColumnType::MzTimestamp,
-        _ => return None,
-    })
 }
 
 fn scalar(ty: &ColumnType) -> &'static str {

@@ -137,7 +137,6 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
 /// [`Relation`](crate::relation::Relation).
 pub(crate) struct Staging<'t> {
     table: &'t Table,
-    columns: Vec<usize>,
     pub name: String,
 }
 
@@ -167,11 +166,7 @@ impl<'t> Staging<'t> {
         work.push(Statement::new(format!(
             "CREATE TEMPORARY TABLE mz_wasm_sink_{view} {definition}"
         )))?;
-        Ok(Staging {
-            table,
-            columns,
-            name,
-        })
+        Ok(Staging { table, name })
     }
 
     /// Nobody else analyzes a temporary table, and without it the plans would be bad.
@@ -183,10 +178,11 @@ impl<'t> Staging<'t> {
     /// touched.
     pub fn write_different<T: Transaction>(&self, work: &mut Work<T>) -> Result<(), Stop> {
         let (table, name, matches) = (self.table, &self.name, self.table.matches());
-        let others = self.columns.iter().filter(|at| !table.is_key(**at));
+        let all = 0..table.columns.len();
+        let others = all.clone().filter(|at| !table.is_key(*at));
         let (mut set, mut old, mut new) = (Vec::new(), Vec::new(), Vec::new());
         for at in others {
-            let column = &table.columns[*at].sql;
+            let column = &table.columns[at].sql;
             set.push(format!("{column} = n.c{at}"));
             old.push(format!("t.{column}"));
             new.push(format!("n.c{at}"));
@@ -201,12 +197,12 @@ impl<'t> Staging<'t> {
                 new.join(", ")
             )))?;
         }
-        let values: Vec<_> = self.columns.iter().map(|at| format!("n.c{at}")).collect();
+        let values: Vec<_> = all.clone().map(|at| format!("n.c{at}")).collect();
         work.push(Statement::new(format!(
             "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {name} AS n \
              WHERE NOT EXISTS (SELECT FROM {} AS t WHERE {matches})",
             table.sql,
-            table.names(self.columns.iter().copied()),
+            table.names(all),
             values.join(", "),
             table.own_rows
         )))

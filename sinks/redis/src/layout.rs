@@ -1,5 +1,6 @@
 //! How the rows of each view become keys and values.
 
+pub(crate) use mz_sink_guest::wording::invalid;
 use mz_sink_guest::{Chunk, ColumnType, Error, Result, Values, View};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use redis_fence::{Action, Pattern, Shape, split_template};
@@ -31,10 +32,6 @@ pub(crate) struct Layout {
 pub(crate) type Rejection = (&'static str, &'static str);
 
 pub(crate) const TOO_LARGE: Rejection = ("row-too-large", "the row exceeds sink.max_row_bytes");
-
-pub(crate) fn invalid(message: String) -> Error {
-    Error::permanent("invalid-config", message)
-}
 
 /// Validates the settings against the views.
 pub(crate) fn layouts(settings: &Settings, views: Vec<View>) -> Result<Vec<Layout>> {

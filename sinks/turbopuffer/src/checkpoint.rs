@@ -223,7 +223,7 @@ impl ControlDocument {
         }
         let written = client.write(&self.namespace, request.to_string().into_bytes());
         match written {
-            Ok(written) if written.rows_upserted() + written.rows_patched() == 1 => {
+            Ok(written) if written.rows_upserted.max(written.rows_patched) == Some(1) => {
                 self.pointers.set_stored(pointers);
                 Ok(true)
             }
@@ -259,7 +259,7 @@ impl ControlDocument {
             "schema": { "loading": { "type": "[]string", "filterable": false } },
         });
         match client.write(&self.namespace, request.to_string().into_bytes()) {
-            Ok(written) if written.rows_patched() == 1 => {
+            Ok(written) if written.rows_patched == Some(1) => {
                 self.loading.replace(names);
                 Ok(true)
             }
@@ -282,7 +282,8 @@ impl ControlDocument {
         let deleted = client.write(&self.namespace, request.to_string().into_bytes());
         match deleted
             .map_err(|trouble| trouble.of_idempotent())?
-            .rows_deleted()
+            .rows_deleted
+            .unwrap_or(0)
         {
             0 => match self.read(client)? {
                 // An earlier request has done it.

@@ -19,7 +19,7 @@ use crate::namespace_settings::Pinning;
 use crate::schema::Table;
 
 pub(crate) use response::{CHECK_BASE_URL, FIX_THE_CAUSE, Rejection, Trouble, with_advice};
-use response::{Operation, answered, unanswered};
+use response::{Operation, answered};
 
 /// Namespaces in a page of a listing: the maximum that turbopuffer returns.
 const PAGE: usize = 1000;
@@ -31,39 +31,15 @@ const CHECK_ENCRYPTION: &str = "If the encryption key is at fault, check `encryp
 #[derive(Debug, Deserialize)]
 pub(crate) struct Written {
     status: String,
-    rows_upserted: Option<u64>,
-    rows_patched: Option<u64>,
-    rows_deleted: Option<u64>,
-    rows_remaining: Option<bool>,
-    #[serde(default)]
-    patched_ids: Vec<Value>,
-}
-
-impl Written {
     /// Rows that an upsert wrote; conditions may have skipped others.
-    pub(crate) fn rows_upserted(&self) -> u64 {
-        self.rows_upserted.unwrap_or(0)
-    }
-
-    /// Rows that a patch changed.
-    pub(crate) fn rows_patched(&self) -> u64 {
-        self.rows_patched.unwrap_or(0)
-    }
-
-    /// The ids of the rows that a patch changed, if the request asked for them.
-    pub(crate) fn patched_ids(&self) -> &[Value] {
-        &self.patched_ids
-    }
-
-    /// Rows that a filter deleted.
-    pub(crate) fn rows_deleted(&self) -> u64 {
-        self.rows_deleted.unwrap_or(0)
-    }
-
+    pub(crate) rows_upserted: Option<u64>,
+    pub(crate) rows_patched: Option<u64>,
+    pub(crate) rows_deleted: Option<u64>,
     /// Whether a filter may match more rows than one request can change.
-    pub(crate) fn rows_remaining(&self) -> bool {
-        self.rows_remaining.unwrap_or(false)
-    }
+    pub(crate) rows_remaining: Option<bool>,
+    /// The ids of the rows that a patch changed, if the request asked for them.
+    #[serde(default)]
+    pub(crate) patched_ids: Vec<Value>,
 }
 
 /// Sends requests with a placeholder for the API key; the host inserts the key.
@@ -78,24 +54,11 @@ pub(crate) struct Client<H> {
     pub(crate) waits_for_quota: Cell<bool>,
 }
 
-/// A write in flight.
-pub(crate) struct Writing<E> {
-    exchange: E,
-    namespace: String,
-    operation: Operation,
-}
-
-/// A query by key in flight.
-pub(crate) struct Querying<E> {
+/// A request in flight, or the reason why it did not start.
+pub(crate) struct Pending<E> {
     exchange: Result<E, HttpError>,
     namespace: String,
-}
-
-impl<E: Exchange> Querying<E> {
-    pub(crate) fn wait<T: DeserializeOwned>(self) -> Result<T, Trouble> {
-        let response = self.exchange.and_then(Exchange::wait);
-        answered(&self.namespace, response, Operation::ReadByKey)
-    }
+    operation: Operation,
 }
 
 impl<H: Http + Clock + Log> Client<H> {
@@ -170,7 +133,7 @@ impl<H: Http + Clock + Log> Client<H> {
         &self,
         namespace: &str,
         body: Vec<u8>,
-    ) -> Result<Writing<H::Exchange>, Trouble> {
+    ) -> Pending<H::Exchange> {
         self.start_write(namespace, body, Operation::WriteRows)
     }
 
@@ -179,27 +142,34 @@ impl<H: Http + Clock + Log> Client<H> {
         namespace: &str,
         body: Vec<u8>,
         operation: Operation,
-    ) -> Result<Writing<H::Exchange>, Trouble> {
-        let request = self.post(&format!("/v2/namespaces/{namespace}"), body);
-        match self.host.start(request) {
-            Ok(exchange) => Ok(Writing {
-                exchange,
-                namespace: namespace.to_owned(),
-                operation,
-            }),
-            Err(error) => Err(unanswered(namespace, error)),
+    ) -> Pending<H::Exchange> {
+        let request = self.request("POST", &format!("/v2/namespaces/{namespace}"), body);
+        self.start(request, namespace, operation)
+    }
+
+    fn start(
+        &self,
+        request: Request,
+        namespace: &str,
+        operation: Operation,
+    ) -> Pending<H::Exchange> {
+        Pending {
+            exchange: self.host.start(request),
+            namespace: namespace.to_owned(),
+            operation,
         }
     }
 
     /// Writes something other than rows and waits for the answer.
     pub(crate) fn write(&self, namespace: &str, body: Vec<u8>) -> Result<Written, Trouble> {
-        let response = self.send(self.post(&format!("/v2/namespaces/{namespace}"), body));
+        let response =
+            self.send(self.request("POST", &format!("/v2/namespaces/{namespace}"), body));
         written(namespace, response, Operation::Write)
     }
 
     /// Writes a document with made-up values. Unlike for rows, errors include the server's message.
     pub(crate) fn write_probe(&self, namespace: &str, body: Vec<u8>) -> Result<Written, Trouble> {
-        self.start_write(namespace, body, Operation::Probe)?.wait()
+        self.start_write(namespace, body, Operation::Probe).wait()
     }
 
     /// Declares the schema of a namespace that must exist.
@@ -207,11 +177,7 @@ impl<H: Http + Clock + Log> Client<H> {
         self.write(namespace, declaration(table))
     }
 
-    pub(crate) fn start_declare(
-        &self,
-        namespace: &str,
-        table: &Table,
-    ) -> Result<Writing<H::Exchange>, Trouble> {
+    pub(crate) fn start_declare(&self, namespace: &str, table: &Table) -> Pending<H::Exchange> {
         self.start_write(namespace, declaration(table), Operation::Write)
     }
 
@@ -221,7 +187,7 @@ impl<H: Http + Clock + Log> Client<H> {
         namespace: &str,
         table: &Table,
         config: &Config,
-    ) -> Result<Writing<H::Exchange>, Trouble> {
+    ) -> Pending<H::Exchange> {
         let mut body = String::from(r#"{"create_namespace":true,"#);
         if let Some(encryption) = &config.encryption {
             body += &format!(r#""encryption":{},"#, json!(encryption));
@@ -238,10 +204,11 @@ impl<H: Http + Clock + Log> Client<H> {
     /// Pins or unpins a namespace.
     pub(crate) fn pin(&self, namespace: &str, pinning: Pinning) -> Result<(), Trouble> {
         let body = json!({ "pinning": pinning }).to_string().into_bytes();
-        let request = Request {
-            method: "PATCH".into(),
-            ..self.post(&format!("/v1/namespaces/{namespace}/metadata"), body)
-        };
+        let request = self.request(
+            "PATCH",
+            &format!("/v1/namespaces/{namespace}/metadata"),
+            body,
+        );
         answered::<IgnoredAny>(namespace, self.send(request), Operation::Write).map(drop)
     }
 
@@ -261,22 +228,23 @@ impl<H: Http + Clock + Log> Client<H> {
         namespace: &str,
         body: Vec<u8>,
     ) -> Result<T, Trouble> {
-        self.start_query_by_key(namespace, body).wait()
+        self.start_query_by_key(namespace, body).parse()
     }
 
     pub(crate) fn start_query_by_key(
         &self,
         namespace: &str,
         body: Vec<u8>,
-    ) -> Querying<H::Exchange> {
-        Querying {
-            exchange: self.host.start(self.query_request(namespace, body)),
-            namespace: namespace.to_owned(),
-        }
+    ) -> Pending<H::Exchange> {
+        self.start(
+            self.query_request(namespace, body),
+            namespace,
+            Operation::ReadByKey,
+        )
     }
 
     fn query_request(&self, namespace: &str, body: Vec<u8>) -> Request {
-        self.post(&format!("/v2/namespaces/{namespace}/query"), body)
+        self.request("POST", &format!("/v2/namespaces/{namespace}/query"), body)
     }
 
     /// Whether a namespace exists.
@@ -291,28 +259,24 @@ impl<H: Http + Clock + Log> Client<H> {
 
     /// Reads the metadata of a namespace.
     pub(crate) fn metadata(&self, namespace: &str) -> Result<Value, Trouble> {
-        let request = Request {
-            method: "GET".into(),
-            ..self.post(&format!("/v2/namespaces/{namespace}/metadata"), Vec::new())
-        };
+        let request = self.request(
+            "GET",
+            &format!("/v2/namespaces/{namespace}/metadata"),
+            Vec::new(),
+        );
         answered(namespace, self.send(request), Operation::Read)
     }
 
     /// Deletes namespaces. Returns false if none of them existed.
     pub(crate) fn delete(&self, namespaces: &[String]) -> Result<bool, Trouble> {
         let start = |namespace: &String| {
-            self.host.start(Request {
-                method: "DELETE".into(),
-                ..self.post(&format!("/v2/namespaces/{namespace}"), Vec::new())
-            })
+            let request =
+                self.request("DELETE", &format!("/v2/namespaces/{namespace}"), Vec::new());
+            self.start(request, namespace, Operation::Write)
         };
         let mut existed = false;
-        self.pipeline(namespaces, false, start, |namespace, exchange| {
-            match answered::<IgnoredAny>(
-                namespace,
-                exchange.and_then(Exchange::wait),
-                Operation::Write,
-            ) {
+        self.pipeline(namespaces, false, start, |_, deletion| {
+            match deletion.parse::<IgnoredAny>() {
                 Ok(_) => existed = true,
                 Err(Trouble::NoNamespace(_)) => {}
                 Err(trouble) => return Err(trouble),
@@ -334,19 +298,15 @@ impl<H: Http + Clock + Log> Client<H> {
             path.push_str("&cursor=");
             path.extend(utf8_percent_encode(cursor, NON_ALPHANUMERIC));
         }
-        let request = Request {
-            method: "GET".into(),
-            ..self.post(&path, Vec::new())
-        };
-        let response = self.host.start(request).and_then(Exchange::wait);
-        let listing: Listing = answered(prefix, response, Operation::List)?;
+        let request = self.request("GET", &path, Vec::new());
+        let listing: Listing = self.start(request, prefix, Operation::List).parse()?;
         let names = listing.namespaces.into_iter().map(|n| n.id).collect();
         Ok((names, listing.next_cursor))
     }
 
-    fn post(&self, path: &str, body: Vec<u8>) -> Request {
+    fn request(&self, method: &str, path: &str, body: Vec<u8>) -> Request {
         Request {
-            method: "POST".into(),
+            method: method.into(),
             url: format!("{}{path}", self.base_url),
             headers: vec![
                 ("authorization".into(), self.authorization.clone()),
@@ -409,7 +369,16 @@ where
     }
 }
 
-impl<E: Exchange> Writing<E> {
+impl<E: Exchange> Pending<E> {
+    /// Waits for the response, and parses its body.
+    pub(crate) fn parse<T: DeserializeOwned>(self) -> Result<T, Trouble> {
+        answered(
+            &self.namespace,
+            self.exchange.and_then(E::wait),
+            self.operation,
+        )
+    }
+
     /// Waits for the response to [`Client::start_create`].
     pub(crate) fn wait_created(self, config: &Config) -> Result<(), Trouble> {
         self.wait().map(drop).map_err(|trouble| match trouble {
@@ -423,14 +392,18 @@ impl<E: Exchange> Writing<E> {
         })
     }
 
-    /// Waits for the response.
+    /// Waits for the response to a write.
     pub(crate) fn wait(self) -> Result<Written, Trouble> {
-        written(&self.namespace, self.exchange.wait(), self.operation)
+        written(
+            &self.namespace,
+            self.exchange.and_then(E::wait),
+            self.operation,
+        )
     }
 
     /// Whether the response is known to have arrived.
     pub(crate) fn has_response(&self) -> bool {
-        self.exchange.poll_response(0) == Some(true)
+        matches!(&self.exchange, Ok(exchange) if exchange.poll_response(0) == Some(true))
     }
 }
 

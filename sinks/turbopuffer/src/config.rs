@@ -6,6 +6,7 @@ use mz_sink_guest::Error;
 use mz_sink_guest::embeddings::check_secret_name;
 #[doc(inline)]
 pub use mz_sink_guest::embeddings::{Element, Transform};
+pub(crate) use mz_sink_guest::wording::invalid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -328,9 +329,4 @@ impl Config {
             .clone()
             .unwrap_or_else(|| format!("{}-control", self.base()))
     }
-}
-
-/// A configuration error; the message names the field and the fix.
-pub(crate) fn invalid(message: impl Into<String>) -> Error {
-    Error::permanent("invalid-config", message)
 }

@@ -366,13 +366,7 @@ pub(crate) fn close_schema(table: &Table, out: &mut Vec<u8>) {
 }
 
 pub(crate) fn mismatch(table: &Table) -> Error {
-    Error::permanent(
-        "malformed-chunk",
-        format!(
-            "a chunk of view `{}` has values that do not match its column types",
-            table.view
-        ),
-    )
+    mz_sink_guest::wording::mismatch(&table.view)
 }
 
 /// Calls `push` for each row, with commas between.

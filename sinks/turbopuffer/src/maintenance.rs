@@ -111,8 +111,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         for _ in 0..MAX_SWEEPS {
             let written = self.client.write(namespace, body.clone());
             let written = written.map_err(Trouble::of_idempotent)?;
-            removed += written.rows_deleted();
-            if !written.rows_remaining() {
+            removed += written.rows_deleted.unwrap_or(0);
+            if written.rows_remaining != Some(true) {
                 break;
             }
         }

@@ -153,8 +153,8 @@ fn send_rows<'a, H: Http + Clock + Log, B: Batch>(
     batch: &mut B,
 ) -> Result<(), Unsent> {
     // Deletes are small in a chunk but not in a request, where each document must have a vector.
-    let fitting = writes.limits.bytes / table.least_bytes();
-    let most = writes.limits.rows.min(fitting.max(1));
+    let fitting = writes.config.max_request_bytes as usize / table.least_bytes();
+    let most = fitting.clamp(1, writes.config.max_request_rows as usize);
     if table.transforms.is_empty() {
         for part in rows.accepted.chunks(most) {
             writes.send(table, input, part, Content::Rows(Rc::default()), batch)?;

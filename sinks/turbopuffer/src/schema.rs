@@ -4,6 +4,7 @@
 use mz_sink_guest::convergent::TextKey;
 use mz_sink_guest::embeddings::Embedder;
 use mz_sink_guest::text::Type;
+use mz_sink_guest::wording::check_names;
 use mz_sink_guest::{Column, ColumnType, Error, View};
 use serde_json::{Map, Value, json};
 
@@ -134,31 +135,12 @@ pub(crate) fn tables(config: &Config, views: &[View]) -> Result<Vec<Table>, Erro
 /// Refuses settings for unknown columns. A deployed sink only warns, because columns come and go.
 pub(crate) fn check_column_settings(config: &Config, views: &[View]) -> Result<(), Error> {
     let is_column = |name: &&String| config.transforms.iter().all(|t| t.attribute != **name);
-    let named = [
-        ("filterable", config.filterable.iter().collect::<Vec<_>>()),
-        ("types", config.types.keys().collect()),
-        ("full_text_search", config.full_text_search.keys().collect()),
-        ("schema", config.schema.keys().filter(is_column).collect()),
-        ("vectors", config.vectors.keys().collect()),
-        ("rename", config.rename.keys().collect()),
-    ];
-    named
-        .into_iter()
-        .try_for_each(|(field, names)| check_names(field, names, views))
-}
-
-fn check_names<'a>(
-    field: &str,
-    names: impl IntoIterator<Item = &'a String>,
-    views: &[View],
-) -> Result<(), Error> {
-    let is_known = |name: &String| views.iter().any(|view| view.has_setting(name));
-    match names.into_iter().find(|name| !is_known(name)) {
-        Some(name) => Err(invalid(format!(
-            "`{field}` names `{name}`, which no view has: use a column's name, or `view.column`"
-        ))),
-        None => Ok(()),
-    }
+    check_names("filterable", &config.filterable, views)?;
+    check_names("types", config.types.keys(), views)?;
+    check_names("full_text_search", config.full_text_search.keys(), views)?;
+    check_names("schema", config.schema.keys().filter(is_column), views)?;
+    check_names("vectors", config.vectors.keys(), views)?;
+    check_names("rename", config.rename.keys(), views)
 }
 
 fn table(config: &Config, view: &View) -> Result<Table, Error> {

@@ -15,7 +15,7 @@ use mz_sink_guest::{Clock, Error, Http, Level, Log, StoredView};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::client::{Client, Trouble, Writing, declaration};
+use crate::client::{Client, Trouble, declaration};
 use crate::schema::Table;
 use crate::sink::Turbopuffer;
 use crate::tenants::registry::PAGE;
@@ -268,7 +268,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         // By tenant, whether it has rejected the schema. A throttled one is answered after later ones.
         let mut outcomes = BTreeMap::new();
         let declared = client.pipeline(&tenants, false, start, |tenant, writing| {
-            let is_rejected = match writing.and_then(Writing::wait) {
+            let is_rejected = match writing.wait() {
                 Ok(_) | Err(Trouble::NoNamespace(_)) => false,
                 Err(Trouble::BadRequest(failure) | Trouble::SchemaConflict(failure)) => {
                     // The server's message may quote a stored value.

@@ -70,15 +70,7 @@ pub(crate) fn screened<B: Batch>(
     batch: &mut B,
 ) -> Result<(Selection, ColumnVectors), Error> {
     if chunk.columns().len() != table.columns.len() {
-        return Err(Error::permanent(
-            "malformed-chunk",
-            format!(
-                "a chunk of view `{}` has {} columns instead of {}",
-                table.view,
-                chunk.columns().len(),
-                table.columns.len()
-            ),
-        ));
+        return Err(crate::encode::mismatch(table));
     }
     let mut refusals = Vec::new();
     screen_key(table, chunk, &mut refusals);

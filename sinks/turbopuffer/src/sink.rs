@@ -228,7 +228,7 @@ impl<H: Http + Clock + Log> Target for Turbopuffer<H> {
             let writing = self
                 .client
                 .start_create(&name, &self.tables[view], &self.config);
-            let created = writing.and_then(|writing| writing.wait_created(&self.config));
+            let created = writing.wait_created(&self.config);
             created.map_err(Trouble::of_idempotent)?;
             "loading a snapshot into a new namespace"
         };

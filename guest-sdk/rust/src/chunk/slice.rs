@@ -1,4 +1,4 @@
-//! Copies a range of a chunk's rows into a new chunk.
+//! Copies ranges of rows into a new chunk.
 
 use std::ops::Range;
 
@@ -9,46 +9,88 @@ impl Chunk {
         &self.parts
     }
 
-    /// Copies `rows` into a new chunk, in which they keep their positions in the batch.
-    pub(crate) fn slice(&self, rows: Range<usize>) -> Chunk {
-        let all = &self.parts;
-        let column = |column: &ColumnData| {
-            let is_set = rows.clone().map(|row| !column.is_null(row));
-            let validity = column.has_nulls().then(|| bitmap(is_set));
-            ColumnData::new(validity, column.values.slice(rows.clone()))
+    /// Copies consecutive ranges of rows into one chunk, in which they keep their positions in the
+    /// batch. Returns `None` if there is no range, or the columns differ. Internal.
+    #[doc(hidden)]
+    pub fn gather(ranges: &[(&Chunk, Range<usize>)]) -> Option<Chunk> {
+        let (first, start) = ranges.first().map(|(chunk, rows)| (chunk, rows.start))?;
+        let count = |(chunk, rows): &(&Chunk, Range<usize>)| {
+            Vec::from_iter(
+                rows.clone()
+                    .map(|row| chunk.parts.counts.get(row).copied().unwrap_or(1)),
+            )
         };
+        let has_counts = ranges
+            .iter()
+            .any(|(chunk, _)| !chunk.parts.counts.is_empty());
+        let columns = (0..first.columns().len()).map(|index| gather_column(ranges, index));
         let parts = ChunkParts {
-            view: all.view,
-            rows: rows.len() as u32,
-            first_row: self.position(rows.start),
-            timestamps: all.timestamps[rows.clone()].to_vec(),
-            ops: all.ops[rows.clone()].to_vec(),
-            counts: all.counts.get(rows.clone()).unwrap_or_default().to_vec(),
-            ordinals: all.ordinals[rows.clone()].to_vec(),
-            columns: all.columns.iter().map(column).collect(),
+            view: first.parts.view,
+            rows: ranges.iter().map(|(_, rows)| rows.len() as u32).sum(),
+            first_row: first.position(start),
+            timestamps: concat(ranges, |chunk| Some(&chunk.parts.timestamps))?,
+            ops: concat(ranges, |chunk| Some(&chunk.parts.ops))?,
+            counts: ranges
+                .iter()
+                .filter(|_| has_counts)
+                .flat_map(count)
+                .collect(),
+            ordinals: concat(ranges, |chunk| Some(&chunk.parts.ordinals))?,
+            columns: columns.collect::<Option<_>>()?,
         };
-        Chunk { parts }
+        Some(Chunk { parts })
     }
 }
 
-impl Values {
-    fn slice(&self, rows: Range<usize>) -> Values {
-        match self {
-            Values::Booleans(values) => Values::Booleans(values[rows].to_vec()),
-            Values::Ints(values) => Values::Ints(values[rows].to_vec()),
-            Values::Uints(values) => Values::Uints(values[rows].to_vec()),
-            Values::Floats(values) => Values::Floats(values[rows].to_vec()),
-            Values::Texts(packed) => Values::texts(rows.map(|row| packed.get(row))),
-            Values::Bytes(packed) => {
-                let (mut offsets, mut data) = (vec![0], Vec::new());
-                for row in rows {
-                    data.extend_from_slice(packed.get(row));
+fn concat<T: Copy>(
+    ranges: &[(&Chunk, Range<usize>)],
+    values: impl Fn(&Chunk) -> Option<&Vec<T>>,
+) -> Option<Vec<T>> {
+    let slices = ranges
+        .iter()
+        .map(|(chunk, rows)| values(chunk)?.get(rows.clone()));
+    Some(slices.collect::<Option<Vec<_>>>()?.concat())
+}
+
+fn gather_column(ranges: &[(&Chunk, Range<usize>)], index: usize) -> Option<ColumnData> {
+    macro_rules! values {
+        ($variant:ident, $chunk:expr) => {
+            match $chunk.columns().get(index)?.values() {
+                Values::$variant(values) => values,
+                _ => return None,
+            }
+        };
+    }
+    let values = match ranges[0].0.columns()[index].values() {
+        Values::Booleans(_) => Values::Booleans(concat(ranges, |of| Some(values!(Booleans, of)))?),
+        Values::Ints(_) => Values::Ints(concat(ranges, |of| Some(values!(Ints, of)))?),
+        Values::Uints(_) => Values::Uints(concat(ranges, |of| Some(values!(Uints, of)))?),
+        Values::Floats(_) => Values::Floats(concat(ranges, |of| Some(values!(Floats, of)))?),
+        Values::Texts(_) => {
+            let mut texts = Vec::new();
+            for (chunk, rows) in ranges {
+                let packed = values!(Texts, chunk);
+                texts.extend(rows.clone().map(|row| packed.get(row)));
+            }
+            Values::texts(texts)
+        }
+        Values::Bytes(_) => {
+            let (mut offsets, mut data) = (vec![0], Vec::new());
+            for (chunk, rows) in ranges {
+                for row in rows.clone() {
+                    data.extend_from_slice(values!(Bytes, chunk).get(row));
                     offsets.push(data.len() as u32);
                 }
-                Values::Bytes(PackedBytes { offsets, data })
             }
+            Values::Bytes(PackedBytes { offsets, data })
         }
-    }
+    };
+    let columns = ranges
+        .iter()
+        .map(|(chunk, rows)| (&chunk.columns()[index], rows.clone()));
+    let has_nulls = columns.clone().any(|(column, _)| column.has_nulls());
+    let is_set = columns.flat_map(|(column, rows)| rows.map(|row| !column.is_null(row)));
+    Some(ColumnData::new(has_nulls.then(|| bitmap(is_set)), values))
 }
 
 /// Packs bits, least significant first.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::error::Error;
+use crate::wording::invalid;
 
 /// The minimum `tombstone_grace`: the longest that a write can take with the default retries.
 const MIN_TOMBSTONE_GRACE: Duration = Duration::from_secs(15 * 60);
@@ -44,8 +45,4 @@ fn duration(field: &str, text: &str) -> Result<Duration, Error> {
                 "`{field}` must be a duration such as `30min`, `48h` or `7days`"
             ))
         })
-}
-
-fn invalid(message: String) -> Error {
-    Error::permanent("invalid-config", message)
 }

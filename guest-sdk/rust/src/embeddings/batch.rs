@@ -88,7 +88,8 @@ impl<B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Batch for Extend
             return Ok(Some(chunk));
         };
         let end = chunk.len().min(start + rows);
-        let piece = chunk.slice(start..end);
+        let piece = Chunk::gather(&[(&chunk, start..end)]);
+        let piece = piece.ok_or_else(|| PullError::Malformed("a chunk lacks rows".into()))?;
         self.rest = (end < chunk.len()).then_some((chunk, end));
         let extended = (self.extend)(piece, self.batch).map_err(|error| {
             let pull_error = PullError::SourceLost(error.to_string());

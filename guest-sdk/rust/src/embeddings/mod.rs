@@ -28,6 +28,4 @@ pub use settings::{Element, Transform, check_secret_name};
 pub use sink::{StoresEmbeddings, WithEmbeddings, WithTransforms};
 pub use vectors::Vectors;
 
-fn invalid(message: impl Into<String>) -> crate::Error {
-    crate::Error::permanent("invalid-config", message)
-}
+use crate::wording::invalid;

@@ -3,9 +3,6 @@
 use super::Embedder;
 use crate::{Batch, Error, Response};
 
-/// The maximum number of characters of the service's message that an error quotes.
-const MAX_QUOTED: usize = 300;
-
 /// The result of embedding one text.
 pub enum Embedded {
     /// The text's vector.
@@ -74,10 +71,6 @@ impl Refusal {
     /// Returns the service's message, shortened and on one line. Use this only if the request
     /// contained no row values.
     pub(super) fn quoted(&self) -> String {
-        let message = self.server_message.chars().take(MAX_QUOTED);
-        let message: String = message
-            .map(|c| if c.is_control() { ' ' } else { c })
-            .collect();
-        message.trim_end_matches(['.', ' ']).to_owned()
+        crate::wording::shortened(&self.server_message)
     }
 }

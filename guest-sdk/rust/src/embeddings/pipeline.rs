@@ -10,7 +10,7 @@
 
 use std::collections::HashMap;
 
-use super::vectors::{TIMEOUT_MS, literal};
+use super::vectors::TIMEOUT_MS;
 use super::{Embedded, Embedder, EmbeddingQueue, Event, Extended, Vectors};
 use crate::{Batch, Clock, Error, Http, Log};
 
@@ -196,12 +196,9 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
                     continue;
                 };
                 piece.new_vectors += 1;
-                match &result {
-                    Embedded::Vector(numbers) => piece.vectors.insert(hash, literal(numbers)?),
-                    Embedded::Refused(refusal) => piece
-                        .vectors
-                        .reject(embedder, refusal, hash, &rows, batch)?,
-                }
+                piece
+                    .vectors
+                    .record(embedder, hash, &result, &rows, batch)?;
             }
         }
         Ok(())

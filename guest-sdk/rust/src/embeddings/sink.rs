@@ -8,7 +8,8 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
-use super::{Transform, check_service, invalid, lost_source};
+use super::{Transform, check_service, lost_source};
+use crate::wording::check_names;
 use crate::{
     Batch, Clock, Context, Description, Diagnose, Error, Http, Log, Maintain, Page, ReadBack,
     Result, Retire, Sink,
@@ -110,13 +111,7 @@ impl<S: StoresEmbeddings> Sink for WithEmbeddings<S> {
         } = context.config;
         for transform in &transforms {
             transform.check(None)?;
-            let is_known = |name: &&String| context.views.iter().any(|view| view.has_setting(name));
-            if let Some(name) = transform.sources.iter().find(|name| !is_known(name)) {
-                return Err(invalid(format!(
-                    "`transforms.sources` names `{name}`, which no view has: use a column's name \
-                     or `view.column`, or remove the transform"
-                )));
-            }
+            check_names("transforms.sources", &transform.sources, &context.views)?;
         }
         let context = Context {
             sink_id: context.sink_id,

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 
 use super::embedder::HASH_DIGITS;
-use super::{Embedded, Embedder, Refusal, Service};
+use super::{Embedded, Embedder, EmbeddingQueue, Event};
 use crate::{Batch, Chunk, Clock, ColumnData, Error, Http, Log, Op, Values};
 
 pub(super) const TIMEOUT_MS: u32 = 60_000;
@@ -103,37 +103,37 @@ impl<'a> Vectors<'a> {
             for (_, row, hash) in self.missing().filter(|(of, ..)| *of == at) {
                 rows.entry(hash.to_owned()).or_default().push(row);
             }
-            let text = |rows: &Vec<usize>| embedder.text(&self.chunk, rows[0]);
-            let texts: Vec<_> = rows.values().map(text).collect();
-            let service = Service {
-                host,
-                embedder,
-                timeout_ms: TIMEOUT_MS,
-                in_flight: IN_FLIGHT,
-            };
-            let mut results = Vec::new();
-            let outcome = service.embed(&texts, &mut results);
-            for ((hash, rows), result) in rows.into_iter().zip(results) {
-                match result {
-                    Embedded::Vector(numbers) => self.insert(hash, literal(&numbers)?),
-                    Embedded::Refused(refusal) => {
-                        self.reject(embedder, &refusal, hash, &rows, batch)?;
+            let mut queue = EmbeddingQueue::new(host, TIMEOUT_MS, IN_FLIGHT);
+            for (hash, rows) in rows {
+                queue.push(embedder, embedder.text(&self.chunk, rows[0]), (hash, rows));
+            }
+            queue.seal();
+            while let Some(event) = queue.wait()? {
+                if let Event::Embedded(_, results) = event {
+                    for ((hash, rows), result) in results {
+                        self.record(embedder, hash, &result, &rows, batch)?;
                     }
                 }
             }
-            outcome?;
         }
         Ok(())
     }
 
-    pub(super) fn reject(
+    /// Stores the vector of a text, or makes dead letters of its `rows`.
+    pub(super) fn record(
         &mut self,
         embedder: &Embedder,
-        refusal: &Refusal,
         hash: String,
+        result: &Embedded,
         rows: &[usize],
         batch: &mut impl Batch,
     ) -> Result<(), Error> {
+        let refusal = match result {
+            Embedded::Vector(numbers) => {
+                return literal(numbers).map(|vector| self.insert(hash, vector));
+            }
+            Embedded::Refused(refusal) => refusal,
+        };
         self.refused.insert(hash);
         let mut positions = rows.iter().map(|row| self.chunk.position(*row));
         positions.try_for_each(|position| refusal.reject(embedder, position, batch))
@@ -179,7 +179,7 @@ impl<'a> Vectors<'a> {
 
 /// Formats finite numbers as a `real[]` literal. Uses the JSON encoder, which is several times as
 /// fast as `Display`.
-pub(super) fn literal(numbers: &[f32]) -> Result<String, Error> {
+fn literal(numbers: &[f32]) -> Result<String, Error> {
     let json = serde_json::to_string(numbers)?;
     Ok(["{", json.trim_matches(['[', ']']), "}"].concat())
 }

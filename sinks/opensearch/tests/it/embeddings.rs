@@ -226,3 +226,17 @@ fn a_repair_reuses_a_vector_only_if_its_stored_text_is_right() {
         assert_eq!(document["meaning"], original[&id]["meaning"]);
     }
 }
+
+#[test]
+fn two_endpoints_with_one_model_name_share_no_vector() {
+    let (search, mut config) = (Search::start(), config());
+    let mut second = config["transforms"][0].clone();
+    (second["attribute"], second["endpoint"]) = ("other".into(), format!("{SERVICE}/other").into());
+    config["transforms"] = json!([config["transforms"][0], second]);
+    config["fields"]["other"] = json!({ "type": "float" });
+    let mut worker = Worker::start(&search, config);
+    for (time, texts) in [(10, 2), (20, 0)] {
+        worker.load(time, &[("1", Some("a"))]);
+        assert_eq!(embedded(&search).len(), texts);
+    }
+}

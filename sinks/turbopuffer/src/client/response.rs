@@ -1,11 +1,9 @@
 //! What turbopuffer's responses mean. Only this module looks at statuses and at the texts of responses.
 
+use mz_sink_guest::wording::{self, quotation};
 use mz_sink_guest::{Error, Failure, HttpError, Response};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-
-/// The maximum number of characters of the server's own text in a message.
-const MAX_SERVER_TEXT: usize = 300;
 
 /// Advice for a rejection that only the server's message explains.
 pub(crate) const FIX_THE_CAUSE: &str =
@@ -153,28 +151,12 @@ impl Trouble {
     }
 }
 
-pub(super) fn unanswered(namespace: &str, error: HttpError) -> Trouble {
-    let failure = |code, why: &str, text: &str| {
-        Failure::new(
-            code,
-            format!("request to namespace `{namespace}` {why}: {text}"),
-        )
-    };
-    match &error {
-        // The host's text names the line to add to the configuration.
-        HttpError::Denied(text) => Trouble::Refused(Failure::new("http-denied", text)),
-        HttpError::NotSent(text) => {
-            Trouble::NotProcessed(failure("not-sent", "could not be sent", text))
-        }
-        HttpError::MaybeSent(text) => {
-            Trouble::MaybeProcessed(failure("no-answer", "got no response", text))
-        }
-        HttpError::Limit(text) => {
-            Trouble::NotProcessed(failure("http-limit", "exceeded a host limit", text))
-        }
-        HttpError::Invalid(text) => {
-            Trouble::Refused(failure("invalid-request", "is not valid HTTP", text))
-        }
+fn unanswered(namespace: &str, error: HttpError) -> Trouble {
+    match wording::unanswered(&format!("request to namespace `{namespace}`"), error) {
+        Error::Retryable(failure) => Trouble::NotProcessed(failure),
+        Error::Unknown(failure) => Trouble::MaybeProcessed(failure),
+        Error::Permanent(failure) => Trouble::Refused(failure),
+        error @ Error::Conflict(_) => Trouble::Refused(Failure::new("refused", error.to_string())),
     }
 }
 
@@ -269,22 +251,4 @@ fn is_about_schema(text: &str) -> bool {
 #[derive(Deserialize)]
 struct ServerError {
     error: String,
-}
-
-/// Shortens a text and puts it on one line.
-fn shortened(text: &str) -> String {
-    let mut chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-    let mut short: String = chars.by_ref().take(MAX_SERVER_TEXT).collect();
-    if chars.next().is_some() {
-        short.push('…');
-    }
-    short
-}
-
-/// Marks the server's words as a quotation, from which the host takes no advice.
-fn quotation(text: &str) -> String {
-    let inner = shortened(text.trim_end_matches(['.', ' ', '\n']))
-        .replace(['“', '”'], "\"")
-        .replace('`', "'");
-    format!("“{inner}”")
 }

@@ -149,15 +149,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         results: Vec<(Destination<'a>, Embedded)>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        for (
-            Destination {
-                part,
-                row,
-                transform,
-            },
-            result,
-        ) in results
-        {
+        for (destination, result) in results {
+            let (part, row, transform) = (destination.part, destination.row, destination.transform);
             let unflushed = &mut self.embeddings.unflushed;
             if unflushed.last().map(Weak::as_ptr) != Some(Rc::as_ptr(&part)) {
                 unflushed.push(Rc::downgrade(&part));

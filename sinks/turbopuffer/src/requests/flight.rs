@@ -2,11 +2,11 @@
 
 use mz_sink_guest::convergent::Unsent;
 use mz_sink_guest::requests::{InFlight, RequestLoop, Requests, Split};
-use mz_sink_guest::throttle::{Round, is_throttling};
-use mz_sink_guest::{Batch, Clock, Error, Failure, Http, Log};
+use mz_sink_guest::throttle::is_throttling;
+use mz_sink_guest::{Batch, Clock, Error, Http, Log};
 
 use super::writes::{Content, Write, Writes};
-use crate::client::{Trouble, Writing};
+use crate::client::{Pending, Trouble};
 
 /// How long the responses of turbopuffer may go unread while the sink waits for embeddings.
 const OVERDUE_NS: u64 = 10_000_000_000;
@@ -45,14 +45,12 @@ impl Split for Job<'_> {
     }
 }
 
-pub(super) type Pending<H> = Result<Writing<<H as Http>::Exchange>, Trouble>;
-
 impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H> {
     type Job = Job<'a>;
-    type Pending = Pending<H>;
+    type Pending = Pending<H::Exchange>;
     type Error = Unsent;
 
-    fn requests(&mut self) -> &mut Requests<'a, H, Job<'a>, Pending<H>> {
+    fn requests(&mut self) -> &mut Requests<'a, H, Job<'a>, Pending<H::Exchange>> {
         &mut self.requests
     }
 
@@ -64,7 +62,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
             .pop_front_if(|job| job.body.is_empty())
         {
             // Each response can change the limit.
-            let limit = self.limits.rows.min(job.write.row_limit(&job.rows).get());
+            let limit = job.write.row_limit(&job.rows).get();
             let rows = job.rows.len();
             if rows > limit {
                 self.requests.split(job, limit);
@@ -72,7 +70,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
             }
             let body = self.body(&job.write, &job.rows)?;
             let bytes = body.len();
-            if bytes <= self.limits.bytes || matches!(job.write.content, Content::Tombstones) {
+            let fits = bytes <= self.config.max_request_bytes as usize;
+            if fits || matches!(job.write.content, Content::Tombstones) {
                 self.started += usize::from(!job.is_repeated);
                 self.client
                     .waits_for_quota
@@ -97,7 +96,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
         Ok(self.requests.pop_ready())
     }
 
-    fn start(&mut self, job: &mut Job<'a>) -> Result<Option<(Pending<H>, usize)>, Unsent> {
+    fn start(&mut self, job: &mut Job<'a>) -> Result<Option<(Self::Pending, usize)>, Unsent> {
         let (bytes, body) = (job.body.len(), std::mem::take(&mut job.body));
         let writing = self
             .client
@@ -107,13 +106,25 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
 
     fn receive(
         &mut self,
-        request: InFlight<Job<'a>, Pending<H>>,
+        request: InFlight<Job<'a>, Self::Pending>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
         let (mut job, round) = (request.job, request.round);
-        let response = request.pending.and_then(Writing::wait);
+        let response = request.pending.wait();
         match response.as_ref().err().and_then(Trouble::passing) {
-            Some(failure) if self.repeats(&job, round, failure) => {
+            Some(failure)
+                if self.is_costly_to_repeat(job.write.table)
+                    || (is_throttling(failure) && self.client.waits_for_quota.get()) =>
+            {
+                // A request that is throttled again may exceed the token rate by itself.
+                if is_throttling(failure)
+                    && job.write.is_embedded(&job.rows)
+                    && self.client.throttle.is_still_failing(round)
+                {
+                    job.write
+                        .row_limit(&job.rows)
+                        .lower(job.rows.len().div_ceil(2));
+                }
                 job.is_repeated = true;
                 return Ok(self.requests.retry(job, round, failure)?);
             }
@@ -123,18 +134,21 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
         if job.is_patch() {
             return self.receive_patch(job, response, batch);
         }
-        let (write, rows) = (&job.write, &job.rows);
+        let (write, input, rows) = (&job.write, &job.write.input, &job.rows);
         let written = match response {
-            Ok(written) => written.rows_upserted(),
-            Err(trouble) => {
+            Ok(written) => written.rows_upserted.unwrap_or(0),
+            Err(Trouble::RowsRejected(..)) => {
                 self.client.throttle.shrink();
-                return self.recover(write, rows, trouble, batch);
+                return self.recover(write, rows, batch);
+            }
+            Err(trouble) => {
+                return Err(self.explain(trouble, write.table, input.chunk.view(), &input.place));
             }
         };
         self.accepted(write, rows, batch);
         self.confirmed_ns = self.client.host().monotonic_ns();
         // In a new namespace, only a repeated request finds documents that its condition skips.
-        if write.input.place.is_new && !job.is_repeated && written != rows.len() as u64 {
+        if input.place.is_new && !job.is_repeated && written != rows.len() as u64 {
             let message = format!(
                 "turbopuffer wrote only {written} of {} rows of a snapshot",
                 rows.len()
@@ -151,8 +165,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     pub(super) fn settle_due<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
         let now_ns = self.client.host().monotonic_ns();
         let is_overdue = now_ns.saturating_sub(self.confirmed_ns) >= OVERDUE_NS;
-        let is_due = |oldest: &InFlight<_, Pending<H>>| {
-            is_overdue || oldest.pending.as_ref().is_ok_and(Writing::has_response)
+        let is_due = |oldest: &InFlight<_, Pending<H::Exchange>>| {
+            is_overdue || oldest.pending.has_response()
         };
         while self.requests.in_flight.front().is_some_and(is_due) {
             self.advance(batch)?;
@@ -164,18 +178,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     pub(super) fn let_writes_complete(&mut self) {
         for request in self.requests.in_flight.drain(..) {
             // The caller reports the first error.
-            let _ = request.pending.and_then(Writing::wait);
+            let _ = request.pending.wait();
         }
-    }
-
-    /// Whether a write that has failed temporarily is sent again as it is.
-    fn repeats(&self, job: &Job<'a>, round: Round, failure: &Failure) -> bool {
-        if !is_throttling(failure) {
-            return self.is_costly_to_repeat(job.write.table);
-        }
-        let may_exceed_token_rate = job.rows.len() > 1
-            && job.write.is_embedded(&job.rows)
-            && self.client.throttle.is_still_failing(round);
-        self.client.waits_for_quota.get() && !may_exceed_token_rate
     }
 }

@@ -25,6 +25,10 @@ use crate::schema::Table;
 use crate::transform::is_native;
 use crate::types::Encoding;
 
+/// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
+/// guest's memory.
+const MAX_PULL_BYTES: u32 = 4 << 20;
+
 /// Rows of one chunk for one namespace, which are written together.
 pub(super) struct Part<'a> {
     pub(super) table: &'a Table,
@@ -105,7 +109,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
 
     /// The next rows of the batch. If its source is lost, the vectors in flight are stored first.
     pub(super) fn pull<B: Batch>(&mut self, batch: &mut B) -> Result<Option<Chunk>, Unsent> {
-        let pulled = batch.next(self.limits.pull_bytes);
+        // JSON is at most about twice as large as columns.
+        let pulled = batch.next((self.config.max_request_bytes / 2).min(MAX_PULL_BYTES));
         if let Err(error) = &pulled
             && self.tables.iter().any(|table| !table.transforms.is_empty())
         {

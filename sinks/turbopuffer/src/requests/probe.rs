@@ -53,7 +53,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         let mut send = |document| -> Result<Written, Unsent> {
             let body = upsert(table, document, self.stamp.written_at_ms)?;
             let body = self.schemas.adapt(table, &place.name, body);
-            let written = self.with_retries(table, false, || {
+            let written = self.with_retries(table, || {
                 let written = self.client.write_probe(&place.name, body.clone());
                 may_arrive_late |= document == Document::Live
                     && matches!(written, Err(Trouble::MaybeProcessed(_)));
@@ -66,7 +66,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         // Otherwise the tombstone stays, so that a late request cannot store the live document.
         if !may_arrive_late {
             let remove = || self.client.write(&place.name, delete(table));
-            if live.as_ref().is_ok_and(|live| live.rows_upserted() > 0) {
+            if live.as_ref().is_ok_and(|live| live.rows_upserted > Some(0)) {
                 // Another worker's probe deleted the tombstone, so readers can see the document.
                 let removed = self.client.retrying(remove);
                 removed.map_err(|trouble| unsent(trouble, view, place))?;

@@ -9,10 +9,8 @@
 //!
 //! A row is blamed only if a [probe](super::probe) succeeds both before and after it fails alone.
 
-use std::cell::Cell;
-
-use mz_sink_guest::convergent::{Backoff, Parts, Place, Unsent, retry};
-use mz_sink_guest::{Batch, Clock, Error, Http, Log, Op};
+use mz_sink_guest::convergent::{Parts, Place, Unsent};
+use mz_sink_guest::{Batch, Clock, Http, Log, Op};
 
 use super::writes::{Content, Write, Writes};
 use crate::client::Trouble;
@@ -47,114 +45,72 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         }
     }
 
-    /// Writes or rejects each row of a request that failed with `trouble`.
+    /// Writes or rejects each row of a request that the server has rejected.
     pub(super) fn recover<B: Batch>(
         &mut self,
         write: &Write<'a>,
         rows: &[u32],
-        trouble: Trouble,
         batch: &mut B,
     ) -> Result<(), Unsent> {
         let (table, view) = (write.table, write.input.chunk.view());
         let (place, row_limit) = (&write.input.place, write.row_limit(rows));
-        let (mut parts, mut first) = (Parts::new(rows, usize::MAX), Some(trouble));
-        let (mut is_probed, mut has_bad_row, mut largest_accepted) = (false, false, 0);
-        let (mut unprobed, mut repeated) = (0, None);
-        while let Some(part) = repeated.take().or_else(|| parts.next()) {
-            if first.is_none() && part.len() > row_limit.get() && parts.halve(part).is_ok() {
+        let mut parts = Parts::new(rows, usize::MAX);
+        // A single row is sent again, in case the error has passed.
+        if !self.probe(table, view, place)? && rows.len() > 1 {
+            parts = Parts::new(&[], 1);
+            let _ = parts.halve(rows);
+        }
+        let (mut failed_alone, mut largest_accepted) = (0, 0);
+        while let Some(part) = parts.next() {
+            if part.len() > row_limit.get() && parts.halve(part).is_ok() {
                 continue;
             }
-            let can_shrink = part.len() > 1 && write.is_embedded(part);
-            let body = self.body(write, part)?;
-            match self.attempt(table, place, &body, first.take(), can_shrink) {
+            match self.attempt(table, place, &self.body(write, part)?) {
                 Ok(()) => {
                     self.client.throttle.succeeded();
                     self.accepted(write, part, batch);
                     largest_accepted = largest_accepted.max(part.len());
                 }
-                Err(Trouble::NotProcessed(failure))
-                    if can_shrink && failure.code == "rate-limited" =>
-                {
-                    row_limit.lower(part.len().div_ceil(2));
-                    if !Backoff::default().wait(self.client.host(), &failure) {
-                        return Err(Error::Retryable(failure).into());
-                    }
-                    let _ = parts.halve(part);
-                }
-                Err(Trouble::RowsRejected(_, rejection)) if is_probed => {
+                Err(Trouble::RowsRejected(_, rejection)) => {
                     if let Err(row) = parts.halve(part) {
-                        has_bad_row = true;
-                        unprobed += 1;
+                        failed_alone += 1;
                         self.suspect(write, row, rejection)?;
-                    }
-                }
-                Err(Trouble::RowsRejected(..)) => {
-                    let has_other_schema = self.probe(table, view, place)?;
-                    is_probed = true;
-                    // A single row is sent again, in case the error has passed.
-                    if has_other_schema || parts.halve(part).is_err() {
-                        repeated = Some(part);
+                        if failed_alone % ROWS_PER_PROBE == 0 {
+                            self.review_suspects(write, batch)?;
+                        }
                     }
                 }
                 Err(trouble) => return Err(self.explain(trouble, table, view, place)),
             }
-            if unprobed == ROWS_PER_PROBE {
-                unprobed = 0;
-                self.review_suspects(write, batch)?;
-            }
         }
-        if is_probed && !has_bad_row && largest_accepted < rows.len() {
+        if failed_alone == 0 && largest_accepted < rows.len() {
             // Only the size of the request was at fault.
             row_limit.lower(largest_accepted);
         }
-        if unprobed > 0 {
+        if failed_alone % ROWS_PER_PROBE > 0 {
             self.review_suspects(write, batch)?;
         }
         Ok(())
     }
 
-    /// Sends a request of rows and waits for it. `first` is the result of an attempt that was already made.
-    pub(super) fn attempt(
-        &self,
-        table: &Table,
-        place: &Place,
-        body: &[u8],
-        mut first: Option<Trouble>,
-        can_shrink: bool,
-    ) -> Result<(), Trouble> {
-        self.with_retries(table, can_shrink, || match first.take() {
-            Some(trouble) => Err(trouble),
-            None => self
-                .client
-                .start_write_of_rows(&place.name, body.to_vec())?
-                .wait()
-                .map(drop),
-        })
+    /// Sends a request of rows and waits for it.
+    pub(super) fn attempt(&self, table: &Table, place: &Place, body: &[u8]) -> Result<(), Trouble> {
+        let start = || self.client.start_write_of_rows(&place.name, body.to_vec());
+        self.with_retries(table, || start().wait().map(drop))
     }
 
-    /// Retries a request if repeating the batch would be expensive. With `can_shrink`, the second 429 is
-    /// returned.
+    /// Retries a request if repeating the batch would be expensive. Otherwise the host retries the batch,
+    /// by the operator's policy.
     pub(super) fn with_retries<T>(
         &self,
         table: &Table,
-        can_shrink: bool,
         mut send: impl FnMut() -> Result<T, Trouble>,
     ) -> Result<T, Trouble> {
-        if !self.is_costly_to_repeat(table) {
-            // The host retries the batch, by the operator's policy.
-            return send();
+        if self.is_costly_to_repeat(table) {
+            self.client.retrying(send)
+        } else {
+            send()
         }
-        let was_throttled = Cell::new(false);
-        retry(
-            self.client.host(),
-            |trouble: &Trouble| {
-                let failure = trouble.transient()?;
-                let gives_up =
-                    can_shrink && failure.code == "rate-limited" && was_throttled.replace(true);
-                (!gives_up).then_some(failure)
-            },
-            send,
-        )
     }
 }
 

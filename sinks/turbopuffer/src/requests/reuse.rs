@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::flight::Job;
 use super::pipeline::{Part, Queues, Step};
 use super::writes::{Content, Write, Writes};
-use crate::client::{Client, Querying, Trouble, Written};
+use crate::client::{Client, Pending, Trouble, Written};
 use crate::encode::{self, Made};
 use crate::schema::Attribute;
 use crate::transform::SOURCE_HASH;
@@ -50,7 +50,7 @@ pub(super) struct Lookup<'a> {
 /// The queries of lookups.
 pub(super) struct Lookups<'a, H: Http> {
     client: &'a Client<H>,
-    requests: Requests<'a, H, Lookup<'a>, Querying<H::Exchange>>,
+    requests: Requests<'a, H, Lookup<'a>, Pending<H::Exchange>>,
 }
 
 impl<'a> Lookup<'a> {
@@ -144,7 +144,7 @@ impl<'a, H: Http + Clock + Log> Lookups<'a, H> {
 
 impl<'a, H: Http + Clock + Log> RequestLoop<'a, H, Queues<'a>> for Lookups<'a, H> {
     type Job = Lookup<'a>;
-    type Pending = Querying<H::Exchange>;
+    type Pending = Pending<H::Exchange>;
     type Error = Error;
 
     fn requests(&mut self) -> &mut Requests<'a, H, Lookup<'a>, Self::Pending> {
@@ -173,7 +173,7 @@ impl<'a, H: Http + Clock + Log> RequestLoop<'a, H, Queues<'a>> for Lookups<'a, H
         query: InFlight<Lookup<'a>, Self::Pending>,
         queues: &mut Queues<'a>,
     ) -> Result<(), Error> {
-        let (mut lookup, page) = (query.job, query.pending.wait::<Page>());
+        let (mut lookup, page) = (query.job, query.pending.parse::<Page>());
         if let Some(failure) = page.as_ref().err().and_then(Trouble::passing) {
             return self.requests.retry(lookup, query.round, failure);
         }
@@ -224,7 +224,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         } = job.write.clone();
         let (chunk, place, count) = (&input.chunk, &input.place, job.rows.len());
         let patched: HashSet<String> = match response {
-            Ok(written) => written.patched_ids().iter().map(Value::to_string).collect(),
+            Ok(written) => written.patched_ids.iter().map(Value::to_string).collect(),
             Err(Trouble::RowsRejected(..)) => {
                 job.write.content = Content::Patch { is_probed: true };
                 if matches!(content, Content::Patch { is_probed: false })

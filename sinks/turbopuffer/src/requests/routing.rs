@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use mz_sink_guest::{Chunk, ChunkParts, ColumnData, Error, Op, PackedBytes, ValueRef, Values};
+use mz_sink_guest::{Chunk, ColumnData, Error, ValueRef};
 
 use crate::encode::mismatch;
 use crate::schema::Table;
@@ -52,71 +52,10 @@ pub(super) fn continues(last: &Chunk, next: &Chunk) -> bool {
 
 /// Joins consecutive chunks. Returns `None` if their columns differ.
 pub(super) fn join(mut chunks: Vec<Chunk>) -> Option<Chunk> {
-    let [first, _, ..] = &chunks[..] else {
+    if chunks.len() == 1 {
         return chunks.pop();
-    };
-    let rows = || chunks.iter().flat_map(Chunk::rows);
-    let columns = (0..first.columns().len()).map(|index| join_column(&chunks, index));
-    Chunk::new(ChunkParts {
-        view: first.view() as u32,
-        rows: chunks.iter().map(Chunk::len).sum::<usize>() as u32,
-        first_row: first.position(0),
-        timestamps: Vec::from_iter(chunks.iter().map(Chunk::timestamps)).concat(),
-        ops: rows().map(|row| u8::from(row.op() == Op::Delete)).collect(),
-        counts: Vec::new(),
-        ordinals: rows().map(|row| row.ordinal()).collect(),
-        columns: columns.collect::<Option<_>>()?,
-    })
-    .ok()
-}
-
-fn join_column(chunks: &[Chunk], index: usize) -> Option<ColumnData> {
-    let columns = chunks.iter().map(|chunk| chunk.columns().get(index));
-    let columns: Vec<_> = columns.collect::<Option<_>>()?;
-    // The index of the chunk and the row within it, for each row.
-    let rows = || {
-        let numbered = chunks.iter().enumerate();
-        numbered.flat_map(|(part, chunk)| (0..chunk.len()).map(move |row| (part, row)))
-    };
-    macro_rules! parts {
-        ($variant:ident) => {
-            columns
-                .iter()
-                .map(|column| match column.values() {
-                    Values::$variant(values) => Some(values),
-                    _ => None,
-                })
-                .collect::<Option<Vec<_>>>()?
-        };
     }
-    let values = match columns.first()?.values() {
-        Values::Booleans(_) => Values::Booleans(concat(parts!(Booleans))),
-        Values::Ints(_) => Values::Ints(concat(parts!(Ints))),
-        Values::Uints(_) => Values::Uints(concat(parts!(Uints))),
-        Values::Floats(_) => Values::Floats(concat(parts!(Floats))),
-        Values::Texts(_) => {
-            let parts = parts!(Texts);
-            Values::texts(rows().map(|(part, row)| parts[part].get(row)))
-        }
-        Values::Bytes(_) => {
-            let (parts, mut offsets, mut data) = (parts!(Bytes), vec![0], Vec::new());
-            for (part, row) in rows() {
-                data.extend_from_slice(parts[part].get(row));
-                offsets.push(data.len() as u32);
-            }
-            Values::Bytes(PackedBytes::new(offsets, data).ok()?)
-        }
-    };
-    let validity = columns.iter().any(|column| column.has_nulls()).then(|| {
-        let mut bits = vec![0; rows().count().div_ceil(8)];
-        for (at, (part, row)) in rows().enumerate() {
-            bits[at / 8] |= u8::from(!columns[part].is_null(row)) << (at % 8);
-        }
-        bits
-    });
-    Some(ColumnData::new(validity, values))
-}
-
-fn concat<T: Copy>(parts: Vec<&Vec<T>>) -> Vec<T> {
-    Vec::from_iter(parts.into_iter().map(Vec::as_slice)).concat()
+    Chunk::gather(&Vec::from_iter(
+        chunks.iter().map(|chunk| (chunk, 0..chunk.len())),
+    ))
 }

@@ -172,7 +172,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             if let Sent::Row { tombstone } = &suspect.sent {
                 self.rejections[view].add(suspect.dead_letter(), place, batch)?;
                 let Some(body) = tombstone else { continue };
-                match self.attempt(table, place, body, None, false) {
+                match self.attempt(table, place, body) {
                     Ok(()) => continue,
                     Err(Trouble::RowsRejected(..)) => {}
                     Err(trouble) => return Err(self.explain(trouble, table, view, place)),
@@ -209,7 +209,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             "limit": 1,
             "consistency": { "level": "strong" },
         });
-        let found = self.with_retries(table, false, || {
+        let found = self.with_retries(table, || {
             let body = query.to_string().into_bytes();
             self.client.query_by_key::<Found>(&place.name, body)
         });

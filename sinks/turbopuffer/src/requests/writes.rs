@@ -8,12 +8,13 @@ use mz_sink_guest::requests::{RequestLoop, Requests};
 use mz_sink_guest::{Batch, Chunk, Clock, Error, Http, Info, Log};
 
 use super::embedding::Embeddings;
-use super::flight::{Job, Pending};
+use super::flight::Job;
 use super::pipeline::Queues;
 use super::reuse::Lookups;
 use super::suspects::Suspects;
 use crate::checkpoint::ControlDocument;
-use crate::client::Client;
+use crate::client::{Client, Pending};
+use crate::config::Config;
 use crate::encode::{self, Made, Stamp};
 use crate::row_limit::RowLimit;
 use crate::schema::Table;
@@ -21,10 +22,6 @@ use crate::schema_updates::SchemaState;
 use crate::sink::Turbopuffer;
 use crate::token_rate::TokenRate;
 use crate::vector::ColumnVectors;
-
-/// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
-/// guest's memory.
-const MAX_PULL_BYTES: u32 = 4 << 20;
 
 /// The memory for each write that may be in flight. Larger ones leave room for fewer.
 const BYTES_PER_WRITE: usize = 4 << 20;
@@ -51,7 +48,7 @@ pub(super) struct Writes<'a, H: Http> {
     /// One for each view; `None` when the batch must not have rows for it.
     pub(super) places: &'a [Option<Place>],
     pub(super) stamp: Stamp,
-    pub(super) limits: Limits,
+    pub(super) config: &'a Config,
     /// One for each view.
     pub(super) rejections: Vec<Rejections>,
     /// One for each view.
@@ -64,7 +61,7 @@ pub(super) struct Writes<'a, H: Http> {
     pub(super) embeddings: Embeddings<'a, H>,
     /// Queries have their own loop, because they would wait behind the much slower writes.
     pub(super) lookups: Lookups<'a, H>,
-    pub(super) requests: Requests<'a, H, Job<'a>, Pending<H>>,
+    pub(super) requests: Requests<'a, H, Job<'a>, Pending<H::Exchange>>,
     pub(super) schemas: &'a SchemaState,
     /// When an upsert last succeeded.
     pub(super) confirmed_ns: u64,
@@ -72,13 +69,6 @@ pub(super) struct Writes<'a, H: Http> {
     pub(super) bytes_per_row: usize,
     /// The number of writes so far, without repeated ones.
     pub(super) started: usize,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) rows: usize,
-    pub(super) bytes: usize,
-    pub(super) pull_bytes: u32,
 }
 
 /// A chunk with its parsed vector columns, and the namespace for some of its rows.
@@ -146,12 +136,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             loads: tables.iter().map(|_| Loads::new()).collect(),
             has_several_tenants: false,
             token_rate: &sink.token_rate,
-            limits: Limits {
-                rows: config.max_request_rows as usize,
-                bytes: config.max_request_bytes as usize,
-                // JSON is at most about twice as large as columns.
-                pull_bytes: (config.max_request_bytes / 2).min(MAX_PULL_BYTES),
-            },
+            config,
             queues: Queues::default(),
             embeddings: Embeddings::new(&sink.client, in_flight),
             requests: sink.client.requests(write_bytes),

@@ -111,7 +111,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let name = |tenant: &str| template::namespace(incarnation, tenant);
         let start = |tenant: &&str| client.start_create(&name(tenant), table, &self.config);
         let created = client.pipeline(tenants, true, start, |tenant, writing| {
-            let created = writing.and_then(|writing| writing.wait_created(&self.config));
+            let created = writing.wait_created(&self.config);
             if created.is_err() {
                 pending.insert((*tenant).to_owned());
             }

@@ -224,7 +224,7 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
         };
         let written =
             self.write(json!({ "patch_rows": Vec::from_iter(tenants.iter().map(row)) }))?;
-        Ok(written.rows_patched() == tenants.len() as u64)
+        Ok(written.rows_patched.unwrap_or(0) == tenants.len() as u64)
     }
 
     pub(crate) fn schema_progress(&self, incarnation: &str) -> Result<Option<String>, Error> {
@@ -245,7 +245,7 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
             "patch_condition": ["schema_progress", "Eq", before],
             "schema": { "schema_progress": "string" },
         }))?;
-        Ok(written.rows_patched() == 1)
+        Ok(written.rows_patched == Some(1))
     }
 
     pub(crate) fn clear_schema_progress(&self, incarnation: &str) -> Result<(), Error> {

@@ -1,0 +1,60 @@
+//! The wording of errors that several built-in sinks report. Internal; not a stable API.
+
+use crate::{Error, HttpError, Result, View};
+
+/// The maximum number of characters of a server's own text in a message.
+const MAX_SERVER_TEXT: usize = 300;
+
+/// Returns a configuration error. The message names the setting and the fix.
+pub fn invalid(message: impl Into<String>) -> Error {
+    Error::permanent("invalid-config", message)
+}
+
+/// Returns the error for a chunk that does not have the columns of its view.
+pub fn mismatch(view: &str) -> Error {
+    let message = format!("a chunk of view `{view}` has values that do not match its column types");
+    Error::permanent("malformed-chunk", message)
+}
+
+/// Fails if `setting` names a column that no view has.
+pub fn check_names<'a>(
+    setting: &str,
+    names: impl IntoIterator<Item = &'a String>,
+    views: &[View],
+) -> Result {
+    let is_known = |name: &String| views.iter().any(|view| view.has_setting(name));
+    match names.into_iter().find(|name| !is_known(name)) {
+        Some(name) => Err(invalid(format!(
+            "`{setting}` names `{name}`, which no view has: use a column's name, or `view.column`"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Classifies an HTTP error as its conversion to [`Error`] does, in a message about `request`.
+pub fn unanswered(request: &str, mut error: HttpError) -> Error {
+    let (why, text) = match &mut error {
+        // The host recognises a denial by its text.
+        HttpError::Denied(_) => return error.into(),
+        HttpError::NotSent(text) => ("could not be sent", text),
+        HttpError::MaybeSent(text) => ("got no response", text),
+        HttpError::Limit(text) => ("exceeded a host limit", text),
+        HttpError::Invalid(text) => ("is not valid HTTP", text),
+    };
+    *text = format!("{request} {why}: {text}");
+    error.into()
+}
+
+/// Shortens a server's text and puts it on one line, without punctuation at its end.
+pub fn shortened(text: &str) -> String {
+    let text = text.trim_end_matches([';', '.', ' ', '\n']);
+    let mut chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
+    let short = String::from_iter(chars.by_ref().take(MAX_SERVER_TEXT));
+    short + chars.next().map_or("", |_| "…")
+}
+
+/// Marks a server's words as a quotation, from which the host takes no advice.
+pub fn quotation(text: &str) -> String {
+    let inner = shortened(text).replace(['“', '”'], "\"").replace('`', "'");
+    format!("“{inner}”")
+}
