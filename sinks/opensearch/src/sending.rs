@@ -134,8 +134,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
                     self.config.max_request_bytes
                 );
                 self.refuse(&work, work.rows[0], ("row-too-large", &why), None, batch)?;
-            } else if rows > 0 {
-                (self.bytes_per_row, work.body) = (bytes / rows, body);
+            } else if let Some(bytes_per_row) = bytes.checked_div(rows) {
+                (self.bytes_per_row, work.body) = (bytes_per_row, body);
                 self.requests.waiting.push_front(work);
             }
         }
