@@ -4,13 +4,17 @@
 //! A command claims the sink by storing the next epoch, and releases it with its last write. A
 //! running worker waits in between.
 
+use std::time::Duration;
+
 use mz_sink_core::batch::{BatchInfo, SinkError};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::message::Message;
-use mz_sink_core::replay::Writes;
+use mz_sink_core::replay::{ReplayError, Writes};
 use mz_sink_core::session::SessionError;
+use tokio::sync::{Mutex, Notify};
 
 use crate::command_rows::Rows;
+use crate::replay::ReplayFailure;
 use crate::sink::Sink;
 use crate::writer::{Payload, WriteError, Writer};
 
@@ -83,6 +87,66 @@ pub(crate) async fn write(
     }
 }
 
+/// How often a claim is renewed. A worker takes over once the checkpoint is unchanged for a minute.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+
+/// The checkpoint with which a command keeps a worker waiting.
+pub(crate) struct Claim<'a> {
+    pub(crate) stored: String,
+    writes: &'a Writes,
+    renewals: usize,
+}
+
+impl<'a> Claim<'a> {
+    pub(crate) fn new(writes: &'a Writes) -> Self {
+        Self {
+            stored: writes.claim.clone(),
+            writes,
+            renewals: 0,
+        }
+    }
+
+    /// Returns a new checkpoint that also keeps the worker waiting.
+    pub(crate) fn next(&mut self) -> Result<String, ReplayError> {
+        self.renewals += 1;
+        self.writes.held(self.renewals - 1)
+    }
+
+    /// Awaits `work`, and renews the claim meanwhile.
+    pub(crate) async fn renew_during<T>(
+        &mut self,
+        writer: &Mutex<Writer<'_, impl Sink>>,
+        work: impl Future<Output = T>,
+    ) -> Result<T, ReplayFailure> {
+        let done = Notify::new();
+        let work = async {
+            let output = work.await;
+            done.notify_one();
+            output
+        };
+        // Neither future is cancelled, because that could interrupt a call to the sink.
+        let renew = async {
+            while tokio::time::timeout(RENEWAL_INTERVAL, done.notified())
+                .await
+                .is_err()
+            {
+                let (next, nothing) = (self.next()?, Rows::none(self.writes.info(&[])));
+                write(
+                    &mut *writer.lock().await,
+                    nothing,
+                    Some(&self.stored),
+                    &next,
+                )
+                .await?;
+                self.stored = next;
+            }
+            Ok(())
+        };
+        let (output, renewed) = tokio::join!(work, renew);
+        renewed.map(|()| output)
+    }
+}
+
 /// Lets workers resume after an operator's command has failed. Does nothing unless the command's
 /// checkpoint `held` is still stored. Errors are ignored, because a waiting worker resumes after a
 /// minute anyway.
@@ -147,6 +211,69 @@ mod tests {
         }
 
         async fn close(&mut self) {}
+    }
+
+    /// A sink that replaces its checkpoint by compare-and-set, and keeps the earlier ones.
+    struct CheckpointLog(Vec<String>);
+
+    impl Sink for CheckpointLog {
+        async fn open(&mut self, _: &[View]) -> Result<Option<String>, SinkError> {
+            self.checkpoint().await
+        }
+
+        async fn checkpoint(&mut self) -> Result<Option<String>, SinkError> {
+            Ok(self.0.last().cloned())
+        }
+
+        async fn write(
+            &mut self,
+            _: Box<dyn BatchRows>,
+            expected: Option<String>,
+            next: String,
+        ) -> Result<(), SinkError> {
+            if self.0.last() != expected.as_ref() {
+                return Err(SinkError::Conflict(self.0.last().cloned()));
+            }
+            self.0.push(next);
+            Ok(())
+        }
+
+        async fn close(&mut self) {}
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_claim_is_renewed_during_a_long_read_unless_it_was_lost() {
+        let found = Checkpoint {
+            format: mz_sink_core::checkpoint::FORMAT,
+            sink_id: "s".into(),
+            epoch: 4,
+            nonce: "n".into(),
+            generation: 2,
+            frontier: Some(100),
+            component: "c".into(),
+            views: Vec::new(),
+        };
+        let writes = Writes::new("", &found, "c", 1).unwrap();
+        let read_for = async |seconds, stored: &str| {
+            let (mut sink, mut claim) = (CheckpointLog(vec![stored.into()]), Claim::new(&writes));
+            let read = tokio::time::sleep(Duration::from_secs(seconds));
+            let outcome = claim
+                .renew_during(&Mutex::new(Writer::new(&mut sink, None)), read)
+                .await;
+            outcome.map(|()| (sink.0, claim.stored))
+        };
+        assert_eq!(read_for(1, &writes.claim).await.unwrap().0.len(), 1);
+
+        let (stored, held) = read_for(130, &writes.claim).await.unwrap();
+        assert_eq!((stored.len(), stored.last()), (7, Some(&held)));
+        assert!(stored.windows(2).all(|pair| pair[0] != pair[1]));
+        assert!(Checkpoint::parse(&held, "s").unwrap().is_held());
+
+        let lost = read_for(130, "of a worker").await.unwrap_err();
+        assert!(matches!(
+            lost,
+            ReplayFailure::Write(CommandFailure::Overtaken)
+        ));
     }
 
     fn nothing() -> Rows {

@@ -6,7 +6,6 @@
 
 mod embedding;
 mod flight;
-mod lane;
 mod pipeline;
 mod probe;
 mod recovery;
@@ -28,7 +27,7 @@ use crate::tenants::registry::PAGE;
 use crate::tenants::template;
 
 pub(crate) use writes::Loads;
-use writes::{Input, Writes};
+use writes::{Content, Input, Writes};
 
 /// The number of chunks that are grouped by tenant at once: 40 MiB by default.
 const JOINED_CHUNKS: usize = 10;
@@ -50,7 +49,7 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
     batch: &mut B,
     places: &[Option<Place>],
 ) -> Result<Sent, Unsent> {
-    let mut writes = Writes::new(sink, places, batch.info().generation);
+    let mut writes = Writes::new(sink, places, &batch.info());
     let mut chunks = Vec::new();
     while let Some(chunk) = writes.pull(batch)? {
         let table = sink.tables.get(chunk.view()).ok_or_else(|| {
@@ -154,11 +153,11 @@ fn send_rows<'a, H: Http + Clock + Log, B: Batch>(
     batch: &mut B,
 ) -> Result<(), Unsent> {
     // Deletes are small in a chunk but not in a request, where each document must have a vector.
-    let fitting = writes.limits.bytes / table.least_bytes();
-    let most = writes.limits.rows.min(fitting.max(1));
+    let fitting = writes.config.max_request_bytes as usize / table.least_bytes();
+    let most = fitting.clamp(1, writes.config.max_request_rows as usize);
     if table.transforms.is_empty() {
         for part in rows.accepted.chunks(most) {
-            writes.send(table, input, part, Rc::default(), batch)?;
+            writes.send(table, input, part, Content::Rows(Rc::default()), batch)?;
         }
     } else {
         for part in rows.accepted.chunks(most.min(MAX_TRANSFORMED_ROWS)) {
@@ -167,5 +166,5 @@ fn send_rows<'a, H: Http + Clock + Log, B: Batch>(
     }
     rows.keyed
         .chunks(most)
-        .try_for_each(|part| writes.hide(table, input, part, batch))
+        .try_for_each(|part| writes.send(table, input, part, Content::Tombstones, batch))
 }

@@ -8,20 +8,26 @@
 //! ```
 //!
 //! A batch has each key once, so only the stages of one part need an order. A response queues the next
-//! step of its parts. Later stages run first, and a step waits for room in its [lane](super::lane), so the
-//! lanes bound the vectors in memory.
+//! step of its parts. Later stages run first, and a step waits until its request has started, which
+//! bounds the vectors in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::Unsent;
+use mz_sink_guest::requests::RequestLoop;
 use mz_sink_guest::{Batch, Chunk, Clock, Http, Log, Op};
 
 use super::reuse::Lookup;
-use super::writes::{Input, Writes};
+use super::writes::{Content, Input, Writes};
 use crate::encode::{self, Made};
 use crate::schema::Table;
 use crate::transform::is_native;
+use crate::types::Encoding;
+
+/// The maximum number of bytes pulled at once: enough for large requests, and small compared with a
+/// guest's memory.
+const MAX_PULL_BYTES: u32 = 4 << 20;
 
 /// Rows of one chunk for one namespace, which are written together.
 pub(super) struct Part<'a> {
@@ -73,7 +79,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     ) -> Result<(), Unsent> {
         let is_delete = |row: &u32| input.chunk.op(*row as usize) == Op::Delete;
         let (deletes, rows): (Vec<u32>, _) = rows.iter().copied().partition(is_delete);
-        self.send(table, input, &deletes, Rc::default(), batch)?;
+        self.send(table, input, &deletes, Content::Rows(Rc::default()), batch)?;
         if rows.is_empty() {
             return Ok(());
         }
@@ -83,17 +89,18 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             rows,
             made: Made::new(),
         };
-        // A repair or a replay does not advance the frontier. Whoever has changed a row's text in the
-        // target may also have changed its vector, so nothing is reused.
-        let info = batch.info();
-        let is_repair = info.committed == Some(info.upper) && info.snapshot_of.is_empty();
-        self.queues.steps.push_back(if is_repair {
-            Step::Embed(part)
-        } else if input.place.is_new {
-            Step::Lookup(Lookup::new(part, sources))
-        } else if table.transforms.iter().any(is_native) {
-            // A patch of an embedded attribute would have to embed it again.
-            Step::Lookup(Lookup::new(part, std::slice::from_ref(&input.place.name)))
+        self.queues.steps.push_back(if input.place.is_new {
+            Step::Lookup(Lookup::new(part, sources, false))
+        } else if self.stamp.is_repair
+            || table.transforms.iter().any(is_native)
+            || table
+                .attributes
+                .iter()
+                .any(|a| a.encoding == Encoding::SparseVector)
+        {
+            // A patch would keep the attributes of other writers, embed a text again, or have a vector.
+            let own = std::slice::from_ref(&input.place.name);
+            Step::Lookup(Lookup::new(part, own, self.stamp.is_repair))
         } else {
             Step::Patch(part)
         });
@@ -102,7 +109,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
 
     /// The next rows of the batch. If its source is lost, the vectors in flight are stored first.
     pub(super) fn pull<B: Batch>(&mut self, batch: &mut B) -> Result<Option<Chunk>, Unsent> {
-        let pulled = batch.next(self.limits.pull_bytes);
+        // JSON is at most about twice as large as columns.
+        let pulled = batch.next((self.config.max_request_bytes / 2).min(MAX_PULL_BYTES));
         if let Err(error) = &pulled
             && self.tables.iter().any(|table| !table.transforms.is_empty())
         {
@@ -116,18 +124,22 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
     pub(super) fn finish<B: Batch>(&mut self, batch: &mut B) -> Result<(), Unsent> {
         loop {
             self.run_queued(batch)?;
-            if let Some(oldest) = self.lookups.pop() {
-                self.receive_lookup(oldest)?;
+            if self.lookups.advance(&mut self.queues)? {
                 continue;
             }
             // The responses to patches can still fill a request for embeddings.
-            if self.patches == 0 {
+            if !self
+                .requests
+                .in_flight
+                .iter()
+                .any(|request| request.job.is_patch())
+            {
                 self.embeddings.queue.seal();
                 if self.settle_embeddings(batch)? {
                     continue;
                 }
             }
-            if !self.settle_oldest(batch)? {
+            if !self.advance(batch)? {
                 return Ok(());
             }
         }
@@ -142,7 +154,17 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 self.settle_embeddings(batch)?;
             } else {
                 match self.queues.steps.pop_front() {
-                    Some(Step::Patch(part)) => self.start_patch(part, batch)?,
+                    Some(Step::Patch(Part {
+                        table, input, rows, ..
+                    })) => {
+                        self.send(
+                            table,
+                            &input,
+                            &rows,
+                            Content::Patch { is_probed: false },
+                            batch,
+                        )?;
+                    }
                     Some(Step::Lookup(lookup)) => self.start_lookup(lookup)?,
                     Some(Step::Embed(part)) => self.queue_texts(part),
                     Some(step @ Step::AwaitEmbeddings) => {
@@ -175,9 +197,9 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 rejected.push(row);
             }
         }
-        self.hide(table, input, &rejected, batch)?;
+        self.send(table, input, &rejected, Content::Tombstones, batch)?;
         groups
             .values()
-            .try_for_each(|rows| self.send(table, input, rows, made.clone(), batch))
+            .try_for_each(|rows| self.send(table, input, rows, Content::Rows(made.clone()), batch))
     }
 }
