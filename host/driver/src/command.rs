@@ -267,7 +267,7 @@ mod tests {
         let (stored, held) = read_for(130, &writes.claim).await.unwrap();
         assert_eq!((stored.len(), stored.last()), (7, Some(&held)));
         assert!(stored.windows(2).all(|pair| pair[0] != pair[1]));
-        assert!(Checkpoint::parse(&held, "s").unwrap().is_held());
+        assert!(serde_json::from_str::<Checkpoint>(&held).unwrap().is_held());
 
         let lost = read_for(130, "of a worker").await.unwrap_err();
         assert!(matches!(

@@ -1,7 +1,7 @@
 //! How the rows of each view become keys and values.
 
 pub(crate) use mz_sink_guest::wording::invalid;
-use mz_sink_guest::{Chunk, ColumnType, Error, Result, Values, View};
+use mz_sink_guest::{Chunk, ColumnType, Result, Values, View};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use redis_fence::{Action, Pattern, Shape, split_template};
 
