@@ -61,7 +61,7 @@ fn the_last_run_counts_until_a_later_worker_commits() {
         (failed(), 1, 101, "failed for 1m40s", "it broke", false),
         (failed(), 2, 101, "failed", "it broke", false),
         (failed(), 2, 5, "running: presumably", "elsewhere", true),
-        (failed(), 2, 70, "stopped for 1m10s", "elsewhere", false),
+        (failed(), 2, 70, "stopped for 1m10s", "no worker runs", false),
         (None, 1, 1, "failed", "killed", false),
         (Some(RunOutcome::CaughtUp), 1, 100, "stopped", "--once", false),
     ];
