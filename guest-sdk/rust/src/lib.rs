@@ -105,6 +105,8 @@ pub mod postgres;
 #[doc(hidden)]
 pub mod queue;
 pub mod redis;
+#[doc(hidden)]
+pub mod requests;
 mod sink;
 mod stored_view;
 pub mod testing;
@@ -113,6 +115,8 @@ pub mod throttle;
 mod transition;
 mod versioned;
 mod view;
+#[doc(hidden)]
+pub mod wording;
 
 pub use self::http::{Exchange, Http, HttpError, Request, Response};
 pub use batch::{Batch, Info};

@@ -6,6 +6,7 @@ use mz_sink_guest::Error;
 use mz_sink_guest::embeddings::check_secret_name;
 #[doc(inline)]
 pub use mz_sink_guest::embeddings::{Element, Transform};
+pub(crate) use mz_sink_guest::wording::invalid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -35,13 +36,13 @@ const STORED_SETTINGS: &[&str] = &[
 
 /// Configuration of the turbopuffer sink.
 ///
-/// `filterable`, `types`, `rename`, `full_text_search`, `vectors` and the sources of transforms name
+/// `filterable`, `types`, `rename`, `full_text_search`, `schema`, `vectors` and the sources of transforms name
 /// columns: `"column"` in every view that has it, or `"view.column"`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("mz:native-types" = ["bytea", "jsonb"]))]
 #[schemars(extend("mz:schema-changes" = true, "mz:typed-values" = true, "mz:stored-settings" = STORED_SETTINGS))]
-#[schemars(extend("mz:embeddings" = "transforms"))]
+#[schemars(extend("mz:embeddings" = "transforms", "mz:prepares-repairs" = true))]
 pub struct Config {
     /// Region, such as `aws-us-east-1`. Set either this or `base_url`.
     pub region: Option<String>,
@@ -98,6 +99,10 @@ pub struct Config {
     /// Text columns with a full-text index: `true`, or the index's options.
     #[serde(default)]
     pub full_text_search: BTreeMap<String, FullText>,
+    /// turbopuffer's schema options for a column or for a transform's attribute, such as
+    /// `{ fuzzy = true }` or `{ filterable = false }`. They are sent as they are.
+    #[serde(default)]
+    pub schema: BTreeMap<String, serde_json::Map<String, serde_json::Value>>,
     /// Columns that hold vectors: arrays or lists of numbers.
     #[serde(default)]
     pub vectors: BTreeMap<String, Vector>,
@@ -324,9 +329,4 @@ impl Config {
             .clone()
             .unwrap_or_else(|| format!("{}-control", self.base()))
     }
-}
-
-/// A configuration error; the message names the field and the fix.
-pub(crate) fn invalid(message: impl Into<String>) -> Error {
-    Error::permanent("invalid-config", message)
 }

@@ -3,9 +3,6 @@
 use super::Embedder;
 use crate::{Batch, Error, Response};
 
-/// The maximum number of characters of the service's message that an error quotes.
-const MAX_QUOTED: usize = 300;
-
 /// The result of embedding one text.
 pub enum Embedded {
     /// The text's vector.
@@ -15,6 +12,7 @@ pub enum Embedded {
 }
 
 /// The service's response to a text that it rejects.
+#[derive(Clone)]
 pub struct Refusal {
     status: u16,
     /// The service's error message. It may quote the text, so it belongs only in a dead letter.
@@ -52,20 +50,27 @@ impl Refusal {
         Ok(batch.reject_with_server_message(position, category, &message, &self.server_message)?)
     }
 
-    pub(super) fn is_about_length(&self) -> bool {
-        let phrases = ["too large", "too long", "context length"];
-        phrases
+    pub(super) fn is_throttling(&self) -> bool {
+        self.status == 429
+    }
+
+    /// Returns how often a text must fail like this to be rejected. An unexplained failure needs more
+    /// evidence, because a flaky service can produce it by chance.
+    pub(super) fn max_strikes(&self) -> u32 {
+        let phrases = ["too large", "too long", "context length", "tokens"];
+        let is_about_length = phrases
             .iter()
-            .any(|phrase| self.server_message.contains(phrase))
+            .any(|phrase| self.server_message.contains(phrase));
+        if is_about_length || matches!(self.status, 413 | 429) {
+            2
+        } else {
+            5
+        }
     }
 
     /// Returns the service's message, shortened and on one line. Use this only if the request
     /// contained no row values.
     pub(super) fn quoted(&self) -> String {
-        let message = self.server_message.chars().take(MAX_QUOTED);
-        let message: String = message
-            .map(|c| if c.is_control() { ' ' } else { c })
-            .collect();
-        message.trim_end_matches(['.', ' ']).to_owned()
+        crate::wording::shortened(&self.server_message)
     }
 }

@@ -5,6 +5,7 @@ use std::rc::{Rc, Weak};
 
 use mz_sink_guest::convergent::Unsent;
 use mz_sink_guest::embeddings::{Embedded, Embedder, EmbeddingQueue, Event};
+use mz_sink_guest::requests::RequestLoop;
 use mz_sink_guest::{Batch, Chunk, Clock, Http, Log};
 
 use super::pipeline::{Part, Step};
@@ -119,7 +120,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             Some(Event::Flush) => self.flush(batch)?,
             Some(Event::Stalled) => {
                 self.flush(batch)?;
-                while self.settle_oldest(batch)? {}
+                self.drain(batch)?;
             }
             None => return Ok(false),
         }
@@ -148,15 +149,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         results: Vec<(Destination<'a>, Embedded)>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        for (
-            Destination {
-                part,
-                row,
-                transform,
-            },
-            result,
-        ) in results
-        {
+        for (destination, result) in results {
+            let (part, row, transform) = (destination.part, destination.row, destination.transform);
             let unflushed = &mut self.embeddings.unflushed;
             if unflushed.last().map(Weak::as_ptr) != Some(Rc::as_ptr(&part)) {
                 unflushed.push(Rc::downgrade(&part));
