@@ -46,7 +46,9 @@ pub(super) async fn prepare<S: Sink, R: PageReader<S>>(
         Writes::new(&opened.stored, &opened.found, &config.component_digest, 0)?.info(&chunks);
     let mut rows =
         Rows::new(&opened.admission, info, chunks, config, &opened.views).without_rejections();
-    rows.retain(|chunk| Vec::from_iter((0..chunk.rows()).map(|row| chunk.op(row) == Op::Put)));
+    let puts = (rows.chunks().iter())
+        .map(|chunk| Vec::from_iter((0..chunk.rows()).map(|row| chunk.op(row) == Op::Put)));
+    rows.retain(&Vec::from_iter(puts));
     if rows.chunks().is_empty() {
         return Ok(());
     }
