@@ -7,7 +7,7 @@
 //! A leased sink's `write` returns only once its rows are applied, so the sink needs no code for
 //! this. The checkpoint moves only after the last piece.
 
-use mz_sink_core::batch::BatchRows;
+use mz_sink_core::batch::{BatchRows, SinkError};
 use mz_sink_core::session::Write;
 
 use crate::batch::{BatchReader, lost};
@@ -75,11 +75,13 @@ async fn deliver(
         if chunks.is_empty() {
             return Ok(());
         }
+        let only_put = (ledger.as_ref()).and_then(|ledger| ledger.only_put(&write.views, &chunks));
         let piece = Box::new(reader.piece(chunks, Vec::new()));
         let written = sink.write_piece(piece, write.expected.clone(), write.next.clone());
         let written = written.await;
         if let Some((ledger, marks)) = ledger.as_mut().zip(marks) {
-            let rejected = ledger.take_rejected();
+            let refused = only_put.filter(|_| matches!(written, Err(SinkError::Permanent(_))));
+            let rejected = refused.unwrap_or(ledger.take_rejected());
             match ledger.settle(marks, rejected, written.is_ok()).await {
                 // The sink's error comes first, because it may have ended the sink's instance.
                 Err(error) if written.is_err() => ledger.abandon_progress(&error),

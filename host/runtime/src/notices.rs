@@ -211,6 +211,11 @@ pub fn logger(
             tracing::info!(%sink_id, "rebuilding the ledger; delivery waits until it finishes");
         }
         Notice::LedgerRebuilt => tracing::info!(%sink_id, "the ledger is rebuilt"),
+        Notice::FirstSnapshotForgotten => tracing::warn!(
+            %sink_id,
+            "an earlier run began the first snapshot, and there is no ledger; if that run has sent \
+             rows that have left the view since, they get no deletes, so remove them in the target"
+        ),
         Notice::StartingAfresh => tracing::warn!(
             %sink_id,
             "there is no checkpoint, so this sink is starting from scratch with all current rows{}",

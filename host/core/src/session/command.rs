@@ -402,6 +402,9 @@ pub enum Notice {
     /// An event sink has found no checkpoint. Internal.
     #[doc(hidden)]
     StartingAfresh,
+    /// An earlier worker has announced the first snapshot, but there is no ledger. Internal.
+    #[doc(hidden)]
+    FirstSnapshotForgotten,
     /// A read starts without a memory reservation, because its history could expire while it waits
     /// in the queue. Internal.
     #[doc(hidden)]

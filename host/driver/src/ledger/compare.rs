@@ -192,10 +192,14 @@ impl ViewRows<'_> {
     }
 
     /// Returns the codecs for checking whether a row still matches its digest in `table`: one for
-    /// each column layout and value spelling that `table` may have used. If a column was removed or
-    /// changed its text form, the list is empty and every row counts as changed.
+    /// each column layout and value spelling that `table` may have used. A layout with a column that
+    /// was removed or has changed its text form gets none, so its rows count as changed.
     pub(super) fn codecs_of(&self, table: &Table, needs_all_columns: bool) -> Vec<RowCodec> {
-        let layouts = table.layouts().filter(|layout| {
+        // An interrupted resync has confirmed its rows in the new layout, which the table adopts
+        // only at the commit.
+        let new = self.layout.with_digests_of(&table.layout);
+        let new = Some(&new).filter(|new| **new != table.layout);
+        let layouts = table.layouts().chain(new).filter(|layout| {
             self.layout.extends(layout)
                 && !(needs_all_columns && self.layout.adds_columns_to(layout))
         });

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mz_sink_core::chunk::Chunk;
 use mz_sink_core::ledger::{Layout, RowCodec, Run, RunBuilder, State, Table, Version};
-use mz_sink_core::types::View;
+use mz_sink_core::types::{Op, View};
 
 use super::{Error, Ledger};
 
@@ -85,6 +85,17 @@ impl Ledger {
             }
         }
         rejected
+    }
+
+    /// Returns the key of a piece that consists of one put for a shared target. If such a piece fails
+    /// for good, the target has refused that very row, perhaps because another writer has its key.
+    pub(crate) fn only_put(&self, views: &[View], chunks: &[Arc<Chunk>]) -> Option<RejectedKeys> {
+        let [chunk] = chunks else { return None };
+        (self.shares_target && chunk.rows() == 1 && chunk.op(0) == Op::Put).then(|| {
+            let (view, mut key) = (&views[chunk.view as usize], Vec::new());
+            self.codec(view).key(chunk, 0, &mut key);
+            [(view.name.clone(), [key].into())].into()
+        })
     }
 
     /// Records the outcome of a piece in memory. Unless the piece `is_delivered`, its keys stay in

@@ -163,8 +163,8 @@ impl Ledger {
         tracing::warn!(
             sink_id = %self.sink_id,
             view = %view.name,
-            "possible leftovers: {cause}, so rows that have left the view since the last commit may \
-             stay in the target; remove them there"
+            "possible leftovers: {cause}, so rows that have left the view since the last commit, \
+             and the earlier rows of rejected keys, may stay in the target; remove them there"
         );
     }
 }

@@ -109,6 +109,10 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
 
     /// Responds to the next puts and deletes with 429.
     fn throttle_writes(&self, times: u64, retry_after_s: u64) {
+        self.fail_writes(times, 429, Some(retry_after_s));
+    }
+
+    fn fail_writes(&self, times: u64, status: u16, retry_after_s: Option<u64>) {
         self.server.add_faults([FaultRule {
             matches: Match {
                 method: Some("POST".into()),
@@ -116,8 +120,8 @@ component = {{ file = {component:?}, cache_dir = {:?} }}\n",
             },
             times,
             ..FaultRule::next(Fault {
-                status: Some(429),
-                retry_after_s: Some(retry_after_s),
+                status: Some(status),
+                retry_after_s,
                 ..Fault::default()
             })
         }]);

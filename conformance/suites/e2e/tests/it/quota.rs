@@ -107,7 +107,7 @@ impl Fixture {
         let server = server.await.unwrap();
         let component = guest(sink).unwrap();
         let config = format!(
-            "sink_id = 's'\nmaterialize.url = '{}'\nsource = {{ object = 't', key = ['k'] }}
+            "sink_id = 's'\nmaterialize.url = '{}'\nsource = {{ object = 't', key = ['k'], on_schema_change = 'follow' }}
 checkpoint.store = 'file:checkpoint'\ngrants.http = ['URL']\nsink.url = 'URL/v1'\n{settings}
 component = {{ file = {component:?}, cache_dir = {:?} }}\n",
             world.url(),
@@ -208,6 +208,33 @@ async fn a_killed_webhook_repeats_only_what_was_in_flight() {
     fixture.server.clear_faults();
     assert_eq!(fixture.finish().await, 1);
     assert_eq!((fixture.keys().len(), fixture.state().changes), (100, 101));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nightly_webhook_continues_a_resync_to_other_columns() {
+    let fixture = Fixture::webhook().await;
+    assert_eq!(fixture.finish().await, 2);
+    fixture.sql("DROP TABLE t").await;
+    let create = "CREATE TABLE t (k int NOT NULL) WITH (RETAIN HISTORY FOR '1h')";
+    fixture.sql(create).await;
+    let rows = Vec::from_iter((10..110).map(|key| format!("({key})")));
+    let insert = format!("INSERT INTO t VALUES {}", rows.join(", "));
+    fixture.sql(&insert).await;
+    assert_eq!(fixture.finish().await, 2);
+    assert_eq!(fixture.keys(), (10..110).collect());
+    assert_eq!(fixture.state().changes, 100 + 110);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ledger_that_is_lost_during_the_first_snapshot_is_reported() {
+    const WARNING: &str = "an earlier run began the first snapshot";
+    let mut fixture = Fixture::webhook().await;
+    fixture.quota = 30;
+    for _ in 0..2 {
+        assert!(!fixture.night().await.output.contains(WARNING));
+    }
+    std::fs::remove_file(fixture.world.file("checkpoint.ledger")).unwrap();
+    fixture.night().await.assert(1, &[WARNING]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::plan::Step;
+use super::row::Row;
 use super::scenario::Scenario;
 use super::sink::Sink;
 use super::source::SECOND_VIEW;
@@ -79,7 +80,8 @@ impl<T: Target> Scenario<T> {
             (&second, self.source.note.as_slice()),
         ] {
             for stored in self.target.rows(sink).await? {
-                if view.iter().all(|row| row.key != stored.key) {
+                let is_rejected = |row: &Row| sink.rejects_bad_rows && row.is_bad();
+                if (view.iter()).all(|row| row.key != stored.key || is_rejected(row)) {
                     self.target.delete_row(sink, stored.key).await?;
                 }
             }

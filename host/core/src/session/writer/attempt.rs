@@ -101,7 +101,7 @@ impl Writer {
         let gap = self.annotations.gap.clone();
         out.extend(gap.map(|gap| Command::Tell(Notice::EarlierGap(gap))));
         self.committed = found.and_then(|found| found.frontier);
-        self.adopt_load();
+        self.adopt_load(out);
         if self.committed.is_none() {
             self.announce_load();
         }

@@ -142,9 +142,15 @@ impl Writer {
 
     /// Removes the checkpoint's id of an unfinished load, unless this worker's ledger describes that
     /// load. Call this for a claim.
-    pub(super) fn adopt_load(&mut self) {
+    pub(super) fn adopt_load(&mut self, out: &mut VecDeque<Command>) {
         let known = self.ledger.loading.as_ref();
-        self.annotations.load.take_if(|id| Some(&*id) != known);
+        let unknown = self.annotations.load.take_if(|id| Some(&*id) != known);
+        // Any other sink clears its target, and a later snapshot reports the ledger itself.
+        let needs_deletes = self.spec.sends_events() || self.spec.settings.schema.shares_target();
+        let is_missing = self.ledger.opened == Some(Status::Missing) && self.committed.is_none();
+        if unknown.is_some() && needs_deletes && is_missing {
+            out.push_back(Command::Tell(Notice::FirstSnapshotForgotten));
+        }
     }
 
     /// Makes sure that the next checkpoint names a load, if the sink can continue one. Call this for

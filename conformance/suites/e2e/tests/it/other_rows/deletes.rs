@@ -35,6 +35,20 @@ async fn a_row_that_comes_and_goes_between_two_runs_deletes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn a_put_that_has_stopped_the_sink_proves_nothing() {
+    let fixture = Fixture::new(Quirks::default()).await;
+    fixture.run(KEEP).await.assert_clean();
+    fixture.add_foreign("main", "x");
+    fixture.sql("INSERT INTO t VALUES ('x', 'taken')").await;
+    fixture.fail_writes(1, 422, None);
+    fixture.run(KEEP).await.assert(1, &["422"]);
+    fixture.sql("DELETE FROM t WHERE k = 'x'").await;
+    fixture.run(KEEP).await.assert_clean();
+    assert_eq!(fixture.keys("main"), "a b x");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_replay_leaves_the_record_that_has_taken_a_rejected_rows_key() {
     let fixture = with_rejected_row().await;
     fixture.sql("DELETE FROM t WHERE k = 'c'").await;
