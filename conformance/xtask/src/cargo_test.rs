@@ -23,6 +23,7 @@ const OTHER_STEPS: &[&str] = &[
     "pgvector",
     "postgis",
     crate::protocols::FILTER,
+    crate::recipes::FILTER,
     pubsub::FILTER,
 ];
 

@@ -44,6 +44,7 @@ mod process;
 mod protocols;
 mod public_api;
 mod pubsub;
+mod recipes;
 mod released;
 mod sdks;
 mod setup;

@@ -179,6 +179,12 @@ const STEPS: &[Step] = &[
         is_quick: false,
     },
     Step {
+        name: "recipes",
+        about: "the recipes of the manual, with a real ClickHouse and a real Chroma",
+        run: |_| with_server(crate::recipes::test()?),
+        is_quick: false,
+    },
+    Step {
         name: "kubernetes",
         about: "the Helm chart and its pods with a real control plane",
         run: |options| with_server(kubernetes::test(&options.share())?),
@@ -235,7 +241,14 @@ const STEPS: &[Step] = &[
 ];
 
 /// The steps that run only with `--full`, or if they are named.
-const FULL_ONLY: [&str; 5] = ["embeddings", "install", "protocols", "valkey", "slow"];
+const FULL_ONLY: [&str; 6] = [
+    "embeddings",
+    "install",
+    "protocols",
+    "recipes",
+    "valkey",
+    "slow",
+];
 
 /// These mostly wait, so a run that includes `tests` starts them in the background after that step.
 const WAITING: [&str; 2] = ["kubernetes", "soak"];
@@ -411,7 +424,7 @@ mod tests {
         let mut all = names();
         all.retain(|name| !["materialize", "turbopuffer"].contains(name));
         assert_eq!(steps("--full"), all);
-        all.retain(|name| !["embeddings", "install", "protocols", "valkey", "slow"].contains(name));
+        all.retain(|name| !FULL_ONLY.contains(name));
         assert_eq!(steps(""), all);
         assert_eq!(steps("--only install"), ["install"]);
         assert_eq!(steps("--only slow --rotation 3"), ["slow"]);

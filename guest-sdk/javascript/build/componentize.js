@@ -1,15 +1,17 @@
 // Makes a component from one module.
 
 import { cp, mkdir, mkdtemp, rename, rm, writeFile } from 'node:fs/promises';
+import { register } from 'node:module';
 import { join } from 'node:path';
 import { tmpdir } from 'node:os';
-
-import { DEFAULT_FEATURES, componentize as build } from '@bytecodealliance/componentize-js';
 
 import { loadingError } from './loading.js';
 import { contractFolder } from './project.js';
 import { Refusal } from './refusal.js';
 import { CONTRACT } from './world.js';
+
+register('./shim_resolver.js', import.meta.url, { data: import.meta.resolve('@bytecodealliance/jco') });
+const { DEFAULT_FEATURES, componentize: build } = await import('@bytecodealliance/componentize-js');
 
 export async function componentize({ folder, world, isDerived }, { code, map, features, wit }, out) {
   const work = await mkdtemp(join(tmpdir(), 'mz-sink-build-'));

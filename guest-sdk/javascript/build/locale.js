@@ -1,4 +1,4 @@
-// Finds code that needs `Intl`. The engine has none, so unit tests on Node would give other results.
+// Finds code that needs `Intl` or RSA. The engine has neither, so unit tests on Node would give other results.
 
 import { SourceMap } from 'node:module';
 
@@ -18,6 +18,7 @@ const PROBLEMS = new Map([
   ['toLocaleTimeString', `ignores its locale and time zone in a sink; use ${DATES}`],
   ['toLocaleLowerCase', `ignores its locale in a sink; use toLowerCase, or ${VIEW}`],
   ['toLocaleUpperCase', `ignores its locale in a sink; use toUpperCase, or ${VIEW}`],
+  ['RSASSA-PKCS1-v1_5', 'crashes a sink that signs with it in crypto.subtle; use a cloud identity, or sign in plain JavaScript'],
   ['localeCompare', `ignores its locale and options in a sink; use < and >, or ${VIEW}`],
 ]);
 

@@ -1,9 +1,9 @@
 // Makes a whole sink from `put` and `delete`, or from `send`. The host keeps the checkpoint.
 
 import { SinkError, exceptionError, permanent, retryable } from './error.js';
-import { guarded, resolveServerError } from './requests.js';
+import { forgetLastFailure, guarded, recordRejection } from './requests.js';
 import { requestError, responseError } from './status.js';
-import { reportException } from './traceback.js';
+import { reportException, reportHandled } from './traceback.js';
 import { parseJson } from './typed.js';
 
 /** @typedef {import('../index.js').Batch} Batch */
@@ -14,9 +14,13 @@ import { parseJson } from './typed.js';
 /** @typedef {import('../index.js').Settings<SettingTypes>} Settings */
 /** @typedef {import('../index.js').KeyedSinkDefinition<SettingTypes>} Keyed */
 /** @typedef {import('../index.js').EventSinkDefinition<SettingTypes>} Events */
+/** @typedef {import('../types/define.js').PutContext<SettingTypes>} PutContext */
 
 const MAX_BYTES = 1 << 20;
 const MAX_ROWS = 1000;
+
+/** The category of a dead letter that a repair writes once the target has a record for it. */
+const AWAITS_RECORD = 'awaits-record';
 
 const SETTING_TYPES = ['string', 'integer', 'number', 'boolean'];
 
@@ -32,11 +36,12 @@ const OVERWRITE = {
  */
 export function defineSink(definition) {
   const has = (/** @type {string} */ name) => typeof Object(definition)[name] === 'function';
-  const isKeyed = has('put') && has('delete') && !has('send');
+  const neverDeletes = Object(definition).neverDeletes === true;
+  const isKeyed = has('put') && !has('send') && (neverDeletes ? !has('delete') && !has('clear') : has('delete'));
   const isEvents = has('send') && !['put', 'delete', 'clear', 'list'].some(has);
   if (typeof definition?.name !== 'string' || !(isKeyed || isEvents)) {
     throw new TypeError(
-      'defineSink needs a name, and either `put` and `delete` (with optional `clear` and `list`) or `send`',
+      'defineSink needs a name, and either `put` and `delete` (with optional `clear` and `list`) or `send`; with `neverDeletes: true`, it has neither `delete` nor `clear`',
     );
   }
   return isKeyed
@@ -51,11 +56,30 @@ export function defineSink(definition) {
 function keyedSink(definition) {
   const { name, version = '0.1.0' } = definition;
   const [clear, list] = [definition.clear?.bind(definition), definition.list?.bind(definition)];
+  const [create, remove] = [definition.createTarget?.bind(definition), definition.removeTarget?.bind(definition)];
   const schema = schemaOf({ ...definition.settings, overwrite_on_snapshot: OVERWRITE }, definition);
   // Only `clear` can replace rows of another shape.
-  const config = { ...schema, 'mz:leased': true, ...(clear && { 'mz:schema-changes': true }) };
+  const config = {
+    ...schema,
+    'mz:leased': true,
+    ...(clear && { 'mz:schema-changes': true }),
+    ...(remove && { 'mz:removes-target': true }),
+    ...(Boolean(definition.neverDeletes) && { 'mz:never-deletes': true }),
+  };
   let settings = /** @type {Settings} */ ({});
   let views = /** @type {View[]} */ ([]);
+  const created = /** @type {Set<string>} */ (new Set());
+
+  /**
+   * Creates the target on the first write, because commands that only read also open the sink.
+   *
+   * @param {View} view
+   */
+  async function ensureTarget(view) {
+    if (!create || created.has(view.name)) return;
+    await checked('createTarget', () => create(view, { settings, view, markHandled }));
+    created.add(view.name);
+  }
 
   /** @type {Sink} */
   const sink = {
@@ -71,14 +95,20 @@ function keyedSink(definition) {
       settings = withDefaults(context.config, schema);
       views = context.views;
       views.forEach(checkView);
+      created.clear();
       return undefined;
     },
     checkpoint: () => undefined,
     async write(batch) {
       for (const view of batch.snapshotOf) {
-        if (clear) await checked('clear', () => clear(view, { settings, view }));
-        // Each attempt at a snapshot has a new generation, and an interrupted one leaves rows too.
-        else if (batch.generation > 1n && !settings.overwrite_on_snapshot) {
+        await ensureTarget(view);
+        if (clear) {
+          // `clear` may drop the table, for example to change its columns.
+          created.delete(view.name);
+          await checked('clear', () => clear(view, { settings, view, markHandled }));
+          await ensureTarget(view);
+          // Each attempt at a snapshot has a new generation, and an interrupted one leaves rows too.
+        } else if (batch.generation > 1n && !settings.overwrite_on_snapshot && !definition.neverDeletes) {
           throw permanent(
             'snapshot-needs-clear',
             `view \`${view.name}\` needs a new snapshot, which would leave deleted rows in the target: add \`clear\` to the sink, or empty the target and set \`overwrite_on_snapshot = true\` in \`[sink]\``,
@@ -86,28 +116,33 @@ function keyedSink(definition) {
         }
       }
       for (const changes of groupsOf(batch)) {
-        const context = { settings, view: changes[0].view };
+        const context = { settings, view: changes[0].view, markHandled };
+        await ensureTarget(context.view);
         const { put, delete: deleted } = rowsOf(batch, changes);
         for (const rows of [put, deleted]) setDeclaredView(rows, context.view, definition.columns);
         // Deletes come first, because a new row may take a unique value from a deleted one.
-        if (deleted.length > 0) {
-          await deliver(batch, 'delete', (reject) => definition.delete(deleted, { ...context, reject }));
+        if (deleted.length > 0 && !definition.neverDeletes) {
+          await deliver(batch, 'delete', (rejects) => definition.delete(deleted, { ...context, ...rejects }));
         }
         if (put.length > 0) {
-          await deliver(batch, 'put', (reject) => definition.put(put, { ...context, reject }));
+          await deliver(batch, 'put', (rejects) => definition.put(put, { ...context, ...rejects }));
         }
       }
     },
   };
   if (list) {
     sink.readBack = (view, after, max) =>
-      checked('list', () => list(view, { settings, view, after, max }));
+      checked('list', () => list(view, { settings, view, after, max, markHandled }));
   }
-  if (clear) {
+  const retire = remove ?? clear;
+  if (retire) {
     sink.belongings = () => views.map((view) => `rows of ${view.name}`);
     sink.retire = async (_, keepData) => {
       if (keepData) return;
-      for (const view of views) await checked('clear', () => clear(view, { settings, view }));
+      created.clear();
+      for (const view of views) {
+        await checked(remove ? 'removeTarget' : 'clear', () => retire(view, { settings, view, markHandled }));
+      }
     };
   }
   return sink;
@@ -138,7 +173,7 @@ function eventSink(definition) {
         const resync = resyncOf.includes(view);
         const events = changes.map((change) => new EventClass(change, snapshot, resync));
         setDeclaredView(events, view, definition.columns);
-        await deliver(batch, 'send', (reject) => definition.send(events, { settings, view, reject }));
+        await deliver(batch, 'send', ({ reject }) => definition.send(events, { settings, view, reject, markHandled }));
         batch.acknowledge?.(changes[0], changes.length);
       }
     },
@@ -294,21 +329,33 @@ function rowsOf(batch, changes) {
  *
  * @param {Batch} batch
  * @param {string} method
- * @param {(reject: import('../index.js').WriteContext<SettingTypes>['reject']) => unknown} call
+ * @param {(rejects: Pick<PutContext, 'reject' | 'waitForRecord'>) => unknown} call
  */
 async function deliver(batch, method, call) {
   /** @type {[Change, string, string][]} */
   const rejections = [];
+  /** @type {PutContext['reject']} */
+  const add = (row, category, message) => {
+    if (!(row instanceof ChangedRow) || typeof category !== 'string' || typeof message !== 'string') {
+      throw permanent('invalid-reject', 'reject needs a row of this call, a category and a message');
+    }
+    rejections.push([row._change, category, message]);
+  };
   await checked(method, () =>
-    call((row, category, message) => {
-      if (!(row instanceof ChangedRow) || typeof category !== 'string' || typeof message !== 'string') {
-        throw permanent('invalid-reject', 'reject needs a row of this call, a category and a message');
-      }
-      resolveServerError();
-      rejections.push([row._change, category, message]);
+    call({
+      reject(row, category, message) {
+        add(row, category, message);
+        recordRejection();
+      },
+      waitForRecord: (row) => add(row, AWAITS_RECORD, 'the target has no record for this row yet'),
     }),
   );
   for (const rejection of rejections) batch.reject(...rejection);
+}
+
+function markHandled() {
+  forgetLastFailure();
+  reportHandled();
 }
 
 /**

@@ -2,6 +2,7 @@
 
 import { retryable } from './error.js';
 import { afterMicrotasks, timers } from './event_loop.js';
+import { Failures } from './failures.js';
 
 /** @typedef {import('./error.js').SinkError} SinkError */
 /** @typedef {{ method: string, url: string, body: Uint8Array }} SentRequest */
@@ -19,7 +20,7 @@ export const open = /** @type {Set<OpenRequest>} */ (new Set());
 /**
  * The failures that no retry has made good, while a method of the short form runs.
  *
- * @type {Map<string, SinkError> | undefined}
+ * @type {Failures | undefined}
  */
 let failures;
 let isCancelling = false;
@@ -34,23 +35,14 @@ export function admit() {
 }
 
 /**
- * Records the outcome of a request. A retry may go to another host.
- *
  * @param {SentRequest} request
  * @param {SinkError} [failure]
  */
-export function record({ method, url, body }, failure) {
-  if (!failures || (!failure && failures.size === 0)) return;
-  const key = `${method} ${url.replace(/^\w+:\/\/[^/?#]*\/?|#.*/g, '')} ${body.join()}`;
-  if (failure) failures.set(key, failure);
-  else failures.delete(key);
-}
+export const record = (request, failure) => failures?.record(request, failure);
 
-/** A row can make a server fail, and rejecting it is how the sink handles that response. */
-export function resolveServerError() {
-  const last = [...(failures ?? [])].filter(([, { code }]) => code.startsWith('http-5')).pop();
-  if (last) failures?.delete(last[0]);
-}
+export const recordRejection = () => failures?.recordRejection();
+
+export const forgetLastFailure = () => failures?.forgetLast();
 
 /**
  * Runs the timeouts of a call that has ended, and refuses the requests that they start. In a later
@@ -95,7 +87,7 @@ export async function cancelOpen() {
  */
 export async function guarded(method, call) {
   const lastTimer = timers.lastId;
-  failures = new Map();
+  failures = new Failures();
   try {
     const result = await call();
     const before = admitted;
@@ -108,13 +100,13 @@ export async function guarded(method, call) {
         `${method} returned while a request was still open (missing await): await or return every request`,
       );
     }
-    const [failure] = failures.values();
+    const failure = failures.unhandled();
     // The host has refused the request, and would refuse a retry.
     if (failure?.kind === 'permanent') throw failure;
     if (failure) {
       throw retryable(
         'request-failed',
-        `${method} returned although a request failed and no identical one succeeded (${failure.message}): return the response, or check its status and throw`,
+        `${method} returned although a request failed and no identical one succeeded (${failure.message}): return the response, or check its status and throw, or call \`context.markHandled()\` if you have dealt with it`,
         { retryAfterMs: failure.retryAfterMs },
       );
     }

@@ -16,10 +16,10 @@ export const LINES = 'mz-sink.lines';
  * @typedef {{ files: string[], runs: [start: number, file: number, line: number][] }} LineTable
  */
 
-/** @type {((text: string) => void) | undefined} */
+/** @type {((text: string, field?: string) => void) | undefined} */
 let emit;
 
-/** @param {(text: string) => void} reporter Only a world that imports `log` has one. */
+/** @param {(text: string, field?: string) => void} reporter Only a world that imports `log` has one. */
 export function setReporter(reporter) {
   emit = reporter;
 }
@@ -38,6 +38,11 @@ export function reportException(thrown) {
     return;
   }
   emit(text);
+}
+
+/** Tells the host, which also watches for ignored failures, that the sink has handled one. */
+export function reportHandled() {
+  emit?.('a failed request was handled', 'mz:handled');
 }
 
 /**

@@ -169,3 +169,39 @@ test('timers expire in order, repeat, and can be removed', () => {
   assert.deepEqual([timers.runDue(), timers.msUntilNext()], [true, 4]);
   assert.deepEqual(fired, ['interval', 'first', 'last']);
 });
+
+test('a rejected row handles the failures of the requests that it was split from', async () => {
+  const isBad = (body) => /"(2|5)"/.test(body);
+  const send = (rows) => post(JSON.stringify(rows.map(({ key }) => key[0])));
+  const bisect = async (rows, context) => {
+    if ((await send(rows)).ok) return;
+    if (rows.length === 1) return context.reject(rows[0], 'bad', 'it fails');
+    const half = rows.length >> 1;
+    await Promise.all([bisect(rows.slice(0, half), context), bisect(rows.slice(half), context)]);
+  };
+  fakeHttp(({ text }) => ({ status: isBad(text) ? 500 : 200 }));
+  assert.equal((await write(bisect, 8)).rejected.length, 2);
+
+  // The failure of the larger request has nothing to do with the rejected row.
+  const careless = async (rows, { reject }) => {
+    await send(rows.slice(0, 3));
+    await send([rows[5]]);
+    reject(rows[5], 'bad', 'it fails');
+  };
+  await assert.rejects(write(careless, 8), { code: 'request-failed', message: /markHandled/ });
+});
+
+test('`markHandled` handles one failure of any kind, but no denial', async () => {
+  const retrying = (attempts) => async (_, { markHandled }) => {
+    for (let id = 0; id < attempts; id += 1) await post('a', `${url}?request=${id}`).catch(ignore);
+    markHandled();
+  };
+  for (const outcome of [429, 503, maybeSent()]) {
+    respond(outcome);
+    await write(retrying(2));
+    respond(outcome, outcome);
+    await assert.rejects(write(retrying(3)), { code: 'request-failed' });
+  }
+  respond({ payload: { tag: 'denied', val: 'not granted' } });
+  await assert.rejects(write(retrying(1)), { code: 'http-denied' });
+});

@@ -28,6 +28,20 @@ export interface CallContext<Types> {
   view: View;
 }
 
+/** What every function of a sink gets in addition. */
+export interface FailureHandling {
+  /** Declares that the sink has dealt with its latest failed request, which then does not fail the write. */
+  markHandled(): void;
+}
+
+export interface PutContext<Types> extends WriteContext<Types>, FailureHandling {
+  /**
+   * Sets a row aside because the target has no record for it yet. A repair puts the row again once
+   * `list` shows that record.
+   */
+  waitForRecord(row: RowKey): void;
+}
+
 export interface WriteContext<Types> extends CallContext<Types> {
   /**
    * Makes a dead letter of one row of this call; the others are still committed. Neither text may
@@ -111,23 +125,34 @@ interface SinkDefinition<Types, Typed, Columns> {
 export interface KeyedSinkDefinition<Types, Typed = false, Columns = undefined>
   extends SinkDefinition<Types, Typed, Columns> {
   /** Creates or replaces rows. */
-  put(rows: Declared<KeyedRow<Typed> & Timestamped, Columns, 'put'>[], context: WriteContext<Types>): unknown;
+  put(rows: Declared<KeyedRow<Typed> & Timestamped, Columns, 'put'>[], context: PutContext<Types>): unknown;
   /** Deletes rows, which may not exist. */
-  delete(keys: Declared<RowKey & Timestamped, Columns, 'delete'>[], context: WriteContext<Types>): unknown;
+  delete(keys: Declared<RowKey & Timestamped, Columns, 'delete'>[], context: WriteContext<Types> & FailureHandling): unknown;
+  neverDeletes?: false;
+  /** Creates the view's table or collection unless it exists. Called before a worker's first write to it. */
+  createTarget?(view: View, context: CallContext<Types> & FailureHandling): unknown;
+  /** Removes the view's table or collection, which may not exist. `retire` and `test` call it instead of `clear`. */
+  removeTarget?(view: View, context: CallContext<Types> & FailureHandling): unknown;
   /**
    * Deletes all rows of a view, which may have none. Called before every snapshot, including the
    * first, and by `retire`. Without it, any snapshot after the first attempt
    * fails with `snapshot-needs-clear`, unless `overwrite_on_snapshot` is set.
    */
-  clear?(view: View, context: CallContext<Types>): unknown;
+  clear?(view: View, context: CallContext<Types> & FailureHandling): unknown;
   /**
    * Returns at most `max` stored rows, for `verify`, `check` and `test`. Returns `{ rows: [] }` while
    * the view's table does not exist.
    */
   list?(
     view: View,
-    context: CallContext<Types> & { after: string | undefined; max: number },
+    context: CallContext<Types> & FailureHandling & { after: string | undefined; max: number },
   ): Page | Promise<Page>;
+}
+
+/** A leased sink that leaves a record in the target when its row leaves the view. */
+export interface NonDeletingSinkDefinition<Types, Typed = false, Columns = undefined>
+  extends Omit<KeyedSinkDefinition<Types, Typed, Columns>, 'delete' | 'clear' | 'neverDeletes'> {
+  neverDeletes: true;
 }
 
 /** A sink that delivers every change at least once. */
@@ -136,7 +161,7 @@ export interface EventSinkDefinition<Types, Typed = false, Columns = undefined>
   /** Whether events have `kind`, `before`, `after` and `changed`. */
   previousRows?: boolean;
   /** Sends events, in their order. */
-  send(events: Declared<SinkEvent<Typed>, Columns, 'event'>[], context: WriteContext<Types>): unknown;
+  send(events: Declared<SinkEvent<Typed>, Columns, 'event'>[], context: WriteContext<Types> & FailureHandling): unknown;
 }
 
 /**
@@ -154,4 +179,9 @@ export function defineSink<
   const Types extends SettingTypes = Record<never, never>,
   Typed extends boolean = false,
   const Columns extends ColumnTypes | Record<string, ColumnTypes> | undefined = undefined,
->(definition: KeyedSinkDefinition<Types, Typed, Columns> | EventSinkDefinition<Types, Typed, Columns>): Sink;
+>(
+  definition:
+    | KeyedSinkDefinition<Types, Typed, Columns>
+    | NonDeletingSinkDefinition<Types, Typed, Columns>
+    | EventSinkDefinition<Types, Typed, Columns>,
+): Sink;

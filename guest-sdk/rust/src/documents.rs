@@ -7,7 +7,7 @@
 //! A snapshot does not say which rows were deleted since the last one. So without
 //! [`DocumentStore::clear`], only the sink's first attempt at a snapshot is accepted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -16,11 +16,11 @@ use serde_json::value::RawValue;
 
 use crate::columns::Columns;
 use crate::convergent::digest;
-use crate::guard::{Rejected, guarded, unknown_row};
+use crate::guard::{HANDLED, Rejected, guarded, unknown_row};
 use crate::panics::report_panics;
 use crate::{
-    Batch, Clock, Context, Description, Error, Guarantee, Http, Log, Op, Page, ReadBack, Result,
-    Retire, Sink, TypedRow, View, typed_rows,
+    Batch, Clock, Context, Description, Error, Guarantee, Http, Level, Log, Op, Page, ReadBack,
+    Result, Retire, Sink, TypedRow, View, typed_rows,
 };
 
 /// The approximate maximum size of the rows that one `put`, `delete` or `send` call receives.
@@ -30,6 +30,9 @@ const BATCH_BYTES: u32 = 1 << 20;
 const BATCH_ROWS: usize = 1000;
 
 const NEEDS_CLEAR: &str = "snapshot-needs-clear";
+
+/// The category of a dead letter that a repair writes once the target has a record for it.
+pub(crate) const AWAITS_RECORD: &str = "awaits-record";
 
 /// Splits a batch into runs of rows from one view, and passes each run to `call`. The rows that
 /// `call` returns become dead letters.
@@ -62,6 +65,29 @@ pub trait Host: Http + Clock + Log {
     fn reject(&self, id: &str, category: &str, message: &str) -> Result {
         let is_recorded = self.record_rejection(id, category, message);
         is_recorded.then_some(()).ok_or_else(unknown_row)
+    }
+
+    /// Sets a document of the current `put` aside because the target has no record for it yet. A repair
+    /// puts it again once `list` shows that record.
+    ///
+    /// # Errors
+    /// As [`Self::reject`].
+    fn wait_for_record(&self, id: &str) -> Result {
+        self.reject(
+            id,
+            AWAITS_RECORD,
+            "the target has no record for this row yet",
+        )
+    }
+
+    /// Declares that the sink has dealt with its latest failed request, which then does not fail the
+    /// write.
+    fn mark_handled(&self) {
+        self.log(
+            Level::Trace,
+            "a failed request was handled",
+            &[(HANDLED, "")],
+        );
     }
 }
 
@@ -107,7 +133,25 @@ pub trait DocumentStore: DeserializeOwned + JsonSchema {
     fn put(&self, host: &impl Host, view: &str, documents: &[Document]) -> Result;
 
     /// Deletes documents. Ids that do not exist must be ignored.
-    fn delete(&self, host: &impl Host, view: &str, ids: &[String]) -> Result;
+    ///
+    /// Only a sink with `#[schemars(extend("mz:never-deletes" = true))]` may omit this method. Its
+    /// records stay in the target when their rows leave the view.
+    fn delete(&self, host: &impl Host, view: &str, ids: &[String]) -> Result {
+        let _ = (host, view, ids);
+        let schema = Self::json_schema(&mut schemars::SchemaGenerator::default());
+        if schema.get("mz:never-deletes") == Some(&true.into()) {
+            return Ok(());
+        }
+        let message = "the sink has no `delete`; add it, or declare \"mz:never-deletes\"";
+        Err(Error::permanent("missing-delete", message))
+    }
+
+    /// Creates the collection of a view unless it exists. This precedes a worker's first write to the
+    /// view, and follows each [`Self::clear`].
+    fn create_target(&self, host: &impl Host, view: &str) -> Result {
+        let _ = (host, view);
+        Ok(())
+    }
 
     /// Deletes all documents of a view. This precedes every snapshot, including the first.
     ///
@@ -193,6 +237,20 @@ pub struct DocumentSink<H, S> {
     store: S,
     overwrite_on_snapshot: bool,
     views: Vec<View>,
+    /// The views whose collections this instance has created.
+    created: BTreeSet<usize>,
+}
+
+impl<H: Host, S: DocumentStore> DocumentSink<H, S> {
+    /// Creates the target on the first write, because commands that only read also open the sink.
+    fn ensure_target(&mut self, view: usize) -> Result {
+        if !self.created.contains(&view) {
+            let name = &self.views[view].name;
+            guarded(&self.host, [], |host| self.store.create_target(host, name))?;
+            self.created.insert(view);
+        }
+        Ok(())
+    }
 }
 
 impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
@@ -220,6 +278,7 @@ impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
             store: config.store,
             overwrite_on_snapshot: config.overwrite_on_snapshot,
             views,
+            created: BTreeSet::new(),
         };
         Ok((sink, None))
     }
@@ -231,15 +290,20 @@ impl<H: Host, S: DocumentStore> Sink for DocumentSink<H, S> {
     fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
         let info = batch.info();
         let may_skip_clear = info.generation <= 1 || self.overwrite_on_snapshot;
-        for view in info.snapshot_of {
-            let view = &self.views[view as usize].name;
+        for index in info.snapshot_of.into_iter().map(|view| view as usize) {
+            self.ensure_target(index)?;
+            // `clear` may drop the collection, for example to change its fields.
+            self.created.remove(&index);
+            let view = &self.views[index].name;
             match guarded(&self.host, [], |host| self.store.clear(host, view)).map(drop) {
                 Err(Error::Permanent(failure)) if failure.code == NEEDS_CLEAR && may_skip_clear => {
                 }
                 cleared => cleared?,
             }
+            self.ensure_target(index)?;
         }
         for_each_call(batch, |rows| {
+            self.ensure_target(rows[0].view)?;
             let view = &self.views[rows[0].view];
             let (mut puts, mut deletes) = (Vec::new(), Vec::new());
             for row in rows {
@@ -284,6 +348,7 @@ impl<H: Host, S: DocumentStore> Retire for DocumentSink<H, S> {
         if keep_data {
             return Ok(());
         }
+        self.created.clear();
         let mut views = self.views.iter();
         views.try_for_each(|view| {
             guarded(&self.host, [], |host| self.store.remove(host, &view.name)).map(drop)

@@ -1,8 +1,9 @@
 //! Tracks the HTTP requests that a `DocumentStore` or `EventTarget` makes during one call. If the
-//! sink ignores a failed request, the call still fails, so that no rows are lost.
+//! sink ignores a failed request, the call still fails, so that no rows are lost. The JavaScript and
+//! Python SDKs have the same rule, which the section "Failed requests" of `guest-sdk/README.md` states.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
@@ -17,8 +18,18 @@ pub(crate) struct Rejection {
     pub(crate) message: String,
 }
 
-/// The fingerprint of a request, and its error. The error is `None` while the request is in flight.
-type Tracked = (u64, Option<Error>);
+/// The log field that tells the host, which also watches for ignored failures, that one was handled.
+pub(crate) const HANDLED: &str = "mz:handled";
+
+/// A request that is in flight or has failed.
+struct Tracked {
+    fingerprint: u64,
+    /// `None` while the request is in flight.
+    error: Option<Error>,
+    /// The request's body, if it got a server error.
+    failed_body: Option<Vec<u8>>,
+    is_rejected: bool,
+}
 
 /// The requests that are still in flight, or that failed and were not retried successfully.
 #[derive(Clone, Default)]
@@ -39,7 +50,7 @@ pub(crate) type Rejected = (u64, Rejection);
 ///
 /// Fails if `call` returns success while a request is unresolved: still in flight, refused by the
 /// host, or failed with a 408, 425, 429, 5xx or no response. A later identical request with another
-/// status resolves the failure.
+/// status resolves the failure, and so can a rejected row or [`HANDLED`].
 pub(crate) fn guarded<'a, 'r, H>(
     host: &'a H,
     rows: impl IntoIterator<Item = (&'r str, u64)>,
@@ -51,7 +62,7 @@ pub(crate) fn guarded<'a, 'r, H>(
         rejections: RefCell::default(),
     };
     call(&guard)?;
-    if let Some((_, error)) = guard.unresolved.0.take().pop() {
+    if let Some(Tracked { error, .. }) = unhandled(guard.unresolved.0.take()) {
         let message =
             "the sink returned while a request was still open; call `wait` on every exchange";
         return Err(error.unwrap_or_else(|| Error::permanent("request-open", message)));
@@ -68,6 +79,34 @@ pub(crate) fn guarded<'a, 'r, H>(
     rejected.collect()
 }
 
+/// Returns a request that must fail the call. Each rejected row excuses one server error, and with it those
+/// of the larger requests that it was split from.
+fn unhandled(mut requests: Vec<Tracked>) -> Option<Tracked> {
+    let rejections = requests
+        .iter()
+        .filter(|request| request.is_rejected)
+        .count();
+    let is_inexcusable = |request: &Tracked| rejections == 0 || request.failed_body.is_none();
+    let at = requests.iter().rposition(is_inexcusable).or_else(|| {
+        let bodies = requests.iter().flat_map(|request| &request.failed_body);
+        let bodies: Vec<_> = bodies.map(|body| (body.len(), words(body))).collect();
+        let is_split = |(size, whole): &(usize, BTreeSet<&[u8]>)| {
+            (bodies.iter()).any(|(part_size, part)| {
+                part_size < size && !part.is_empty() && part.is_subset(whole)
+            })
+        };
+        let mut unsplit = (0..bodies.len()).filter(|at| !is_split(&bodies[*at]));
+        unsplit.nth(rejections)
+    })?;
+    Some(requests.swap_remove(at))
+}
+
+/// The words of a body, by which its parts are recognised in any format.
+fn words(body: &[u8]) -> BTreeSet<&[u8]> {
+    let words = body.split(|byte| byte.is_ascii() && !byte.is_ascii_alphanumeric());
+    words.filter(|word| !word.is_empty()).collect()
+}
+
 /// Hashes a request so that its retries can be recognised. The origin and the headers are omitted,
 /// because a retry may go to another node or be signed again.
 fn fingerprint(request: &Request) -> u64 {
@@ -78,13 +117,15 @@ fn fingerprint(request: &Request) -> u64 {
 }
 
 fn ignored(outcome: &str, retry_after_ms: Option<u32>) -> Error {
-    let message =
-        format!("the sink ignored a request that got {outcome}; check each one with `success()?`");
+    let message = format!(
+        "the sink ignored a request that got {outcome}; check each one with `success()?`, or call `host.mark_handled()` if you have dealt with it"
+    );
     Error::Retryable(Failure::new("request-failed", message).retry_after_ms(retry_after_ms))
 }
 
 impl Unresolved {
-    fn record(&self, fingerprint: u64, result: Result<&Response, &HttpError>) {
+    fn record(&self, fingerprint: u64, body: Vec<u8>, result: Result<&Response, &HttpError>) {
+        let is_server_error = result.is_ok_and(|response| response.status >= 500);
         let error = match result {
             Ok(response) if matches!(response.status, 408 | 425 | 429 | 500..) => Some(ignored(
                 &format!("status {}", response.status),
@@ -97,21 +138,28 @@ impl Unresolved {
             Err(refused) => Some(refused.clone().into()),
         };
         let mut unresolved = self.0.borrow_mut();
-        unresolved.retain(|(other, _)| *other != fingerprint);
-        unresolved.extend(error.map(|error| (fingerprint, Some(error))));
+        unresolved.retain(|request| request.fingerprint != fingerprint);
+        unresolved.extend(error.map(|error| Tracked {
+            fingerprint,
+            error: Some(error),
+            failed_body: is_server_error.then_some(body),
+            is_rejected: false,
+        }));
     }
 }
 
 pub(crate) struct GuardedExchange<E> {
     exchange: E,
     fingerprint: u64,
+    body: Vec<u8>,
     unresolved: Unresolved,
 }
 
 impl<E: Exchange> Exchange for GuardedExchange<E> {
     fn wait(self) -> Result<Response, HttpError> {
         let result = self.exchange.wait();
-        self.unresolved.record(self.fingerprint, result.as_ref());
+        self.unresolved
+            .record(self.fingerprint, self.body, result.as_ref());
         result
     }
 }
@@ -121,20 +169,28 @@ impl<H: Http> Http for Guard<'_, H> {
 
     fn start(&self, request: Request) -> Result<Self::Exchange, HttpError> {
         let (fingerprint, unresolved) = (fingerprint(&request), self.unresolved.clone());
+        let body = request.body.clone();
         let exchange = self.host.start(request);
-        let exchange = exchange.inspect_err(|error| unresolved.record(fingerprint, Err(error)))?;
-        unresolved.0.borrow_mut().push((fingerprint, None));
+        let exchange =
+            exchange.inspect_err(|error| unresolved.record(fingerprint, Vec::new(), Err(error)))?;
+        unresolved.0.borrow_mut().push(Tracked {
+            fingerprint,
+            error: None,
+            failed_body: None,
+            is_rejected: false,
+        });
         Ok(GuardedExchange {
             exchange,
             fingerprint,
+            body,
             unresolved,
         })
     }
 
     fn send(&self, request: Request) -> Result<Response, HttpError> {
-        let fingerprint = fingerprint(&request);
+        let (fingerprint, body) = (fingerprint(&request), request.body.clone());
         let result = self.host.send(request);
-        self.unresolved.record(fingerprint, result.as_ref());
+        self.unresolved.record(fingerprint, body, result.as_ref());
         result
     }
 }
@@ -155,15 +211,25 @@ impl<H: Clock> Clock for Guard<'_, H> {
 
 impl<H: Log> Log for Guard<'_, H> {
     fn log(&self, level: Level, message: &str, fields: &[(&str, &str)]) {
+        if matches!(fields, [(HANDLED, _)]) {
+            // A denied request cannot be handled.
+            let mut unresolved = self.unresolved.0.borrow_mut();
+            let can_handle = |request: &Tracked| matches!(request.error, Some(Error::Retryable(_)));
+            if let Some(at) = unresolved.iter().rposition(can_handle) {
+                unresolved.remove(at);
+            }
+        }
         self.host.log(level, message, fields);
     }
 
     fn record_rejection(&self, id: &str, category: &str, message: &str) -> bool {
-        // Treat the most recent unresolved request as handled, unless it is still in flight. The
-        // rejected row may have caused that request's server error, and rejecting the row is how a
-        // sink handles such an error.
+        // A row can make a server fail, and rejecting it is how the sink handles that response.
         let mut unresolved = self.unresolved.0.borrow_mut();
-        unresolved.pop_if(|(_, error)| error.is_some());
+        let is_open =
+            |request: &&mut Tracked| request.failed_body.is_some() && !request.is_rejected;
+        if let Some(request) = unresolved.iter_mut().rfind(is_open) {
+            request.is_rejected = category != crate::documents::AWAITS_RECORD;
+        }
         self.rejections.borrow_mut().push(Rejection {
             id: id.into(),
             category: category.into(),

@@ -173,7 +173,7 @@ pub struct Config {
     default_dead_letters: Option<PathBuf>,
     named_component: Option<ComponentPlace>,
     source_section: source::SourceSection,
-    test_samples: toml::Table,
+    test_section: test::TestSection,
     target: target::TargetSection,
     runner: mz_sink_core::recovery::Runner,
     /// The patterns of a tenant's objects.
@@ -329,7 +329,7 @@ impl Config {
                 .map_err(|message| wrong("component.image".into(), message))?,
             component: file.component.into(),
             sink: Value::Object(sink),
-            test_samples: file.test.samples.clone(),
+            test_section: file.test.clone(),
             test: file.test.into(),
             provenance: provenance::Provenance::default(),
             file: path.to_owned(),

@@ -41,6 +41,8 @@ pub(crate) struct TestSection {
     clean: Option<Vec<String>>,
     pub(crate) scenarios: Option<PathBuf>,
     pub(crate) samples: toml::Table,
+    pub(crate) seed: Option<Vec<String>>,
+    pub(crate) emulate_embeddings: Option<String>,
 }
 
 impl From<TestSection> for Test {
@@ -58,6 +60,25 @@ impl From<TestSection> for Test {
 }
 
 impl Config {
+    /// `test.seed`, the command that creates the records of another writer. Internal.
+    #[doc(hidden)]
+    pub fn test_seed(&self) -> Option<&[String]> {
+        self.test_section.seed.as_deref()
+    }
+
+    /// `test.emulate_embeddings`, the URL of an embeddings service to emulate. Internal.
+    #[doc(hidden)]
+    pub fn emulated_embeddings(&self) -> Option<&str> {
+        self.test_section.emulate_embeddings.as_deref()
+    }
+
+    /// Whether running emulators replace the target, and not only its embeddings service. Internal.
+    #[doc(hidden)]
+    pub fn emulates_target(&self) -> bool {
+        let mut urls = self.test.stand_ins.keys();
+        urls.any(|url| Some(url.as_str()) != self.emulated_embeddings())
+    }
+
     /// `[test.samples]` by `COLUMN` or `VIEW.COLUMN`, in Materialize's text form. Internal.
     #[doc(hidden)]
     pub fn test_samples(&self) -> Result<BTreeMap<String, Vec<String>>, ConfigError> {
@@ -68,7 +89,7 @@ impl Config {
             Value::Boolean(flag) => Some(if *flag { "t" } else { "f" }.into()),
             _ => None,
         };
-        let mut pending = Vec::from_iter(self.test_samples.clone());
+        let mut pending = Vec::from_iter(self.test_section.samples.clone());
         let mut samples = BTreeMap::new();
         while let Some((name, value)) = pending.pop() {
             let values: Option<Vec<_>> = match value {

@@ -133,11 +133,13 @@ impl DevSession {
     pub fn targets(&self) -> Result<String, Failure> {
         let (config, servers) = (self.config(), &self.servers);
         let mut lines = String::new();
-        for server in servers {
-            lines += &format!("The target is {} (in memory)\n", server.url());
-        }
-        if servers.is_empty() {
-            for grant in &config.grants.http {
+        if config.emulates_target() {
+            for server in servers {
+                lines += &format!("The target is {} (in memory)\n", server.url());
+            }
+        } else {
+            let grants = config.grants.http.iter();
+            for grant in grants.filter(|grant| Some(&*grant.url) != config.emulated_embeddings()) {
                 lines += &format!("The target is the REAL server {}\n", grant.url);
             }
         }

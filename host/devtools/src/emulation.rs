@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use mz_sink_config::input;
 use mz_sink_config::{ComponentPlace, Config, Emulator};
 use mz_sink_runtime::Failure;
+use mz_sink_runtime::scaffold::Overrides;
 
 /// The value of unset environment variables, if the target is an emulator.
 const SECRET: &str = "a-secret-of-the-test";
@@ -25,7 +26,19 @@ impl Emulation {
     /// # Errors
     /// When the configuration cannot be used.
     pub fn read(file: &Path, target: Option<Emulator>) -> Result<Self, Failure> {
-        let text = read(file)?;
+        Self::new(read(file)?, file, target)
+    }
+
+    /// Like [`Self::read`], with the changes of `--set`.
+    pub(crate) fn read_with(
+        file: &Path,
+        target: Option<Emulator>,
+        overrides: &Overrides,
+    ) -> Result<Self, Failure> {
+        Self::new(overrides.edit(&read(file)?, file)?, file, target)
+    }
+
+    fn new(text: String, file: &Path, target: Option<Emulator>) -> Result<Self, Failure> {
         let config = parse(&text, file, true)?;
         let emulators = match target {
             None => config.test.emulate.clone(),
@@ -41,6 +54,9 @@ impl Emulation {
         }
         let is_emulated = |url: &str| {
             let mut prefixes = emulators.keys().map(|prefix| prefix.trim_end_matches('/'));
+            if Some(url) == config.emulated_embeddings() {
+                return true;
+            }
             prefixes.any(|prefix| {
                 let rest = url.strip_prefix(prefix);
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -56,6 +72,14 @@ impl Emulation {
                 grant.url
             );
             return Err(config.wrong("test.emulate", message).into());
+        }
+        let is_granted = |url: &str| config.grants.http.iter().any(|grant| grant.url == url);
+        if config
+            .emulated_embeddings()
+            .is_some_and(|url| !is_granted(url))
+        {
+            let message = "must be the whole URL of the endpoint, and be listed in grants.http, or the test would call the real service";
+            return Err(config.wrong("test.emulate_embeddings", message).into());
         }
         Ok(Self {
             file: file.to_owned(),
@@ -94,6 +118,12 @@ impl Emulation {
             config.test.stand_ins.insert(url.clone(), server.url());
             servers.push(server);
         }
+        if let Some(url) = config.emulated_embeddings().map(str::to_owned) {
+            let server = Server::start(Emulator::Turbopuffer).await?;
+            let embeddings = format!("{}/v1/embeddings", server.url());
+            config.test.stand_ins.insert(url, embeddings);
+            servers.push(server);
+        }
         Ok((config, servers))
     }
 }
@@ -111,7 +141,7 @@ fn parse(text: &str, file: &Path, is_emulated: bool) -> Result<Config, Failure> 
         Err(_) => None,
     };
     let config = Config::parse(text, file, env).and_then(Config::for_test)?;
-    Ok(if is_emulated {
+    Ok(if is_emulated || config.emulated_embeddings().is_some() {
         config.with_placeholder_secrets(SECRET)
     } else {
         config

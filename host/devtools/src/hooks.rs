@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use mz_sink_core::types::{ColumnType, View};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Runs a program with this input, and returns what it prints.
 ///
@@ -37,21 +37,39 @@ pub(crate) async fn run(command: &[String], input: Vec<u8>) -> Result<String, St
 /// # Errors
 /// As [`run`].
 pub(crate) async fn run_with_views(command: &[String], views: &[View]) -> Result<(), String> {
-    let views = views.iter().map(|view| {
-        let columns = view.columns.iter().map(|column| {
-            json!({ "name": column.name, "type": sql(&column.ty), "nullable": column.nullable })
-        });
-        let key = view.key.iter().map(|at| &view.columns[*at].name);
-        json!({
-            "name": view.name,
-            "key": key.collect::<Vec<_>>(),
-            "columns": columns.collect::<Vec<_>>(),
-        })
-    });
-    let views = views.collect::<Vec<_>>();
+    let views = views.iter().map(described).collect::<Vec<_>>();
     run(command, json!(views).to_string().into_bytes())
         .await
         .map(drop)
+}
+
+/// Runs a program with views as its input, each with the `records` that the program should create.
+///
+/// # Errors
+/// As [`run`].
+pub(crate) async fn run_with_records(
+    command: &[String],
+    views: &[(View, Value)],
+) -> Result<(), String> {
+    let views = views.iter().map(|(view, records)| {
+        let mut described = described(view);
+        described["records"] = records.clone();
+        described
+    });
+    let input = Value::from_iter(views).to_string();
+    run(command, input.into_bytes()).await.map(drop)
+}
+
+fn described(view: &View) -> Value {
+    let columns = view.columns.iter().map(|column| {
+            json!({ "name": column.name, "type": sql(&column.ty), "nullable": column.nullable })
+        });
+    let key = view.key.iter().map(|at| &view.columns[*at].name);
+    json!({
+        "name": view.name,
+        "key": key.collect::<Vec<_>>(),
+        "columns": columns.collect::<Vec<_>>(),
+    })
 }
 
 /// The type as PostgreSQL and Materialize write it.

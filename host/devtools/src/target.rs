@@ -10,6 +10,7 @@ use mz_sink_core::types::View;
 use mz_sink_kit::{DeclaredTable, Facts, Target};
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::previous_rows::{envelope, pairs_rows};
+use mz_sink_runtime::scaffold::Overrides;
 use mz_sink_runtime::{Failure, Sandboxed, capabilities, checkpoints, load};
 use mz_sink_sandbox::interpose::Interposer;
 use mz_sink_sandbox::{Capabilities, Limits, PluginOptions, PluginSink, SinkComponent};
@@ -37,6 +38,8 @@ pub struct SinkUnderTest {
     name: String,
     facts: Facts,
     is_leased: bool,
+    never_deletes: bool,
+    seeds: bool,
     can_retire: bool,
     schema_policy: SchemaPolicy,
     config_schema: String,
@@ -61,17 +64,39 @@ impl SinkUnderTest {
         file: &Path,
         target: Option<Emulator>,
     ) -> Result<Self, Failure> {
-        let emulation = Emulation::read(file, target)?;
+        Self::of(place, Emulation::read(file, target)?).await
+    }
+
+    /// Like [`Self::prepare`], with the changes of `--set`. Internal.
+    #[doc(hidden)]
+    pub async fn prepare_with(
+        place: &ComponentPlace,
+        file: &Path,
+        target: Option<Emulator>,
+        overrides: &Overrides,
+    ) -> Result<Self, Failure> {
+        Self::of(place, Emulation::read_with(file, target, overrides)?).await
+    }
+
+    async fn of(place: &ComponentPlace, emulation: Emulation) -> Result<Self, Failure> {
         let config = emulation.config()?;
         let engine = load::development_engine(&config)?;
         let (component, inspection) = load_component(place, &config, Some(&engine)).await?;
+        let schema_policy = mz_sink_runtime::deployment::schema_policy(&config, &inspection);
+        let seeds = config.test_seed().is_some();
+        if seeds && !schema_policy.shares_target() {
+            let message = "needs a leased sink with `target.other_rows = \"keep\"`";
+            return Err(config.wrong("test.seed", message).into());
+        }
         Ok(Self {
+            seeds,
+            never_deletes: checkpoints::never_deletes(&inspection),
             tables: declared::tables(&config, &inspection)?,
             name: format!("{} {}", inspection.name, inspection.version),
             is_leased: checkpoints::is_leased(&inspection),
             pairs_rows: pairs_rows(&config, &inspection),
             can_retire: component.has_retirement(),
-            schema_policy: mz_sink_runtime::deployment::schema_policy(&config, &inspection),
+            schema_policy,
             facts: Facts {
                 guarantee: inspection.guarantee,
                 envelope: envelope(&config, &inspection),
@@ -126,6 +151,29 @@ impl Target for SinkUnderTest {
 
     fn is_leased(&self) -> bool {
         self.is_leased
+    }
+
+    fn never_deletes(&self) -> bool {
+        self.never_deletes
+    }
+
+    fn removes_target(&self) -> bool {
+        let schema = serde_json::from_str::<serde_json::Value>(&self.config_schema);
+        schema.is_ok_and(|schema| schema["mz:removes-target"] == true)
+    }
+
+    fn seeds(&self) -> bool {
+        self.seeds
+    }
+
+    async fn seed(
+        &self,
+        place: &RunTarget,
+        views: &[(View, serde_json::Value)],
+    ) -> Result<(), String> {
+        let command = place.config.test_seed().unwrap_or_default();
+        let seeded = hooks::run_with_records(command, views).await;
+        seeded.map_err(|error| format!("test.seed: {error}"))
     }
 
     fn can_retire(&self) -> bool {
@@ -226,7 +274,7 @@ impl Target for SinkUnderTest {
     }
 
     fn is_new(&self, place: &RunTarget) -> bool {
-        !place.servers.is_empty()
+        place.config.emulates_target()
             && place.config.postgres.is_empty()
             && place.config.capability_names().next().is_none()
     }

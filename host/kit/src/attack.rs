@@ -9,13 +9,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use futures::StreamExt as _;
+use mz_sink_core::other_rows::OtherRows;
 use mz_sink_core::session::FailedCall;
 use mz_sink_core::types::{Envelope, Guarantee};
 
 use crate::declared;
 use crate::error::Unusable;
 use crate::fault::{Fault, Point};
-use crate::finding::{Finding, Leftover, Test};
+use crate::finding::{ENDED_THERE, Finding, Leftover, Test};
 use crate::problem::Problem;
 use crate::random;
 use crate::rules::IN_TIME;
@@ -35,6 +36,9 @@ const CONFLICT: &str = "conflict";
 const NEEDS_CLEAR: &str = "snapshot-needs-clear";
 const LACKS_CLEAR: &str = "the sink has no `clear`, so it stops when a snapshot is repeated, for \
                            example after a crash during the first one; those runs ended there";
+
+const REPEATS_BATCH: &str = "the sink never finishes a batch that is larger than a quota's window, \
+    because each retry starts over; acknowledge the events that were accepted. That run ended there";
 
 /// What is run, and how much of it.
 #[derive(Clone, Debug)]
@@ -61,22 +65,22 @@ pub struct Progress {
     /// Runs so far.
     pub runs: AtomicU64,
     leftovers: Mutex<Vec<Leftover>>,
-    skipped: Mutex<Vec<(String, &'static str)>>,
+    skipped: Mutex<Vec<(String, String)>>,
 }
 
 impl Progress {
-    /// The scenarios that do not apply to the declared columns, each with the reason. Internal.
+    /// The scenarios that do not apply to the sink, each with the reason. Internal.
     #[doc(hidden)]
-    pub fn skipped(&self) -> Vec<(String, &'static str)> {
+    pub fn skipped(&self) -> Vec<(String, String)> {
         self.skipped
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
-    fn skip(&self, scenario: &str, reason: &'static str) {
+    fn skip(&self, scenario: &str, reason: &str) {
         let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
-        skipped.push((scenario.into(), reason));
+        skipped.push((scenario.into(), reason.into()));
     }
 
     /// What the runs so far could not remove from the target.
@@ -105,6 +109,15 @@ impl<T: Target> Arena<T> {
             played.problem = None;
             played.caveats.push(LACKS_CLEAR);
         }
+        let sends_events = self.target.facts().guarantee == Guarantee::AtLeastOnce;
+        if sends_events
+            && scenario.quota.is_some()
+            && matches!(played.problem, Some(Problem::Ended(_)))
+            && played.refusal().is_none()
+        {
+            played.problem = None;
+            played.caveats.push(REPEATS_BATCH);
+        }
         let refusal = played
             .refusal()
             .filter(|_| scenario.may_reject && points.is_empty());
@@ -121,7 +134,10 @@ impl<T: Target> Arena<T> {
                 scenario.with_first_row(),
             ),
         };
-        let note = format!("{}: the sink {what}: {}", scenario.name, failure.message);
+        let note = format!(
+            "{}: the sink {what}: {}; that run {ENDED_THERE}",
+            scenario.name, failure.message
+        );
         if self.play_once(&rest, &[]).await.problem.is_none() {
             (played.problem, played.calls) = (None, 0);
             played.notes = vec![note];
@@ -247,20 +263,31 @@ impl<T: Target> Arena<T> {
                     let reason = format!("{} is for {sinks}", scenario.name);
                     return Err(Unusable::Selection(reason).into());
                 }
+                if options.only.is_empty() {
+                    self.progress.skip(name, &format!("only for {sinks}"));
+                }
                 continue;
             }
             // Sinks that get text were not written for it, so they run it only on request.
             let is_typed = self.target.schema_policy().value_form().is_typed();
             if scenario.name == "nested-types" && !is_typed && options.only.is_empty() {
+                self.progress.skip(name, "only for sinks with typed values");
                 continue;
             }
-            if chosen.is_any() && !(is_for_events && scenario.is_for_states()) {
+            if is_for_events && scenario.is_for_states() {
+                if options.only.is_empty() {
+                    self.progress.skip(name, "only for sinks that store rows");
+                }
+            } else if chosen.is_any() {
                 self.chosen(scenario, &chosen, options, &mut add).await?;
             }
         }
         let seeds = options.seed..options.seed.saturating_add(options.random);
         // These would find known mistakes again, and give them other names.
         let is_worth = is_right.get() || !options.only.is_empty();
+        if !is_worth && !seeds.is_empty() {
+            self.progress.skip(random::ALL, "another test has failed");
+        }
         if is_worth && !seeds.is_empty() && Chosen::of(&options.only, random::ALL).is_any() {
             add(self.at_random(seeds, is_for_events, options.jobs).await?)?;
         }
@@ -285,6 +312,17 @@ impl<T: Target> Arena<T> {
             self.target.is_leased() || self.target.facts().guarantee == Guarantee::AtLeastOnce;
         if scenario.quota.is_some() && !resumes {
             return Some("leased sinks and sinks that send events");
+        }
+        if scenario.changes_schema() && self.target.seeds() {
+            return Some("configurations without `test.seed`");
+        }
+        // The host removes the row of a duplicated key until the key is unique again.
+        if scenario.name == "key-violation" && self.target.never_deletes() {
+            return Some("sinks that delete");
+        }
+        let other_rows = self.target.schema_policy().other_rows;
+        if scenario.is_shared && other_rows.is_some_and(|choice| choice != OtherRows::Keep) {
+            return Some("configurations whose `target.other_rows` is \"keep\" or unset");
         }
         let can_share = self.target.is_leased() && self.target.facts().envelope == Envelope::Upsert;
         (scenario.is_shared && !can_share).then_some("leased sinks with a key")

@@ -55,6 +55,19 @@ pub struct Test {
     pub finding: Option<Finding>,
 }
 
+/// How the note about a run ends that the sink has stopped for an acceptable reason. [`Test`] is released,
+/// and cannot gain a field for that.
+pub(crate) const ENDED_THERE: &str = "ended there";
+
+impl Test {
+    /// Whether a run has ended without a finding before its scenario did. Internal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_ended_early(&self) -> bool {
+        self.finding.is_none() && self.notes.iter().any(|note| note.ends_with(ENDED_THERE))
+    }
+}
+
 fn seconds<S: Serializer>(took: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_f64((took.as_secs_f64() * 1000.0).round() / 1000.0)
 }

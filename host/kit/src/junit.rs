@@ -39,6 +39,11 @@ fn write_case(xml: &mut Writer<Vec<u8>>, sink: &str, test: &Test) -> io::Result<
         ("name", &*sanitize(&test.id)),
         ("time", &*format!("{:.3}", test.took.as_secs_f64())),
     ]);
+    if test.has_ended_early() {
+        let skipped =
+            |xml: &mut Writer<Vec<u8>>| xml.create_element("skipped").write_empty().map(drop);
+        return case.write_inner_content(skipped).map(drop);
+    }
     let Some(finding) = &test.finding else {
         return case.write_empty().map(drop);
     };

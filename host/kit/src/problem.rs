@@ -52,6 +52,8 @@ pub(crate) enum Problem {
     Checkpoint(String),
     /// The sink rejected rows that the target can hold.
     Rejected(Vec<String>),
+    /// These seeded records have lost the field of another writer.
+    OtherFields(Vec<String>),
     /// A worker that was replaced could replace the checkpoint.
     Overtook,
     /// A write with a checkpoint that is not stored did not return the right `conflict`.
@@ -170,6 +172,10 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
         Problem::Rejected(rows) => {
             let what = "the sink rejects rows that every target can hold";
             told(&REJECTS, what.into(), rows)
+        }
+        Problem::OtherFields(records) => {
+            let what = "records have lost a field that another writer had set";
+            told(&OTHER_FIELDS, what.into(), records)
         }
         Problem::Overtook => plain(
             &COMPARE,

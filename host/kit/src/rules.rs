@@ -66,7 +66,10 @@ rules! {
         "before you write the batch, remove the rows of these views and of no other view, which in the short form is the job of `clear`: they may be from a different object";
     REJECTS = "rejects",
         "reject a row that the target cannot hold, and only such a row",
-        "call `reject` only when the target refuses that row, and continue with the others; check the result of each item in a bulk response";
+        "call `reject` only when the target refuses that row, and continue with the others; check the result of each item in a bulk response. If the sink only updates existing records, create them with `test.seed`";
+    OTHER_FIELDS = "other-fields",
+        "leave the records and fields of other writers in place",
+        "update only the sink's own fields, for example with PATCH instead of PUT";
     KEEPS_CHECKPOINT = "keeps-checkpoint",
         "store the string `next` verbatim, even for a batch without rows, and return it from `open` and `checkpoint`",
         "the string is opaque to the sink: do not parse, truncate or reformat it";

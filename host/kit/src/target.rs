@@ -40,6 +40,34 @@ pub trait Target: Send + Sync + 'static {
         false
     }
 
+    /// Whether the sink leaves a record in the target when its row leaves the view. Internal.
+    #[doc(hidden)]
+    fn never_deletes(&self) -> bool {
+        false
+    }
+
+    /// Whether retiring a leased sink drops its tables, instead of only emptying them. Internal.
+    #[doc(hidden)]
+    fn removes_target(&self) -> bool {
+        false
+    }
+
+    /// Whether [`Self::seed`] creates records. Internal.
+    #[doc(hidden)]
+    fn seeds(&self) -> bool {
+        false
+    }
+
+    /// Creates the records of another writer. Each view comes with a JSON array of them. Internal.
+    #[doc(hidden)]
+    fn seed(
+        &self,
+        _place: &Self::Place,
+        _views: &[(View, serde_json::Value)],
+    ) -> impl Future<Output = Result<(), String>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Whether the sink exports `retirement`.
     fn can_retire(&self) -> bool {
         true

@@ -112,7 +112,14 @@ impl Binary {
     /// not truncated.
     pub(crate) fn refused(&self, reason: &str) -> LoadError {
         // Only text comes back from a compiler process.
-        let words = ["feature", "proposal", "enabled", "support"];
+        let words = [
+            "feature",
+            "proposal",
+            "enabled",
+            "support",
+            "disallowed",
+            "disabled",
+        ];
         if words.iter().any(|word| reason.contains(word)) {
             LoadError::UnsupportedFeature {
                 path: self.path.clone(),
@@ -162,6 +169,9 @@ mod tests {
         for (item, expected) in [
             ("(type (future))", "--backend-qjs-disable-async"),
             ("(core module (memory 1 1 shared))", "turn that feature off"),
+            ("(core module (table 1 externref))", "this host lacks"),
+            ("(core module (type (struct)))", "this host lacks"),
+            ("(core module (tag))", "this host lacks"),
             ("(core module (func (result i32)))", "not a valid component"),
         ] {
             let bytes = wat::parse_str(format!("(component {item})")).expect("valid WAT");

@@ -20,6 +20,13 @@ pub fn is_leased(inspection: &Inspection) -> bool {
         && schema.is_ok_and(|schema| schema["mz:leased"] == true)
 }
 
+/// Returns whether a leased sink declares that it never deletes, which implies a shared target. Internal.
+#[doc(hidden)]
+pub fn never_deletes(inspection: &Inspection) -> bool {
+    let schema = serde_json::from_str::<serde_json::Value>(&inspection.config_schema);
+    is_leased(inspection) && schema.is_ok_and(|schema| schema["mz:never-deletes"] == true)
+}
+
 /// Rejects a `target.other_rows` setting that this sink cannot honour.
 pub(crate) fn check_other_rows(config: &Config, inspection: &Inspection) -> Result<(), Failure> {
     let problem = match config.source_settings().schema.other_rows {
@@ -30,6 +37,9 @@ pub(crate) fn check_other_rows(config: &Config, inspection: &Inspection) -> Resu
             if previous_rows::envelope(config, inspection) != Envelope::Upsert =>
         {
             "\"keep\" needs a key to recognise the sink's rows; use the upsert envelope"
+        }
+        Some(OtherRows::Refuse | OtherRows::Replace) if never_deletes(inspection) => {
+            "must be \"keep\", because this sink never deletes; remove it"
         }
         _ => return Ok(()),
     };

@@ -76,7 +76,14 @@ impl Deployment {
     /// # Errors
     /// Returns an error if the password cannot be used, or the source cannot provide the previous
     /// rows that the sink asks for.
-    pub fn with((component, inspection): LoadedComponent, config: Config) -> Result<Self, Failure> {
+    pub fn with(
+        (component, inspection): LoadedComponent,
+        mut config: Config,
+    ) -> Result<Self, Failure> {
+        let is_unset = config.source_settings().schema.other_rows.is_none();
+        if is_unset && checkpoints::never_deletes(&inspection) {
+            config.set_other_rows(OtherRows::Keep);
+        }
         previous_rows::check(&config, &inspection)?;
         checkpoints::check_other_rows(&config, &inspection)?;
         let connect = connect_options(&config)?;
@@ -298,7 +305,8 @@ pub fn schema_policy(config: &Config, inspection: &Inspection) -> SchemaPolicy {
     );
     if is_leased {
         policy.settings.bind_to_target(config.target_addresses());
-        policy.other_rows = other_rows;
+        let implied = checkpoints::never_deletes(inspection).then_some(OtherRows::Keep);
+        policy.other_rows = implied.or(other_rows);
         // A shared target is never cleared: a snapshot arrives as puts and deletes, which any sink
         // can apply.
         policy.sink_follows |= policy.shares_target();

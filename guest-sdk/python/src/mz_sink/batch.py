@@ -86,6 +86,11 @@ class Batch:
             for piece in chunk.pieces(max_bytes):
                 yield changes[piece]
 
+    def _set_converters(self, view: View, converters: dict[str, Any]) -> None:
+        for layout in self._layouts:
+            if layout.view is view:
+                layout.converters = converters
+
     def __iter__(self) -> Iterator[Change]:
         return chain.from_iterable(self.chunks())
 
@@ -149,6 +154,9 @@ class Change(Generic[Row_co]):
         for name, read in chunk.layout.readers:
             if row[name] is not None:
                 row[name] = read(row[name])
+        for name, convert in chunk.layout.converters.items():
+            if row.get(name) is not None:
+                row[name] = convert(row[name])
         return row
 
     @property

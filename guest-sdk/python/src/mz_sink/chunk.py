@@ -55,6 +55,8 @@ class Layout:
             for column in view.columns
         )
         self.readers = [(column.name, read) for column, read in zip(view.columns, readers) if read]
+        self.converters: dict[str, typed.Reader] = {}
+        """Turn the values of `readers` into the types that the sink has declared."""
 
     @cached_property
     def separator(self) -> tuple[re.Pattern[str], list[int]]:

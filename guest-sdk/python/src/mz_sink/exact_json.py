@@ -1,8 +1,10 @@
 """JSON whose numbers keep all their digits, because those in `jsonb` can have 39."""
 
 import json
+import math
 import re
 from binascii import b2a_base64
+from contextlib import suppress
 from datetime import date, time
 from decimal import Decimal
 from typing import Any
@@ -29,11 +31,15 @@ def loads(text: str | bytes) -> Any:
 
 
 def dumps(value: Any, *, ensure_ascii: bool = True) -> str:
+    """NaN and the infinities become strings, as in the host's JSON."""
     # The built-in encoder is much faster, but ignores the `repr` of a float's subclass.
     if not (is_enabled and _has_long_floats):
-        return json.dumps(value, ensure_ascii=ensure_ascii, default=_string)
-    if isinstance(value, LongFloat):
+        with suppress(ValueError):
+            return json.dumps(value, ensure_ascii=ensure_ascii, allow_nan=False, default=_string)
+    if isinstance(value, LongFloat) and is_enabled:
         return value.digits
+    if isinstance(value, float) and not math.isfinite(value):
+        return f'"{json.dumps(value)}"'
     if isinstance(value, list | tuple):
         return f"[{', '.join(dumps(item, ensure_ascii=ensure_ascii) for item in value)}]"
     if isinstance(value, dict):
@@ -54,6 +60,8 @@ def _string(value: object) -> str:
         return value.isoformat().replace("+00:00", "Z")
     if isinstance(value, bytes):
         return b2a_base64(value, newline=False).decode()
+    if type(value).__module__ == "uuid":
+        return str(value)
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
 
 

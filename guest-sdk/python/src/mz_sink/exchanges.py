@@ -1,14 +1,16 @@
 """Starts every HTTP request of a sink, and tracks the outcomes of those in the current call.
 
-A request has failed if it got status 408, 425, 429 or 5xx, or no response. A later request with
-the same method, path, query and body that gets another status makes that good, on any host.
+The JavaScript and Rust SDKs have the same rule for a failure that was handled, which the section
+"Failed requests" of `guest-sdk/README.md` states.
 """
 
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from mz_sink import host
@@ -31,6 +33,24 @@ class Reply(NamedTuple):
     body: bytes
 
 
+class Failure:
+    """A failed request. `body` is kept only after a server error."""
+
+    def __init__(self, error: SinkError, body: bytes) -> None:
+        self.error = error
+        self.is_server_error = error.code.startswith("http-5")
+        self.body = body if self.is_server_error else b""
+        self.is_rejected = False
+
+    @cached_property
+    def words(self) -> set[bytes]:
+        return set(re.findall(rb"[a-zA-Z0-9\x80-\xff]+", self.body))
+
+    def is_part_of(self, whole: Failure) -> bool:
+        """Whether the body is a part of the other's, whatever its format."""
+        return len(self.body) < len(whole.body) and bool(self.words) and self.words <= whole.words
+
+
 class Outcomes:
     """What has become of the requests of one call."""
 
@@ -41,12 +61,22 @@ class Outcomes:
         """Why the latest request can never be sent, if that is so."""
         self.fatal: SinkError | None = None
         """Why the call may have skipped requests, even if it returns."""
-        self._failures: dict[tuple[str, str, bytes], SinkError] = {}
+        self._failures: dict[tuple[str, str, bytes], Failure] = {}
 
     @property
     def failure(self) -> SinkError | None:
-        """The latest failure that no retry has made good."""
-        return next(reversed(self._failures.values()), None)
+        """The latest failure that the sink has not handled."""
+        failures = list(reversed(self._failures.values()))
+        rejections = sum(failure.is_rejected for failure in failures)
+        for failure in failures:
+            if not (rejections and failure.is_server_error):
+                return failure.error
+        if rejections == len(failures):
+            return None
+        unsplit = [
+            whole for whole in failures if not any(part.is_part_of(whole) for part in failures)
+        ]
+        return unsplit[0].error if len(unsplit) > rejections else None
 
     def record(self, method: str, url: str, body: bytes, outcome: Reply | SinkError) -> None:
         self.refusal = outcome if isinstance(outcome, Permanent) else None
@@ -56,13 +86,21 @@ class Outcomes:
         key = (method, url.removeprefix(origin(url)), hashlib.sha256(body).digest())
         self._failures.pop(key, None)
         if failure:
-            self._failures[key] = failure
+            self._failures[key] = Failure(failure, body)
 
-    def resolve_server_error(self) -> None:
+    def record_rejection(self) -> None:
         """A row can make a server fail, and rejecting it is how the sink handles that response."""
-        keys = [key for key, error in self._failures.items() if error.code.startswith("http-5")]
-        if keys:
-            del self._failures[keys[-1]]
+        for failure in reversed(self._failures.values()):
+            if failure.is_server_error and not failure.is_rejected:
+                failure.is_rejected = True
+                return
+
+    def forget_last_failure(self) -> None:
+        """Forgets the latest failure, unless the host has denied that request."""
+        for key, failure in reversed(self._failures.items()):
+            if not isinstance(failure.error, Permanent):
+                del self._failures[key]
+                return
 
 
 _outcomes = Outcomes()

@@ -10,7 +10,7 @@ import inspect
 from collections.abc import Callable, Iterator, Mapping, ValuesView
 from typing import Any, ClassVar, TypeVar
 
-from mz_sink import columns, exchanges
+from mz_sink import columns, exchanges, host
 from mz_sink.batch import Batch, Change
 from mz_sink.errors import Permanent, Retryable, SinkError, Unknown, describe, report_traceback
 from mz_sink.http_errors import library_error, response_error
@@ -19,6 +19,8 @@ from mz_sink.sink import Context, Description, Page, View
 MAX_BYTES = 1 << 20
 MAX_ROWS = 1000
 OVERWRITE = "overwrite_on_snapshot"
+AWAITS_RECORD = "awaits-record"
+"""The category of a dead letter that a repair writes once the target has a record for it."""
 JSON_TYPES = {
     str: "string",
     int: "integer",
@@ -59,19 +61,35 @@ class _SimpleSink:
     def reject(self, change: Change[Any], category: str, message: str) -> None:
         """Makes one change of the current call a dead letter; the others are still committed.
         Neither text may contain a row value."""
-        exchanges.current().resolve_server_error()
+        exchanges.current().record_rejection()
+        self._set_aside(change, category, message)
+
+    def mark_handled(self) -> None:
+        """Declares that the sink has dealt with its latest failed request, which then does not fail
+        the write."""
+        exchanges.current().forget_last_failure()
+        # The host also watches for ignored failures.
+        if "log" in host.present:
+            host.get("log").emit("trace", "a failed request was handled", [("mz:handled", "")])
+
+    def _set_aside(self, change: Change[Any], category: str, message: str) -> None:
         self.__rejections.append((change, category, message))
 
     def changes_of(self, row_type: type[Row], changes: list[Change[Any]]) -> list[Change[Row]]:
         """Returns `changes` if the current view is declared with `row_type`, and otherwise none."""
-        declared, name = self.row_type, self.view.name
-        if isinstance(declared, Mapping):
-            # In a real target, `test` and `dev` put the name of their run before that of the view.
-            declared = declared[name if name in declared else name.partition("_")[2]]
-        return changes if declared is row_type else []
+        return changes if self._row_type_of(self.view) is row_type else []
+
+    def _row_type_of(self, view: View) -> type | None:
+        declared, name = self.row_type, view.name
+        if not isinstance(declared, Mapping):
+            return declared
+        # In a real target, `test` and `dev` put the name of their run before that of the view.
+        return declared.get(name if name in declared else name.partition("_")[2])
 
     def _deliver(self, method: str, batch: Batch, changes: list[Change]) -> None:
         self.__rejections: list[tuple[Change, str, str]] = []
+        if row_type := self._row_type_of(changes[0].view):
+            batch._set_converters(changes[0].view, columns.converters(row_type))
         try:
             self._call(method, changes[0].view, changes)
             # Only now, because the retry of a failed call may deliver these rows.
@@ -99,7 +117,7 @@ class _SimpleSink:
         for method in methods:
             if not callable(getattr(self, method, None)):
                 raise TypeError(f"the sink {type(self).__name__} has no method {method}")
-        for method in (*methods, "clear", "list"):
+        for method in (*methods, "clear", "list", "create_target", "remove_target"):
             # Calling it would do nothing, and its rows would count as written.
             function = getattr(self, method, None)
             if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
@@ -141,19 +159,42 @@ class KeyedSink(_SimpleSink):
 
     Optional: `clear(view)` deletes all rows of a view, and is called before each of its snapshots.
     It also gives retirement. `list(view, after, limit)` returns a `Page` of stored rows for `verify` and `test`.
-    The page is empty if the view's table does not exist yet.
+    The page is empty if the view's table does not exist yet. `create_target(view)` creates that
+    table unless it exists, before a worker's first write to it. `remove_target(view)` drops it, and
+    retirement then calls this instead of `clear`.
     """
 
     put: Callable[..., object]
     delete: Callable[..., object]
+    never_deletes: ClassVar[bool] = False
+    """Whether a record stays in the target when its row leaves the view. Such a sink defines neither
+    `delete` nor `clear`."""
     optional_exports: ClassVar[Mapping[str, tuple[str, ...]]] = {
         "read-back": ("list",),
         "retirement": ("clear",),
     }
     """The methods that the author must define for the interfaces that this class implements."""
+    __created: frozenset[str] = frozenset()
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        if hasattr(cls, "remove_target"):
+            cls.optional_exports = {**cls.optional_exports, "retirement": ("remove_target",)}
+
+    def wait_for_record(self, change: Change[Any]) -> None:
+        """Sets a row of `put` aside because the target has no record for it yet. A repair puts the
+        row again once `list` shows that record."""
+        self._set_aside(change, AWAITS_RECORD, "the target has no record for this row yet")
 
     def describe(self) -> Description:
-        schema = self._schema("put", "delete") | {"mz:leased": True}
+        methods = ("put",) if self.never_deletes else ("put", "delete")
+        schema = self._schema(*methods) | {"mz:leased": True}
+        if self.never_deletes:
+            if hasattr(self, "delete") or hasattr(self, "clear"):
+                raise TypeError("a sink with never_deletes has neither `delete` nor `clear`")
+            schema["mz:never-deletes"] = True
+        if hasattr(self, "remove_target"):
+            schema["mz:removes-target"] = True
         # Only `clear` can replace rows of another shape.
         if hasattr(self, "clear"):
             schema["mz:schema-changes"] = True
@@ -162,6 +203,7 @@ class KeyedSink(_SimpleSink):
     def open(self, context: Context) -> None:
         super().open(context)
         self._views = context.views
+        self.__created = frozenset()
         for view in context.views:
             if not view.key:
                 message = (
@@ -171,10 +213,14 @@ class KeyedSink(_SimpleSink):
 
     def write(self, batch: Batch, expected: str | None, next: str) -> None:
         for view in batch.snapshot_of:
+            self.__ensure_target(view)
             if hasattr(self, "clear"):
+                # `clear` may drop the table, for example to change its columns.
+                self.__created -= {view.name}
                 self._call("clear", view, view)
+                self.__ensure_target(view)
             # Only the first attempt at the first snapshot is certain to find no older rows.
-            elif batch.generation > 1 and not self.config[OVERWRITE]:
+            elif batch.generation > 1 and not (self.config[OVERWRITE] or self.never_deletes):
                 raise Permanent(
                     "snapshot-needs-clear",
                     f"view `{view.name}` needs a new snapshot, which would leave deleted rows in "
@@ -182,10 +228,17 @@ class KeyedSink(_SimpleSink):
                     f"`{OVERWRITE} = true` in `[sink]`",
                 )
         for changes in _groups(batch):
+            self.__ensure_target(changes[0].view)
             # Deletes come first, because a new row may take a unique value from a deleted one.
-            for op in ("delete", "put"):
+            for op in ("put",) if self.never_deletes else ("delete", "put"):
                 if selected := [change for change in changes if change.op == op]:
                     self._deliver(op, batch, selected)
+
+    def __ensure_target(self, view: View) -> None:
+        """Creates the target on the first write, because commands that only read also open the sink."""
+        if hasattr(self, "create_target") and view.name not in self.__created:
+            self._call("create_target", view, view)
+            self.__created |= {view.name}
 
     def rows(self, view: View, after: Any, limit: int) -> Page:
         return self._call("list", view, view, after, limit)
@@ -194,8 +247,9 @@ class KeyedSink(_SimpleSink):
         return [f"rows of {view.name}" for view in self._views]
 
     def retire(self, expected: str, keep_data: bool) -> None:
+        self.__created = frozenset()
         for view in () if keep_data else self._views:
-            self._call("clear", view, view)
+            self._call("remove_target" if hasattr(self, "remove_target") else "clear", view, view)
 
     def _properties(self) -> dict[str, Mapping[str, Any]]:
         purpose = "Without `clear`, write a new snapshot over the old rows. Deleted rows remain."
@@ -275,7 +329,8 @@ def _check_requests(outcomes: exchanges.Outcomes, method: str) -> None:
         raise Retryable(
             "request-failed",
             f"{method} returned although a request had failed and was not repeated successfully "
-            f"({failure.message}): return the response, or let the exception propagate",
+            f"({failure.message}): return the response, let the exception propagate, or call "
+            "`self.mark_handled()` if you have dealt with it",
             retry_after_ms=failure.retry_after_ms,
         )
 

@@ -25,7 +25,14 @@ impl Careless {
                 "wait" => drop(host.start(Request::new("PUT", "http://a/1"))?.wait()),
                 "reject" => host.reject(id, "too-large", "the row is too large")?,
                 "reject-other" => host.reject("other", "too-large", "")?,
-                url => drop(host.send(Request::new("PUT", format!("http://{url}")))),
+                "handled" => host.mark_handled(),
+                "await" => host.wait_for_record(id)?,
+                step => {
+                    let (url, body) = step.split_once('=').unwrap_or((step, ""));
+                    let mut request = Request::new("PUT", format!("http://{url}"));
+                    request.body = body.into();
+                    drop(host.send(request));
+                }
             }
         }
         Ok(())
@@ -81,7 +88,7 @@ fn write<S: Sink>(host: S::Host, script: &str, ops: &[&str]) -> String {
 #[test]
 fn a_write_fails_unless_each_failure_is_resolved() {
     let failed = "retryable request-failed";
-    let cases: [(&str, &[u16], &str); 11] = [
+    let cases: [(&str, &[u16], &str); 19] = [
         ("a/1", &[404], "[]"),
         ("a/1", &[429], failed),
         ("a/1", &[0], failed),
@@ -92,6 +99,14 @@ fn a_write_fails_unless_each_failure_is_resolved() {
         ("start", &[200], "permanent request-open"),
         ("a/1 reject", &[500], "[1]"),
         ("a/1 a/2 reject", &[500, 500], failed),
+        ("a/1 reject", &[429], failed),
+        ("a/1=x,y,z a/1=x,y a/1=y reject", &[500, 500, 500], "[1]"),
+        ("a/1=x,y a/1=z reject", &[500, 500], failed),
+        ("a/1=x,y a/1=x a/1=y reject", &[500, 500, 500], failed),
+        ("a/1 a/2 handled", &[0, 200], "[]"),
+        ("a/1 a/2 handled", &[429, 503], failed),
+        ("a/1 await", &[404], "[1]"),
+        ("a/1 await", &[500], failed),
         ("reject-other", &[], "permanent unknown-row"),
     ];
     for (script, statuses, expected) in cases {
@@ -107,4 +122,28 @@ fn puts_and_deletes_are_rejected_at_their_own_positions() {
     let ops = ["put", "delete", "put", "delete"];
     let rejected = write::<DocumentSink<_, Careless>>(server(&[]), "reject", &ops);
     assert_eq!(rejected, "[3, 2]");
+}
+
+/// Has no `delete`, and makes one request to create its target.
+#[derive(serde::Deserialize, schemars::JsonSchema)]
+#[schemars(extend("mz:never-deletes" = true))]
+struct Enricher {}
+
+impl DocumentStore for Enricher {
+    const NAME: &str = "enricher";
+    fn create_target(&self, host: &impl Host, _: &str) -> Result {
+        host.send(Request::new("PUT", "http://a/table"))?
+            .success()?;
+        Ok(())
+    }
+    fn put(&self, _: &impl Host, _: &str, _: &[Document]) -> Result {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_target_is_created_by_a_write_and_a_sink_may_never_delete() {
+    let write = |statuses| write::<DocumentSink<_, Enricher>>(server(statuses), "", &["delete"]);
+    assert_eq!(write(&[200, 200]), "[]");
+    assert_eq!(write(&[403]), "permanent http-403");
 }

@@ -250,6 +250,7 @@ impl HttpClient {
         let mut ready =
             ready.inspect_err(|_| budget.usage().traffic.record(RequestOutcome::NotSent))?;
         ready.needs_body = self.needs_bodies;
+        let reporter = caller.as_ref().map(|caller| caller.reporter.clone());
         let (interposer, open) = caller.map_or((None, None), |mut caller| {
             if let Some(warning) = &ready.warning {
                 caller.reporter.warn(Hazard::PlaceholderSent, warning);
@@ -284,6 +285,7 @@ impl HttpClient {
             limiters,
             budget,
             interposer: interposer.clone(),
+            reporter,
         };
         let task = match interposer {
             None => runtime.spawn(async move { sending.send().await }.instrument(span)),

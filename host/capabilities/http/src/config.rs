@@ -22,7 +22,7 @@ pub(crate) fn client(config: &Config) -> Result<HttpClient, SetupError> {
     let stand_ins = stand_ins.map(|(place, url)| EndpointOverride::new("test.emulate", place, url));
     let stand_ins = stand_ins.collect::<Result<_, _>>().map_err(refused)?;
     // Emulators replace all servers, so a test needs neither the certificates nor the proxy.
-    let (tls, proxy) = if config.test.stand_ins.is_empty() {
+    let (tls, proxy) = if !config.emulates_target() {
         (tls(config).map_err(refused)?, proxy(config)?)
     } else {
         (TlsSettings::default(), None)

@@ -36,7 +36,10 @@ impl EndpointOverride {
     pub(super) fn url(&self, url: &Url) -> Option<Url> {
         let path = self.prefix.rest(url)?;
         let mut other = self.server.clone();
-        other.set_path(path);
+        // A server with a path of its own stands for a single endpoint.
+        if other.path() == "/" {
+            other.set_path(path);
+        }
         other.set_query(url.query());
         Some(other)
     }

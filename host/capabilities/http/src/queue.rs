@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mz_sink_config::RequestQuota;
-use mz_sink_sandbox::RequestOutcome;
 use mz_sink_sandbox::budget::{Budget, Held};
 use mz_sink_sandbox::interpose::Interposed;
+use mz_sink_sandbox::{Hazard, Reporter, RequestOutcome};
+use percent_encoding::percent_decode;
 use tokio::sync::SemaphorePermit;
 use tracing::Span;
 use url::Origin;
@@ -21,7 +22,15 @@ use super::rate::{RateLimiters, Waiter};
 use super::request::PreparedRequest;
 use super::{HttpError, Response, retry_after};
 
+/// The most bytes of a body that are searched for a placeholder.
+const MAX_LOGIN_BYTES: usize = 4096;
+
+const PLACEHOLDER_IN_BODY: &str = "a request body contains a `{{secret:NAME}}` placeholder, which was \
+    sent literally, because the host replaces placeholders only in headers; send an OAuth client secret \
+    as the password of Basic authentication";
+
 /// The quotas and pauses of a sink, which all its clients share. Internal.
+#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct SinkQueue {
     quotas: Quotas,
@@ -30,6 +39,7 @@ pub struct SinkQueue {
     retries: AtomicU64,
 }
 
+#[doc(hidden)]
 impl SinkQueue {
     /// With `retries_throttled`, a request that gets a 429 is sent again after a pause.
     pub fn new(quotas: &[RequestQuota], retries_throttled: bool) -> Self {
@@ -60,6 +70,7 @@ pub(super) struct PendingRequest {
     pub(super) limiters: RateLimiters,
     pub(super) budget: Budget,
     pub(super) interposer: Interposed,
+    pub(super) reporter: Option<Reporter>,
 }
 
 impl PendingRequest {
@@ -78,6 +89,7 @@ impl PendingRequest {
             let response = result.as_ref().ok();
             if let Some(response) = response {
                 Span::current().record("status", response.status);
+                self.explain_refusal(response.status);
             }
             if let Some(refusal) = response.filter(|response| response.status == 429) {
                 let asked = retry_after::parse(&refusal.headers);
@@ -90,6 +102,25 @@ impl PendingRequest {
                 ticket.accepted();
             }
             return result;
+        }
+    }
+
+    /// Bodies are large and mostly rows, so only those of refused requests are searched for placeholders.
+    fn explain_refusal(&self, status: u16) {
+        let Some(reporter) = self
+            .reporter
+            .as_ref()
+            .filter(|_| matches!(status, 400 | 401 | 403))
+        else {
+            return;
+        };
+        let start = &self.ready.body[..self.ready.body.len().min(MAX_LOGIN_BYTES)];
+        if percent_decode(start)
+            .decode_utf8_lossy()
+            .contains("{{secret:")
+        {
+            reporter.warn(Hazard::PlaceholderSent, PLACEHOLDER_IN_BODY);
+            reporter.explain(PLACEHOLDER_IN_BODY.into());
         }
     }
 

@@ -19,11 +19,38 @@ const MAX_PATH_BYTES: usize = 128;
 /// The prefix that marks a key in [`Digests`] as the full name of a setting, rather than a path.
 pub(super) const FULL_NAME: &str = "=";
 
+/// What a change of a leased sink's setting affects, as its keyword `mz:affects` says.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Affects {
+    /// Where the rows are, so the new location is checked for other rows.
+    Target,
+    /// What is stored for a row, so the same target needs a snapshot.
+    Rows,
+    Nothing,
+}
+
+impl Affects {
+    fn of_settings(schema: &Value) -> BTreeMap<String, Self> {
+        let settings = schema["properties"].as_object().into_iter().flatten();
+        let declared = |(name, setting): (&String, &Value)| {
+            let affects = match setting["mz:affects"].as_str()? {
+                "target" => Self::Target,
+                "rows" => Self::Rows,
+                "nothing" => Self::Nothing,
+                _ => return None,
+            };
+            Some((name.clone(), affects))
+        };
+        settings.filter_map(declared).collect()
+    }
+}
+
 /// The settings of a sink that affect its stored rows.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct StoredSettings {
     paths: BTreeSet<String>,
     values: Value,
+    affects: BTreeMap<String, Affects>,
     /// The digests of additional settings that the host tracks although the sink does not declare
     /// them in `paths`. Keyed by the setting's full name.
     bound: Digests,
@@ -63,6 +90,7 @@ impl StoredSettings {
         Self {
             paths: paths.take(MAX_PATHS).map(str::to_owned).collect(),
             values: values.into(),
+            affects: Affects::of_settings(schema),
             bound: Digests::new(),
             numbers: None,
             target: None,
@@ -76,7 +104,11 @@ impl StoredSettings {
     /// unnoticed. `connections` maps setting names to database addresses. Internal to the host.
     #[doc(hidden)]
     pub fn bind_to_target(&mut self, connections: BTreeMap<String, String>) {
-        self.target = Some(digest(&json!([connections, self.values])));
+        let locating: Map<_, _> = self
+            .locating()
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect();
+        self.target = Some(digest(&json!([connections, locating])));
         // If the sink lists no paths in `mz:stored-settings`, any string setting may identify the
         // target, for example by naming an index, a bucket or a prefix.
         let is_declared = !self.paths.is_empty();
@@ -86,7 +118,13 @@ impl StoredSettings {
             .collect();
         for (name, value) in self.values.as_object().into_iter().flatten() {
             let mut strings = Vec::new();
-            locations(name, value, is_declared, &mut strings);
+            match self.affects.get(name) {
+                None => locations(name, value, is_declared, &mut strings),
+                Some(Affects::Nothing) => {}
+                // Credentials in a URL can still be rotated.
+                Some(_) if value.is_string() => locations(name, value, false, &mut strings),
+                Some(_) => strings.push(value.to_string()),
+            }
             if !strings.is_empty() {
                 target.insert(format!("{FULL_NAME}sink.{name}"), strings.into());
             }
@@ -96,11 +134,22 @@ impl StoredSettings {
             .map(|(name, value)| (name.clone(), digest(value)));
         self.bound.extend(digests);
         self.paths.insert(FULL_NAME.into());
+        // The digests of a component that declares other settings are not comparable.
+        let tracked = |(name, affects): (&String, &Affects)| {
+            format!("{FULL_NAME}{name}={}", *affects != Affects::Nothing)
+        };
+        self.paths.extend(self.affects.iter().map(tracked));
         self.numbers = (!is_declared).then(|| self.number_digests());
     }
 
-    fn number_digests(&self) -> Digests {
+    /// The settings that may locate the target.
+    fn locating(&self) -> impl Iterator<Item = (&String, &Value)> {
         let settings = self.values.as_object().into_iter().flatten();
+        settings.filter(|(name, _)| matches!(self.affects.get(*name), None | Some(Affects::Target)))
+    }
+
+    fn number_digests(&self) -> Digests {
+        let settings = self.locating();
         let entry =
             |(name, value)| Some((format!("{FULL_NAME}sink.{name}"), digest(&numbers(value)?)));
         settings.filter_map(entry).collect()
@@ -279,4 +328,31 @@ pub(super) fn changed(view: &str, then: &Digests, now: &Digests) -> Vec<String> 
         .filter(|path| then.get(*path) != now.get(*path))
         .map(name)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_can_say_what_its_change_affects() {
+        for (affects, values, needs_snapshot, moves_target) in [
+            ("target", [json!(1), json!(2)], true, true),
+            ("rows", [json!("small"), json!("large")], true, false),
+            ("rows", [json!(256), json!(512)], true, false),
+            ("nothing", [json!("a"), json!("b")], false, false),
+            ("", [json!("a"), json!("b")], true, true),
+            ("", [json!(1), json!(2)], false, true),
+        ] {
+            let schema = json!({ "properties": { "x": { "mz:affects": affects } } });
+            let [before, after] = values.map(|value| {
+                let mut settings = StoredSettings::new(&schema, &json!({ "x": value }));
+                settings.bind_to_target(BTreeMap::new());
+                settings
+            });
+            let changed = before.difference(&after, "v");
+            assert_eq!(changed == ["sink.x"], needs_snapshot, "{affects}");
+            assert_eq!(before.target != after.target, moves_target, "{affects}");
+        }
+    }
 }

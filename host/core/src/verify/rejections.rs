@@ -6,6 +6,7 @@
 //! | dead letter | explains |
 //! | --- | --- |
 //! | a put of a row that the view still has | a missing row, or an older row if the sink keeps it |
+//! | such a put with the category `awaits-record` | only a missing row, so that a repair fills a new record |
 //! | a delete | an extra row, while the view has none for the key |
 //! | any with the category [`Rejections::AWAITS_REPLAY`] | a missing row, whatever its values |
 //!
@@ -16,6 +17,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::{Form, KeyComparison};
 use crate::dead_letter::{Entry, KEY_VIOLATION};
+
+/// The category with which a sink sets a row aside until the target has a record for it.
+const AWAITS_RECORD: &str = "awaits-record";
 
 /// The rejected changes of one view.
 #[derive(Debug)]
@@ -52,8 +56,8 @@ impl Rejections {
                 if let Some(row) = form.row_of(texts) {
                     let rejected = keys.entry(row.key).or_default();
                     rejected.puts.push((row.rest, count));
-                    rejected.keeps_older_row |=
-                        !form.deletes_rejected || is_host_category(&entry.category);
+                    rejected.keeps_older_row |= entry.category != AWAITS_RECORD
+                        && (!form.deletes_rejected || is_host_category(&entry.category));
                 }
             // Skip key violations. Their dead letters are stored as deletes, but the sink did
             // receive those deletes, so they cannot explain an extra row in the target.

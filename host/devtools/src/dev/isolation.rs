@@ -51,7 +51,7 @@ pub fn isolate(config: &mut Config, run: &str, folder: &Path) {
 
 /// Whether the sink can reach anything but emulators.
 pub fn has_real_target(config: &Config) -> bool {
-    let has_real_http = config.test.stand_ins.is_empty() && !config.grants.http.is_empty();
+    let has_real_http = !config.emulates_target() && !config.grants.http.is_empty();
     has_real_http || !config.postgres.is_empty() || config.capability_names().next().is_some()
 }
 

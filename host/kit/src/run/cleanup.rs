@@ -2,6 +2,7 @@
 
 use mz_sink_core::steer::Operator;
 use mz_sink_core::types::Guarantee;
+use mz_sink_driver::{Retire as _, Sink as _};
 use tokio::time::timeout;
 
 use super::Run;
@@ -31,13 +32,15 @@ impl<T: Target> Run<'_, T> {
         if is_retired
             && !is_cleaned
             && self.target.is_leased()
+            && !self.target.removes_target()
             && let Some(view) = views.first()
         {
             let prefix = view.name.split_inclusive('x').next().unwrap_or(&view.name);
             self.notes.push(format!(
                 "the test cleaned up through the sink, whose `clear` may only empty a table. If so, \
-                 every run has left its tables behind, with names that begin with `{prefix}`; set \
-                 `test.clean` to a command that drops them"
+                 every run has left its tables behind, with names that begin with `{prefix}`; give \
+                 the sink a function that removes its target, or set `test.clean` to a command that \
+                 drops them"
             ));
         }
         // Events cannot be taken back.
@@ -54,6 +57,10 @@ impl<T: Target> Run<'_, T> {
     }
 
     async fn retire(&mut self) -> bool {
+        // As under `retire`, a target that is configured as shared is never cleared.
+        if self.target.schema_policy().shares_target() {
+            return false;
+        }
         let Some(mut sink) = self
             .instance(None)
             .ok()
@@ -61,6 +68,18 @@ impl<T: Target> Run<'_, T> {
         else {
             return false;
         };
+        // The checkpoint says that the target is shared, but this one belongs to the run.
+        if self.scenario.is_shared {
+            let Ok(views) = self.views().await else {
+                return false;
+            };
+            let sink = &mut sink.sink;
+            let retired = async {
+                sink.open(&views).await?;
+                sink.retire("", false).await
+            };
+            return matches!(timeout(PATIENCE, retired).await, Ok(Ok(true)));
+        }
         let mut feed = self.world.feed();
         let operator = Operator {
             command: 7,

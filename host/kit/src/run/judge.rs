@@ -7,7 +7,7 @@ use mz_sink_core::session::SessionError;
 use mz_sink_core::types::{Guarantee, View};
 use mz_sink_core::verify::{Difference, Fault, Form, Rejections};
 use mz_sink_driver::{
-    ReadBack as _, Sink as _, Verified, VerifyFailure, VerifyOptions, VerifyProgress,
+    ReadBack as _, Sink as _, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress,
 };
 use mz_sink_sandbox::Hazard;
 use tokio::time::timeout;
@@ -157,12 +157,17 @@ impl<T: Target> Run<'_, T> {
             rejected: &rejected,
         };
         let progress = VerifyProgress::default();
-        let verified = mz_sink_driver::verify(
+        // For any other sink, an extra row is one that it has failed to delete.
+        let mut limits = VerifyLimits::default();
+        limits.shares_target = self.target.never_deletes();
+        limits.is_leased = self.target.never_deletes() || self.target.seeds();
+        let verified = mz_sink_driver::verify_within(
             &mut feed,
             &mut side,
             &mut sink,
             &self.config,
             &options,
+            &limits,
             &progress,
         );
         let verified = timeout(PATIENCE, verified).await;
@@ -171,8 +176,13 @@ impl<T: Target> Run<'_, T> {
 
     /// Whether the sink has rejected rows that it should not.
     fn rejections(&self) -> Result<(), Problem> {
-        let is_of_sink =
-            |entry: &Entry| !["key-violation", UNEXPECTED_NULL].contains(&entry.category.as_str());
+        // Only a sink that never deletes has a seeded record for every row.
+        let may_wait = self.target.seeds() && !self.target.never_deletes();
+        let is_of_sink = |entry: &Entry| match entry.category.as_str() {
+            "key-violation" | UNEXPECTED_NULL => false,
+            "awaits-record" => !may_wait,
+            _ => true,
+        };
         let entries = self.letters.entries();
         let mut of_sink = entries.iter().filter(|entry| is_of_sink(entry)).peekable();
         if self.scenario.may_reject || self.record.may_give_up() || of_sink.peek().is_none() {

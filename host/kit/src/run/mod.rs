@@ -5,6 +5,7 @@ mod cleanup;
 mod intrude;
 mod judge;
 mod play;
+mod seed;
 mod stale;
 mod worker;
 
@@ -163,6 +164,7 @@ impl<'a, T: Target> Run<'a, T> {
     async fn whole(&mut self) -> Result<(), Problem> {
         self.is_free().await?;
         self.is_claimed = true;
+        let seeded = self.seed().await?;
         for step in &self.scenario.steps {
             self.step(step).await?;
         }
@@ -173,7 +175,8 @@ impl<'a, T: Target> Run<'a, T> {
         while let Ok(strike) = self.strikes.try_recv() {
             self.struck(strike).await?;
         }
-        self.judge(When::AtEnd).await
+        self.judge(When::AtEnd).await?;
+        self.check_seeded(seeded).await
     }
 
     async fn step(&mut self, step: &Step) -> Result<(), Problem> {
@@ -329,7 +332,8 @@ impl<'a, T: Target> Run<'a, T> {
         settings
             .schema
             .set_value_form(self.target.schema_policy().value_form());
-        settings.schema.other_rows = self.scenario.is_shared.then_some(OtherRows::Keep);
+        let is_shared = self.scenario.is_shared || self.target.schema_policy().shares_target();
+        settings.schema.other_rows = is_shared.then_some(OtherRows::Keep);
         let keywords = self.target.pairs_rows().then_some(Keyword::PreviousRows);
         SinkSpec::resolve(settings, self.config.guarantee, Vec::from_iter(keywords))
     }

@@ -10,6 +10,7 @@
 //! | after `clock.sleep`, the same method, path and size do | a retry with a new timestamp in its body |
 //! | smaller requests with the same method and path add up to about its size | it was split |
 //! | the sink rejects a row | it was dead-lettered |
+//! | the sink logs the field `mz:handled` | its author has declared the failure handled |
 //! | the sink pulls the first rows of a snapshot | it was optional cleanup, and had no rows |
 //!
 //! A failed `GET` or `HEAD` can explain an error, but does not make a commit suspect.

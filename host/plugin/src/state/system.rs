@@ -6,6 +6,9 @@ use super::State;
 use crate::bindings::materialize::sink::{clock, log, random};
 use crate::limits::Limit;
 
+/// The field of a log line with which a sink declares that it has dealt with a failed request.
+const HANDLED: &str = "mz:handled";
+
 impl log::Host for State {
     fn emit(
         &mut self,
@@ -13,6 +16,10 @@ impl log::Host for State {
         message: String,
         fields: Vec<(String, String)>,
     ) -> wasmtime::Result<()> {
+        if fields.iter().any(|(name, _)| name == HANDLED) {
+            self.host.reporter.requests().resolve_all();
+            return Ok(());
+        }
         let responses = self.host.reporter.responses();
         self.host
             .account

@@ -174,6 +174,15 @@ impl Overrides {
         self.sink_id.clone().or_else(set)
     }
 
+    /// Returns the text of the configuration file `path` with these changes.
+    #[doc(hidden)]
+    pub fn edit(&self, text: &str, path: &std::path::Path) -> Result<String, Failure> {
+        let mut document = Document::parse(text, path)?;
+        let applied = self.apply(&mut document, &[], &Schema::Null);
+        applied.map_err(|message| Failure::usage_with("arguments", message))?;
+        Ok(document.text())
+    }
+
     /// Applies the flags to `document`. `targets` are the URLs that `--to` has granted. `schema` is
     /// the sink's configuration schema.
     pub(super) fn apply(

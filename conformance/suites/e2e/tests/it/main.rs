@@ -37,6 +37,7 @@ mod postgres_sessions;
 mod proof;
 mod queues;
 mod quota;
+mod recipes;
 mod redis;
 mod registry;
 mod renewal;

@@ -9,6 +9,7 @@ use mz_sink_core::message::Message;
 use mz_sink_devtools::{Emulation, SinkUnderTest, scenarios, watch};
 use mz_sink_kit::{Options, Progress, Scenario, Selection, Test, Unusable};
 use mz_sink_project::quoted;
+use mz_sink_runtime::scaffold::Overrides;
 use mz_sink_runtime::{Failure, load, random_seed};
 
 use crate::commands::build::project_message;
@@ -28,6 +29,9 @@ pub struct Arguments {
     /// read from Materialize.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Change a setting, such as sink.schema=reporting. Repeatable.
+    #[arg(long, value_name = "DOTTED.KEY=VALUE")]
+    set: Vec<String>,
     /// Write to an in-memory emulator instead of the granted servers.
     #[arg(long, value_name = "NAME", value_parser = emulated::argument())]
     target: Option<Emulator>,
@@ -84,6 +88,8 @@ impl Arguments {
             .into_iter()
             .filter_map(|(name, path)| Some((name, path?)));
         let given = given.map(|(name, path)| format!(" {name} {}", quoted(path)));
+        let set = self.set.iter();
+        let given = given.chain(set.map(|set| format!(" --set {}", quoted(Path::new(set)))));
         let sink = quoted(&self.sink);
         format!("mz-wasm-sink test {sink}{}", given.collect::<String>())
     }
@@ -113,10 +119,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 fn once(arguments: &Arguments) -> Result<(), Failure> {
     let (component, config) = locate(&arguments.sink, arguments.config.as_deref())?;
     let phase = Phase::compiling();
-    let bench = block_on(SinkUnderTest::prepare(
+    let bench = block_on(SinkUnderTest::prepare_with(
         &component,
         &config,
         arguments.target,
+        &Overrides::parse(None, &arguments.set, &[], &[])?,
     ))?;
     drop(phase);
     let scenarios = scenarios(arguments, bench.scenarios())?;

@@ -86,6 +86,7 @@ impl Shown {
             return;
         }
         let result = match &test.finding {
+            None if test.has_ended_early() => "part",
             None => "ok  ",
             Some(_) => "FAIL",
         };
@@ -123,10 +124,13 @@ impl Shown {
         let took = self.started.elapsed().as_secs_f64();
         let leftovers = self.progress.leftovers();
         let skipped = self.progress.skipped();
+        let partial = tests.iter().filter(|test| test.has_ended_early());
+        let partial: Vec<_> = partial.map(|test| &test.id).collect();
         if self.is_json {
             let json = serde_json::json!({
                 "tests": tests, "runs": runs, "seconds": (took * 1000.0).round() / 1000.0,
                 "left": leftovers, "skipped": BTreeMap::from_iter(skipped),
+                "ended_early": partial,
             });
             output::print(&output::json(&format!("{json}\n")))?;
         } else {
@@ -145,7 +149,11 @@ impl Shown {
             text += &left_behind(&leftovers);
             let total = counted(tests.len(), "test", "tests");
             let verdict = match findings.len() {
-                0 => format!("{total} passed"),
+                0 if partial.is_empty() => format!("{total} passed"),
+                0 => {
+                    let passed = counted(tests.len() - partial.len(), "test", "tests");
+                    format!("{passed} passed, and {} ended early", partial.len())
+                }
                 failed => format!("{failed} of {total} failed"),
             };
             let _ = writeln!(
@@ -168,15 +176,15 @@ impl Shown {
     }
 }
 
-/// The scenarios that were skipped for the declared columns, grouped by the reason.
-fn not_applicable(skipped: &[(String, &str)]) -> String {
+/// The scenarios that were left out, grouped by the reason.
+fn not_applicable(skipped: &[(String, String)]) -> String {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (scenario, reason) in skipped {
         groups.entry(reason).or_default().push(scenario.as_str());
     }
     let mut text = String::new();
     if !groups.is_empty() {
-        text += "\nthese scenarios do not apply:\n";
+        text += "\nthese scenarios were left out:\n";
     }
     for (reason, scenarios) in groups {
         let _ = writeln!(text, "  {}: {reason}", scenarios.join(", "));

@@ -203,7 +203,7 @@ async fn a_sink_without_clear_passes_with_a_note() {
     super::says(
         &ended,
         0,
-        &["note: the sink has no `clear`", "tests passed"],
+        &["note: the sink has no `clear`", "  part ", "ended early"],
     );
     let ended = kit
         .run(&["--only", "changes/throttled", "--only", "inserts"])
