@@ -1,25 +1,47 @@
-//! Tests the recipes of the manual, with Debian's ClickHouse and conda-forge's Chroma.
+//! Tests the recipes of the manual, with Debian's ClickHouse and Chroma's own package from PyPI.
 
-use std::path::Path;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Result;
 
-use crate::{cargo_test, conda, debian, packages, process};
+use crate::{cargo_test, debian, packages, process};
 
 /// Selects the tests of this step.
 pub const FILTER: &str = "recipes::";
 
-/// Runs the tests. If a server cannot be installed, returns the reason.
-pub fn test() -> Result<Option<&'static str>> {
-    let Some(chroma) = conda::install("chroma", &["chromadb=1.5.5"])? else {
-        return Ok(Some("it needs `micromamba` and conda-forge"));
-    };
+const CHROMA: &str = "chromadb==1.5.9";
+
+/// Starts Chroma's server, which is native code and needs none of the client's dependencies.
+const LAUNCHER: &str = "#!/usr/bin/env python3\nimport sys, chromadb_rust_bindings\nchromadb_rust_bindings.cli(sys.argv)\n";
+
+/// Installs what is missing, and runs the tests.
+pub fn test() -> Result<()> {
     if !Path::new("/usr/sbin/clickhouse-server").exists() {
         debian::install(&["clickhouse-server"], "ClickHouse")?;
     }
-    packages::python()?;
+    let chroma = install_chroma(&packages::python()?)?;
     cargo_test::build()?;
     let mut command = process::cargo(&["test", "--workspace", "--test", "end_to_end"])?;
-    command.env("CHROMA", chroma.join("bin/chroma"));
-    process::run(command.args(["--", "--ignored", FILTER])).map(|()| None)
+    process::run(
+        command
+            .env("CHROMA", chroma)
+            .args(["--", "--ignored", FILTER]),
+    )
+}
+
+/// Returns the program.
+fn install_chroma(python: &Path) -> Result<PathBuf> {
+    let folder = process::target()?.join(CHROMA);
+    let launcher = folder.join("chroma");
+    if !launcher.exists() {
+        let mut pip = Command::new(python);
+        pip.args(["-m", "pip", "install", "--quiet", "--no-deps", CHROMA]);
+        process::run(pip.arg("--target").arg(&folder))?;
+        fs::write(&launcher, LAUNCHER)?;
+        fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755))?;
+    }
+    Ok(launcher)
 }

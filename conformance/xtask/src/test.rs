@@ -181,7 +181,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "recipes",
         about: "the recipes of the manual, with a real ClickHouse and a real Chroma",
-        run: |_| with_server(crate::recipes::test()?),
+        run: |_| passed(crate::recipes::test()),
         is_quick: false,
     },
     Step {
