@@ -145,5 +145,5 @@ impl DocumentStore for Enricher {
 fn a_target_is_created_by_a_write_and_a_sink_may_never_delete() {
     let write = |statuses| write::<DocumentSink<_, Enricher>>(server(statuses), "", &["delete"]);
     assert_eq!(write(&[200, 200]), "[]");
-    assert_eq!(write(&[403]), "permanent http-403");
+    assert_eq!(write(&[403]), "permanent status-403");
 }
