@@ -99,7 +99,10 @@ impl Recipe {
 
     async fn run(&self, line: &str) -> Ended {
         let words: Vec<_> = line.split(' ').map(OsStr::new).collect();
-        let (folder, variables) = (self.world.file(""), [("OPENAI_API_KEY", "a-key")]);
+        let (folder, variables) = (
+            self.world.file(""),
+            [("OPENAI_API_KEY", "a-key-of-the-test")],
+        );
         let host = Host::start_from(&folder, &words, &folder, &variables);
         host.unwrap().end(LIMIT).await.unwrap()
     }
