@@ -236,7 +236,10 @@ async fn a_crm_row_waits_for_its_contact_and_nothing_is_deleted() {
         .await;
     let run = "run --once --set verify.interval=1ms --set verify.settle_time=0s";
     recipe.run(run).await.assert(0, &["dead_letters=1"]);
-    recipe.run("verify").await.assert(0, &["1 rejected"]);
+    recipe
+        .run("verify")
+        .await
+        .assert(0, &["1 differs because of dead letters"]);
     create("bo").await;
     recipe.sql("DELETE FROM accounts WHERE email = 'ann'").await;
     recipe.run(run).await.assert(0, &["repaired"]);
