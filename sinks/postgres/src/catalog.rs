@@ -90,6 +90,11 @@ SELECT json_build_object(
           SELECT FROM pg_catalog.pg_constraint k
           WHERE k.conrelid = tree.oid AND k.contype = 'c' AND p.attnum = ANY (k.conkey)))),
       'has_default', a.atthasdef OR a.attidentity <> '',
+      'may_use_sequence', a.attidentity <> '' OR EXISTS (
+        SELECT FROM pg_catalog.pg_attrdef d
+        JOIN pg_catalog.pg_depend p ON p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid
+        WHERE d.adrelid = c.oid AND d.adnum = a.attnum AND p.refobjid <> c.oid
+          AND p.refclassid IN ('pg_class'::regclass, 'pg_proc'::regclass)),
       'is_always_identity', a.attidentity = 'a',
       'is_generated', a.attgenerated <> '',
       'is_exact', NOT EXISTS (
@@ -253,6 +258,8 @@ pub(crate) struct Column {
     /// Whether a CHECK or NOT NULL constraint of the table or of a partition may refuse NULL.
     pub is_checked: bool,
     pub has_default: bool,
+    /// Whether it is an identity column, or its default uses a sequence or a function of the user.
+    pub may_use_sequence: bool,
     /// Whether it is `GENERATED ALWAYS AS IDENTITY`, so that it can be inserted but not updated.
     pub is_always_identity: bool,
     /// Whether it is computed from other columns.

@@ -56,13 +56,19 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
         check_extra(table, found, extra)?;
     }
     // An upsert proposes every row as an insert. That is faster than an update followed by an insert, and
-    // equivalent unless the proposal evaluates defaults, fails a check or fires a trigger.
+    // equivalent unless the proposal evaluates defaults or fails a check.
     let is_evaluated =
         |extra: &&catalog::Column| extra.has_default || extra.is_checked || extra.ty.is_domain;
     table.has_triggers = !found.triggers.is_empty();
-    table.updates_first = found.insert_only_trigger().is_none()
-        && (extras.iter().any(is_evaluated)
-            || found.triggers.iter().any(|trigger| trigger.on_insert));
+    table.updates_first = if found.triggers.iter().any(|trigger| trigger.on_insert) {
+        // A trigger may read the rows that came before its own, and only an upsert keeps that order.
+        found.insert_only_trigger().is_none()
+            && extras
+                .iter()
+                .any(|extra| extra.may_use_sequence || extra.ty.is_domain)
+    } else {
+        extras.iter().any(is_evaluated)
+    };
     table.keeps_stale_rows = !table.is_counted
         && (!found.references.is_empty() || extras.iter().any(|extra| !extra.is_generated));
     table.room = room(table, found);

@@ -18,6 +18,9 @@ use crate::{Clock, Error, Exchange, Failure, Http, HttpError, Level, Log, Respon
 
 pub(super) const TEST_TEXT: &str = "probe";
 
+/// The size up to which the test text matches a throttled text. Any quota per minute is larger.
+const MAX_TEST_BYTES: usize = 4096;
+
 /// The maximum number of texts to send before the service is known to return vectors of the
 /// configured size. With more texts, a single text is sent first as a probe, because vectors of the
 /// wrong size are billed too.
@@ -74,6 +77,18 @@ impl<'a, T> Job<'a, T> {
             tags: Vec::new(),
             history: History::default(),
         }
+    }
+
+    /// Returns the test text. A short one would pass a nearly used-up quota of tokens, and so prove
+    /// nothing against a throttled text.
+    fn test_text(&self) -> String {
+        let suspicion = self.history.suspicion.as_ref();
+        let bytes = match &self.texts[..] {
+            [text] if suspicion.is_some_and(Refusal::is_throttling) => text.len(),
+            _ => 0,
+        };
+        let padding = bytes.min(MAX_TEST_BYTES).saturating_sub(TEST_TEXT.len());
+        TEST_TEXT.to_owned() + &" a".repeat(padding.div_ceil(2))
     }
 
     fn become_parent(&mut self, cause: Oversize) {
@@ -158,7 +173,7 @@ impl<'a, H: Http + Clock + Log, T> RequestLoop<'a, H, usize> for Endpoint<'a, H,
     }
 
     fn start(&mut self, job: &mut Job<'a, T>) -> Result<Option<(Pending<H>, usize)>> {
-        let (host, test) = (self.requests.host, [TEST_TEXT.to_owned()]);
+        let (host, test) = (self.requests.host, [job.test_text()]);
         let texts = if job.history.tests_due > 0 {
             &test[..]
         } else {

@@ -405,3 +405,17 @@ fn a_rate_limit_that_also_refuses_the_test_text_rejects_no_text() {
         }
     }
 }
+
+#[test]
+fn a_quota_with_room_for_short_texts_only_rejects_no_text() {
+    // Only the last row's text is longer than the shortest test text.
+    let world = World::new(|_, body| {
+        let is_long = |text: &Value| text.as_str().unwrap().len() > 5;
+        if texts(body).iter().any(is_long) {
+            Reply::Status(429)
+        } else {
+            Reply::After(LATENCY_MS)
+        }
+    });
+    assert!(matches!(world.embed(100_001), Err(Error::Retryable(_))));
+}

@@ -64,7 +64,7 @@ fn an_exhausted_sequence_stops_only_inserts_and_rejects_no_row() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn triggers_fire_as_in_a_table_without_a_sequence() {
+fn only_a_table_without_a_sequence_has_its_updates_proposed_to_triggers() {
     let [with, without] = ["serial", "int"].map(|id| {
         let mut world = items(id);
         world.run(
@@ -81,7 +81,23 @@ fn triggers_fire_as_in_a_table_without_a_sequence() {
         world.write(&["0 + 10|green tea", "0 + 30|cocoa"]).unwrap();
         world.query("SELECT event FROM fired ORDER BY event")
     });
-    assert_eq!((with.len(), &with), (8, &without));
+    let proposal = Vec::from_iter(without.iter().filter(|event| !with.contains(event)));
+    assert_eq!((with.len(), without.len()), (8, 9));
+    assert_eq!(proposal, ["BEFORE INSERT ROW green tea"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_trigger_sees_a_row_that_was_inserted_before_the_update() {
+    let mut world = items("int");
+    world.run(
+        "CREATE FUNCTION last() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           NEW.name := (SELECT count(*) FROM public.items); RETURN NEW; END $$;
+         CREATE TRIGGER last BEFORE INSERT OR UPDATE ON items FOR EACH ROW EXECUTE FUNCTION last()",
+    );
+    world.start().unwrap();
+    world.write(&["0 + 5|new", "0 + 10|changed"]).unwrap();
+    assert_eq!(world.query("SELECT name FROM items WHERE sku = 10"), ["3"]);
 }
 
 #[test]
