@@ -11,7 +11,7 @@
 //! requests pause after a failure.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::throttle::{Round, Throttle};
 use crate::{Clock, Error, Failure, Log};
@@ -21,7 +21,7 @@ pub struct Requests<'a, H, J, P> {
     /// The clock and the log.
     pub host: &'a H,
     /// The service's backoff and concurrency limit.
-    pub throttle: Rc<Throttle>,
+    pub throttle: Arc<Throttle>,
     /// The jobs that have no request in flight, in the order in which they start.
     pub waiting: VecDeque<J>,
     /// The requests in flight, oldest first.
@@ -49,7 +49,7 @@ pub trait Split {
 
 impl<'a, H: Clock + Log, J, P> Requests<'a, H, J, P> {
     /// Creates an empty queue. No request starts while those in flight hold `max_bytes`.
-    pub fn new(host: &'a H, throttle: Rc<Throttle>, max_bytes: usize) -> Self {
+    pub fn new(host: &'a H, throttle: Arc<Throttle>, max_bytes: usize) -> Self {
         Self {
             host,
             throttle,

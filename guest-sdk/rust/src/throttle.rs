@@ -7,7 +7,7 @@
 
 mod pacer;
 
-use std::cell::RefCell;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::backoff::{Backoff, Policy};
 use crate::{Clock, Failure, Level, Log};
@@ -30,7 +30,8 @@ pub struct Throttle {
     /// Whether the host can retry the write cheaply. If so, the throttle waits out only brief
     /// outages, and leaves longer ones to the host.
     is_resumable: bool,
-    state: RefCell<State>,
+    /// A mutex, so that a sink that shares its throttle between request loops is still `Send`.
+    state: Mutex<State>,
 }
 
 /// The mutable state of a [`Throttle`]. All times are on the monotonic clock.
@@ -63,7 +64,7 @@ impl Throttle {
         Self {
             max_in_flight,
             is_resumable: false,
-            state: RefCell::new(State {
+            state: Mutex::new(State {
                 limit: max_in_flight,
                 ..State::default()
             }),
@@ -83,48 +84,55 @@ impl Throttle {
     /// Resets the throttle to its initial state. Call this when the host retries a write, because
     /// the host has already waited out its own backoff.
     pub fn reset(&self) {
-        self.state.swap(&Self::new(self.max_in_flight).state);
+        std::mem::swap(
+            &mut *self.state(),
+            &mut *Self::new(self.max_in_flight).state(),
+        );
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns how many requests may currently be in flight.
     pub fn limit(&self) -> usize {
-        self.state.borrow().limit
+        self.state().limit
     }
 
     /// Returns whether any request has succeeded.
     pub fn has_succeeded(&self) -> bool {
-        self.state.borrow().all_successes > 0
+        self.state().all_successes > 0
     }
 
     /// Returns whether the service has accepted enough requests to show that it can handle several
     /// at once.
     pub(crate) fn is_established(&self) -> bool {
-        self.state.borrow().all_successes >= ESTABLISHED_SUCCESSES
+        self.state().all_successes >= ESTABLISHED_SUCCESSES
     }
 
     /// Returns whether `round` is the current round and no request has succeeded since the last
     /// failure.
     pub fn is_still_failing(&self, round: Round) -> bool {
-        let state = self.state.borrow();
+        let state = self.state();
         state.round == round && state.outage.is_some()
     }
 
     /// Returns the monotonic time in milliseconds. The result is never earlier than the end of the
     /// last sleep, even if the host's clock is coarse.
     pub(crate) fn now_ms(&self, clock: &impl Clock) -> u64 {
-        (clock.monotonic_ns() / 1_000_000).max(self.state.borrow().slept_until_ms)
+        (clock.monotonic_ns() / 1_000_000).max(self.state().slept_until_ms)
     }
 
     /// Returns the remaining time of the current pause.
     pub(crate) fn remaining_ms(&self, clock: &impl Clock) -> u64 {
-        let resume_at_ms = self.state.borrow().resume_at_ms;
+        let resume_at_ms = self.state().resume_at_ms;
         resume_at_ms.saturating_sub(self.now_ms(clock))
     }
 
     /// Sleeps until the current backoff pause, if any, has ended. Returns the current round, to be
     /// passed to [`Self::failed`] if the request fails.
     pub fn admit(&self, clock: &impl Clock) -> Round {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state();
         if state.resume_at_ms > state.slept_until_ms {
             let now_ms = (clock.monotonic_ns() / 1_000_000).max(state.slept_until_ms);
             clock.sleep_ms(state.resume_at_ms.saturating_sub(now_ms) as u32);
@@ -137,7 +145,7 @@ impl Throttle {
     /// when a request starts, and only if the caller reads responses during the delay.
     pub(crate) fn pace(&self, clock: &impl Clock) {
         let now_ms = self.now_ms(clock);
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state();
         if let Some(interval_ms) = state.pacer.interval_ms(now_ms) {
             state.resume_at_ms = state.resume_at_ms.max(now_ms + interval_ms);
         }
@@ -145,7 +153,7 @@ impl Throttle {
 
     /// Records a request that the service has processed.
     pub fn succeeded(&self) {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state();
         state.outage = None;
         state.all_successes += 1;
         state.successes += 1;
@@ -157,7 +165,7 @@ impl Throttle {
     /// Lowers the concurrency by a third. Halving would leave part of the quota unused while the
     /// concurrency grows back.
     pub fn shrink(&self) {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state();
         (state.limit, state.successes) = ((state.limit * 2 / 3).max(1), 0);
     }
 
@@ -165,7 +173,7 @@ impl Throttle {
     /// the caller should return the failure to the host instead of retrying.
     pub fn failed(&self, host: &(impl Clock + Log), round: Round, failure: &Failure) -> bool {
         let (now_ms, is_throttled) = (self.now_ms(host), is_throttling(failure));
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state();
         let policy = match (self.is_resumable, is_throttled && state.all_successes > 0) {
             (false, _) => &Policy::LONG,
             (true, true) => &Policy::THROTTLED,
@@ -217,7 +225,7 @@ impl Throttle {
     }
 
     fn log(&self, host: &impl Log, failure: &Failure, delay_ms: u32) {
-        let (mut state, delay) = (self.state.borrow_mut(), delay_ms.to_string());
+        let (mut state, delay) = (self.state(), delay_ms.to_string());
         let now_ms = state.paused_at_ms;
         if is_throttling(failure) {
             if state

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use mz_sink_guest::convergent::{Place, RejectedRow, Rejections, Unsent};
 use mz_sink_guest::requests::{InFlight, RequestLoop, Requests, Split};
@@ -231,7 +232,7 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         config: &'a Config,
         check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
     ) -> Self {
-        let throttle = Rc::new(Throttle::new(config.requests_in_flight as usize));
+        let throttle = Arc::new(Throttle::new(config.requests_in_flight as usize));
         Sending {
             client,
             tables,

@@ -3,7 +3,7 @@
 mod response;
 
 use std::cell::Cell;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use mz_sink_guest::convergent::retry;
 use mz_sink_guest::requests::{InFlight, RequestLoop, Requests};
@@ -48,7 +48,7 @@ pub(crate) struct Client<H> {
     base_url: String,
     authorization: String,
     pub(crate) timeout_ms: u32,
-    pub(crate) throttle: Rc<Throttle>,
+    pub(crate) throttle: Arc<Throttle>,
     /// Whether requests wait out a 429. A batch of several requests sets this, because repeating the batch
     /// would use the same quota again.
     pub(crate) waits_for_quota: Cell<bool>,
@@ -68,7 +68,7 @@ impl<H: Http + Clock + Log> Client<H> {
             base_url: config.base_url()?,
             authorization: format!("Bearer {{{{secret:{}}}}}", config.api_key_secret),
             timeout_ms: config.timeout_ms,
-            throttle: Rc::new(Throttle::new(config.requests_in_flight as usize)),
+            throttle: Arc::new(Throttle::new(config.requests_in_flight as usize)),
             waits_for_quota: Cell::new(false),
         })
     }

@@ -9,6 +9,7 @@
 
 use std::collections::HashSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::transport::total_bytes;
 use super::{Deliverable, EventReader, Outcome, Progress, RetryMode, RowId, Transport, Verdict};
@@ -145,7 +146,7 @@ impl<'a, H: Http + Clock + Log, T: Transport> Delivery<'a, H, T> {
     ) -> Self {
         let info = &reader.info;
         progress.begin(reader);
-        let throttle = Rc::new(Throttle::resumable(transport.max_in_flight()));
+        let throttle = Arc::new(Throttle::resumable(transport.max_in_flight()));
         Self {
             host,
             transport,

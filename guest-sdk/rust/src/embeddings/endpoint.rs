@@ -8,6 +8,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::batch_limit::{Oversize, split_point};
 use super::protocol::Fault;
@@ -276,7 +277,7 @@ impl<'a, H: Http + Clock + Log, T> RequestLoop<'a, H, usize> for Endpoint<'a, H,
 
 impl<'a, H: Http + Clock + Log, T> Endpoint<'a, H, T> {
     pub fn new(host: &'a H, timeout_ms: u32, max_in_flight: usize) -> Self {
-        let throttle = Rc::new(Throttle::new(max_in_flight));
+        let throttle = Arc::new(Throttle::new(max_in_flight));
         Self {
             requests: Requests::new(host, throttle, MAX_RESPONSE_BYTES),
             results: None,
