@@ -26,15 +26,18 @@ pub async fn request_snapshot(
     deployment: &Deployment,
     views: &[String],
 ) -> Result<String, Failure> {
+    const FIRST_AGAIN: &str = "nothing is committed in the target yet, so the sink takes its first \
+                               snapshot again when it is started";
     let policy = schema_policy(&deployment.config, &deployment.inspection);
     // If nothing is committed yet, a snapshot is already pending, so succeed without writing. This
     // case must not fail, because error messages recommend requesting a snapshot even if the first
     // snapshot has failed.
-    let is_pending = AtomicBool::new(false);
+    let (is_pending, is_first) = (AtomicBool::new(false), AtomicBool::new(false));
     let asked = update(deployment, |stored, configured| {
         let mut found = parse(deployment, stored)?;
         let ends_sharing = views.is_empty() && other_rows::accept_replace(&mut found, &policy);
         other_rows::admit(&found, &policy)?;
+        let restarts_first = found.frontier.is_none() && !ends_sharing;
         let requested = match accept_changes(&found, &configured, views, operator()) {
             Err(SteerError::NothingCommitted) if ends_sharing => {
                 Ok(admission::reclaim(found, operator()))
@@ -49,14 +52,12 @@ pub async fn request_snapshot(
         );
         let requested = requested?;
         admission::admit_snapshots(&requested, &policy)?;
+        is_first.store(restarts_first, Ordering::Relaxed);
         Ok(requested)
     });
     match asked.await {
-        Err(_) if is_pending.load(Ordering::Relaxed) => Ok(
-            "nothing is committed in the target yet, so the sink takes its first snapshot again when \
-             it is started"
-                .into(),
-        ),
+        Err(_) if is_pending.load(Ordering::Relaxed) => Ok(FIRST_AGAIN.into()),
+        Ok(_) if is_first.load(Ordering::Relaxed) => Ok(FIRST_AGAIN.into()),
         asked => Ok(snapshot_summary(deployment, &asked?)),
     }
 }
