@@ -136,6 +136,11 @@ impl<T: Target> Scenario<T> {
         self.back_up().await?;
         self.write(random).await?;
         self.settle().await?;
+        if self.target.traits().is_shared {
+            // A comparison that saw part of the restore would rightly suspect another writer, and
+            // refuse to repair the rest.
+            self.stop().await?;
+        }
         self.may_stop = true;
         self.target.restore_rows().await?;
         self.user_data = self.target.user_data().await?;

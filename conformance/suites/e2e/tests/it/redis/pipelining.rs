@@ -11,7 +11,7 @@ use super::{contains, filled, sql};
 const ROWS: usize = 5500;
 const IN_FLIGHT: usize = 5;
 
-/// Relays one connection up to its first `stale` value. Returns the connection to the server, and the requests
+/// Relays the sink's connection up to its first `stale` value. Returns the connection to the server, and the requests
 /// from there on, once they hold all pieces before the commit.
 async fn withhold(listener: TcpListener, port: u16) -> (TcpStream, String) {
     let (mut client, _) = listener.accept().await.unwrap();
@@ -24,7 +24,13 @@ async fn withhold(listener: TcpListener, port: u16) -> (TcpStream, String) {
             read = client.read_buf(&mut request) => read,
             read = server.read_buf(&mut reply) => read,
         };
-        assert_ne!(read.unwrap(), 0, "the connection was closed");
+        if read.unwrap() == 0 {
+            // The host first asks on a connection of its own whether the server evicts keys.
+            assert!(withheld.is_empty(), "the connection was closed");
+            client = listener.accept().await.unwrap().0;
+            server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            continue;
+        }
         let text = str::from_utf8(&request).unwrap();
         if withheld.is_empty() && !text.contains("stale") {
             server.write_all(&request).await.unwrap();
