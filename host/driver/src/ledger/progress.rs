@@ -101,7 +101,7 @@ impl Ledger {
             loop {
                 let is_last = timeout(INTERVAL, ended.notified()).await.is_ok();
                 // A sink that ignores its first snapshot acknowledges rows without sending them.
-                // It would not ignore the resync that continues that snapshot.
+                // Confirming those rows would turn the rest into a resync, which the sink sends.
                 let is_ignoring = write.info.committed.is_none()
                     && requests_before.is_some()
                     && requests() == requests_before;
