@@ -165,6 +165,9 @@ impl ModelSink {
         };
         let changes = self.link.pull(&self.views, &mut *rows).await?;
         point(&self.link.sim, self.link.worker, "pulled").await;
+        if commit.info.committed.is_none() && !commit.resync_of.is_empty() {
+            self.link.sim.state().count("a first snapshot continued");
+        }
         let kind = self.link.sim.state().profile.kind;
         let written = match kind {
             Kind::Transactional => self.link.transact(commit, changes).await,

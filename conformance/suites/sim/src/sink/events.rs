@@ -35,9 +35,6 @@ impl Link {
         if early {
             self.store(&commit).await?;
         }
-        if commit.info.committed.is_none() && !commit.resync_of.is_empty() {
-            self.sim.state().count("a first snapshot continued");
-        }
         let is_by_key = self.sim.state().profile.envelope == Envelope::Upsert;
         let (each, mut position) = (self.dice.pick(&[1, 4, 100]), 0);
         for changes in changes.chunks(each) {
