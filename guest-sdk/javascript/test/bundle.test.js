@@ -135,13 +135,15 @@ test('each use of Intl is reported with its place, and a package only once', asy
     'node_modules/dates/index.js': 'export default () => [Intl.DateTimeFormat(), Intl.Locale];',
     'sink.js': `import dates from 'dates'; // Intl
       export default (at, price) => [dates(), at.toLocaleDateString('en-US', { timeZone: 'America/Chicago' }),
-        price?.['toLocaleString']('en-US'), new Intl.NumberFormat(), at.toISOString()];`,
+        price?.['toLocaleString']('en-US'), new Intl.NumberFormat(), at.toISOString(),
+        (key, data) => crypto.subtle.sign('RSASSA-PKCS1-v1_5', key, data)];`,
   });
   const expected = [
     /^the package dates uses Intl/,
     /^sink.js:2:\d+: toLocaleDateString .* moment-timezone/,
     /^sink.js:3:\d+: toLocaleString .* currency.js/,
     /^sink.js:3:\d+: Intl does not exist/,
+    /^sink.js:4:\d+: RSASSA-PKCS1-v1_5 crashes/,
   ];
   assert.equal(warnings.length, expected.length, warnings.join('\n'));
   expected.forEach((pattern, index) => assert.match(warnings[index], pattern));

@@ -61,8 +61,9 @@ pub fn admit(
     let removed = policy.removed(stored, &names)?;
     let views = lookup.views.into_iter();
     let views = views.map(|(object, view)| policy.reconcile(stored, object, view, config));
+    let views = collect_views(views.collect());
     Ok(Admission {
-        views: collect_views(views.collect())?,
+        views: views.map_err(|error| other_rows::explain_change(error, stored, policy))?,
         removed: removed.into_iter().cloned().collect(),
     })
 }

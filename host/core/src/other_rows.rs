@@ -140,6 +140,25 @@ pub fn admit(stored: &Checkpoint, policy: &SchemaPolicy) -> Result<(), CatalogEr
     Ok(())
 }
 
+/// Extends an error about changed settings if the snapshot that it advises would refuse the sink's own
+/// rows.
+pub(crate) fn explain_change(
+    error: CatalogError,
+    stored: &Checkpoint,
+    policy: &SchemaPolicy,
+) -> CatalogError {
+    let claimed = stored.annotations().target.map(|target| target.settings);
+    match error {
+        CatalogError::SettingsChanged { .. } | CatalogError::SettingsChangedInViews { .. }
+            if policy.other_rows == Some(OtherRows::Refuse)
+                && claimed.as_deref() != policy.leased_target() =>
+        {
+            CatalogError::TargetMayDiffer(error.into())
+        }
+        error => error,
+    }
+}
+
 /// Switches the checkpoint from [`OtherRows::Keep`] to [`OtherRows::Replace`] if the latter is
 /// configured. The caller must have the operator's confirmation. Returns whether the checkpoint has
 /// changed.

@@ -27,10 +27,6 @@ const SAID_LETTERS: usize = 500;
 /// Calls of looks have numbers from here on.
 const LOOKS: u64 = 1 << 63;
 
-/// At run time, the host does not search bodies: they are large, and mostly rows.
-const PLACEHOLDER_IN_BODY: &str = "a request body contains a `{{secret:NAME}}` placeholder, which \
-    was sent literally, because the host replaces placeholders only in headers";
-
 impl Log {
     /// Learns whether the target can be reached.
     fn learn(&mut self, request: &Request, ending: CallOutcome<'_>) {
@@ -181,7 +177,7 @@ impl Interposer for Tap {
         if let Call::Http { body, .. } = call
             && String::from_utf8_lossy(body).contains(crate::scenario::PLACEHOLDER)
         {
-            self.warned(Hazard::PlaceholderSent, PLACEHOLDER_IN_BODY);
+            self.warned(Hazard::PlaceholderSent, Hazard::PLACEHOLDER_IN_BODY);
         }
         let mut log = self.record.log();
         if self.worker == 0 {

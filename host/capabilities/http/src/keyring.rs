@@ -19,8 +19,8 @@ use super::signing::SigningRule;
 /// How often files are looked at before a request is sent, at most.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// How often everything is read because a server refuses it, at most. A sink could provoke this with
-/// each request, and reading may run commands.
+/// How often everything is read because a server refuses it, at most, while the values stay the same.
+/// A sink could provoke this with each request, and reading may run commands.
 const READ: Duration = Duration::from_secs(10);
 
 /// Secrets and signing rules with their values.
@@ -63,6 +63,8 @@ struct Known {
 struct Times {
     looked: Option<Instant>,
     read: Option<Instant>,
+    /// Whether the last read after a refusal gave other secrets.
+    has_rotated: bool,
 }
 
 impl Keyring {
@@ -120,7 +122,13 @@ impl Keyring {
         let is_other = |current: &Arc<Credentials>| current.generation != refused.generation;
         // Another request may have had the same answer.
         if !is_other(&self.current()) {
-            let is_due = is_over(times.read, if store.is_stale() { LOOK } else { READ });
+            // A command that issues a new token each time may revoke the earlier ones, also when
+            // another process runs it. A refusal is then no reason to stop the sink.
+            if let Some(read) = times.read.filter(|_| times.has_rotated) {
+                tokio::time::sleep_until(read + LOOK).await;
+            }
+            let is_urgent = store.is_stale() || times.has_rotated;
+            let is_due = is_over(times.read, if is_urgent { LOOK } else { READ });
             if is_due {
                 times.read = Some(Instant::now());
             }
@@ -128,6 +136,7 @@ impl Keyring {
             if is_due {
                 // Requests that waited for a slow command must not each run it again.
                 times.read = Some(Instant::now());
+                times.has_rotated = is_other(&self.current());
             }
         }
         Some(self.current()).filter(is_other)

@@ -25,10 +25,6 @@ use super::{HttpError, Response, retry_after};
 /// The most bytes of a body that are searched for a placeholder.
 const MAX_LOGIN_BYTES: usize = 4096;
 
-const PLACEHOLDER_IN_BODY: &str = "a request body contains a `{{secret:NAME}}` placeholder, which was \
-    sent literally, because the host replaces placeholders only in headers; send an OAuth client secret \
-    as the password of Basic authentication";
-
 /// The quotas and pauses of a sink, which all its clients share. Internal.
 #[doc(hidden)]
 #[derive(Debug, Default)]
@@ -119,8 +115,8 @@ impl PendingRequest {
             .decode_utf8_lossy()
             .contains("{{secret:")
         {
-            reporter.warn(Hazard::PlaceholderSent, PLACEHOLDER_IN_BODY);
-            reporter.explain(PLACEHOLDER_IN_BODY.into());
+            reporter.warn(Hazard::PlaceholderSent, Hazard::PLACEHOLDER_IN_BODY);
+            reporter.explain(Hazard::PLACEHOLDER_IN_BODY.into());
         }
     }
 

@@ -136,6 +136,10 @@ pub enum CatalogError {
         /// The names of the changed settings, separated by commas.
         settings: String,
     },
+    /// Changed settings that may select another target, in which the snapshot would refuse any rows.
+    /// Internal to the host.
+    #[doc(hidden)]
+    TargetMayDiffer(Box<CatalogError>),
     /// The target's rows were written by a component with a different name or guarantee.
     OtherComponent {
         /// The component that the checkpoint records.

@@ -205,6 +205,11 @@ impl CatalogError {
                 REVERT_SETTINGS,
                 [resnapshot_of(if *is_every_view { &[] } else { views })],
             ),
+            Self::TargetMayDiffer(changed) => changed.message().advise_with(
+                "If the target is still the same, also set {} for the run that writes the snapshot, \
+                 because the host cannot tell that its rows are this sink's",
+                [assign(crate::other_rows::SETTING, "\"replace\"")],
+            ),
             Self::OtherComponent {
                 then,
                 now,

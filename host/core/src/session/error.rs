@@ -199,7 +199,8 @@ impl SessionError {
                 | CatalogError::DeclaredColumns { .. }
                 | CatalogError::CannotFollow { .. } => "schema-mismatch",
                 CatalogError::SettingsChanged { .. }
-                | CatalogError::SettingsChangedInViews { .. } => "settings-changed",
+                | CatalogError::SettingsChangedInViews { .. }
+                | CatalogError::TargetMayDiffer(_) => "settings-changed",
                 CatalogError::OtherComponent { .. } => "component-changed",
                 CatalogError::SnapshotPending(_) => "snapshot-pending",
                 CatalogError::Replaced { .. } | CatalogError::GoesOn(_) => "object-replaced",

@@ -41,6 +41,12 @@ pub enum Hazard {
 
 #[doc(hidden)]
 impl Hazard {
+    /// Explains [`Self::PlaceholderSent`] for a request body. Internal.
+    #[doc(hidden)]
+    pub const PLACEHOLDER_IN_BODY: &str = "a request body contains a `{{secret:NAME}}` placeholder, \
+        which was sent literally, because the host replaces placeholders only in headers; send an \
+        OAuth client secret as the password of Basic authentication";
+
     /// The name in the log. The SDKs use the same codes when they fail a write.
     pub fn code(self) -> &'static str {
         match self {

@@ -200,6 +200,23 @@ async fn the_sinks_own_rows_are_not_refused_but_those_of_its_next_target_are() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn the_advice_for_a_changed_setting_works_if_the_target_is_the_same() {
+    let fixture = Fixture::new(Quirks::default()).await;
+    let run = "run --once --other-rows refuse";
+    fixture.run(run).await.assert_clean();
+    // The fake ignores the version in the path.
+    let changed = format!("--set sink.url={}/v2/main", fixture.server.url());
+    let refused = fixture.run(&format!("{run} {changed}")).await;
+    refused.assert(1, &["settings-changed", "resnapshot", "replace"]);
+    for line in ["resnapshot --yes", "run --once --other-rows replace", run] {
+        let ended = fixture.run(&format!("{line} {changed}")).await;
+        ended.assert_clean();
+    }
+    assert_eq!(fixture.keys("main"), "a b");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_snapshot_after_a_crash_deletes_only_what_the_crashed_one_has_put() {
     let fixture = Fixture::new(Quirks::default()).await;
     fixture.add_foreign("main", "x");
@@ -349,6 +366,10 @@ async fn the_kit_tests_both_ways_of_taking_a_snapshot() {
         .run("test --calls 2 --only new-snapshot --only shared-snapshot")
         .await;
     test.assert(0, &["new-snapshot", "shared-snapshot"]);
+    let refusing =
+        "test --calls 1 --only inserts --only shared-snapshot --set target.other_rows=refuse";
+    let test = fixture.run(refusing).await;
+    test.assert(0, &["shared-snapshot", "left out"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
