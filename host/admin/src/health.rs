@@ -101,10 +101,13 @@ impl Evidence {
         let is_standby = seen.activity == Activity::StandingBy;
         let stuck = progress.stuck(seen);
         // The active process needs a minute of its own failures before it counts as stuck.
-        let has_newer_failure = stuck.is_some() && seen.since < FAILING;
+        let has_newer_failure = is_standby && stuck.is_some() && seen.since < FAILING;
         let frontier = progress.current_frontier();
         let mut lag = lag(record, frontier, seen.activity);
-        let active = record.active().filter(|_| is_standby);
+        // A worker that another process has fenced says nothing about the sink, even if it never stands by.
+        let is_replaced = seen.activity == Activity::Failed
+            && (progress.last_error()).is_some_and(|error| error.code == "fenced");
+        let active = record.active().filter(|_| is_standby || is_replaced);
         let active_process = (active.as_ref()).and_then(|active| active.active_process.clone());
         if let Some(mut active) = active {
             let state = active.verdict().state;

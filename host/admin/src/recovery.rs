@@ -195,6 +195,8 @@ pub struct DeadLetterSummary {
     pub category: String,
     /// The reason for the rejection.
     pub message: String,
+    /// Whether a later change has delivered the row.
+    pub is_superseded: bool,
 }
 
 impl From<&Entry> for DeadLetterSummary {
@@ -210,6 +212,7 @@ impl From<&Entry> for DeadLetterSummary {
             row_key: entry.row_key(),
             category: entry.category.clone(),
             message: entry.message.clone(),
+            is_superseded: false,
         }
     }
 }

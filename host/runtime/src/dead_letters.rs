@@ -26,7 +26,7 @@ use crate::state;
 pub use crate::state::keep_by_default;
 pub(crate) use delivered::Tracked;
 #[doc(hidden)]
-pub use delivered::undelivered;
+pub use delivered::{delivered_since, undelivered};
 use locate::DOUBT;
 #[doc(hidden)]
 pub use locate::{admit_removal, locate, other_partitions};

@@ -60,7 +60,7 @@ pub struct LastRun {
     /// Whether the process still exists.
     #[serde(skip)]
     pub is_alive: bool,
-    /// The evidence of the sink's health that `serve` has published last, or `null`.
+    /// The evidence of the sink's health that the process has published last, or `null`.
     pub health: serde_json::Value,
     /// Whether the process touches this record. Older releases do not.
     has_heartbeat: bool,
@@ -203,6 +203,7 @@ impl RunRecorder {
             started_at: now_ms(),
             epoch: None,
             end: None,
+            health: serde_json::Value::Null,
             has_heartbeat: true,
             ..earlier
         };
@@ -227,6 +228,11 @@ impl RunRecorder {
                 self.write();
             }
         }
+    }
+
+    /// Returns the last epoch that was recorded.
+    pub fn epoch(&self) -> Option<u64> {
+        self.run.epoch
     }
 
     /// Shows that the process is not frozen. Must be called at least every second.

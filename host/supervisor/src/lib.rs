@@ -55,7 +55,7 @@ pub use admin::tokens as admin_tokens;
 pub use directory::{DirectorySource, read_directory};
 pub use launches::Launch;
 #[doc(hidden)]
-pub use monitor::published;
+pub use monitor::{HealthPublisher, published};
 #[doc(hidden)]
 pub use mz_sink_core::message::Form;
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
@@ -63,6 +63,8 @@ pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
 pub use resources::component_runtime;
 pub use shard::Shard;
 pub use single::run_single;
+#[doc(hidden)]
+pub use single::{run_with_record, single_record};
 #[doc(hidden)]
 pub use source::SinkCatalog;
 pub use source::{DesiredStateSource, WritableDirectory};

@@ -423,7 +423,10 @@ impl SinkSupervisor {
             &self.launcher.resources.serve,
             env,
         );
-        let sink = Arc::new(sink.ok()?);
+        let mut sink = sink.ok()?;
+        // This is not the version in the files, even if only the tenant's file has changed.
+        sink.content = !sink.content;
+        let sink = Arc::new(sink);
         let worker = match self.prepare(&sink, Some(loaded.clone())).await {
             Prepared::Ready(worker) => worker,
             Prepared::Failed(_) | Prepared::Outdated => return None,

@@ -122,16 +122,15 @@ fn count((record, spec): &(Arc<Record>, Arc<SinkSpec>)) -> (Name, Duration) {
     (record.name.clone(), started.elapsed())
 }
 
-/// What can change a sink's dead letters: the rows that it has rejected, its epoch, and whether it
-/// stands by.
+/// The facts that can change a sink's dead letters: the rows that it has rejected, its epoch, and
+/// whether it stands by.
 type Version = (u64, Option<u64>, bool);
 
 #[derive(Default)]
 struct Watched {
     /// The recorder for the sink's current epoch in this process.
-    recorder: Option<(Option<u64>, RunRecorder)>,
-    /// The published health, and whether the worker had yet to deliver anything.
-    published: Option<(Health, bool)>,
+    recorder: Option<RunRecorder>,
+    publisher: HealthPublisher,
     /// When the last count started, and for which version.
     counted: Option<(Instant, Version)>,
     count_cost: Duration,
@@ -162,15 +161,15 @@ impl Watched {
     /// health that the active process has published.
     fn sync_run_record(&mut self, record: &Record, config: &Config) {
         let now = record.progress.snapshot();
-        if (self.recorder.as_ref()).is_none_or(|(epoch, _)| *epoch != now.epoch) {
+        if (self.recorder.as_ref()).is_none_or(|recorder| recorder.epoch() != now.epoch) {
             let mut route = Route::of(config, "");
             route.target = record.target().unwrap_or(route.target);
             // The previous recorder keeps its lock until now, so that the sink never looks killed.
             let mut recorder = RunRecorder::start(config, route, None);
             recorder.set_epoch(now.epoch);
-            (self.recorder, self.published) = (Some((now.epoch, recorder)), None);
+            self.recorder = Some(recorder);
         }
-        let Some((_, recorder)) = &mut self.recorder else {
+        let Some(recorder) = &mut self.recorder else {
             return;
         };
         let is_standby = record.has_worker() && now.seen.activity == Activity::StandingBy;
@@ -195,11 +194,25 @@ impl Watched {
             }
         }
         record.set_active(active);
-
         recorder.heartbeat();
+        self.publisher.publish(record, recorder);
+    }
+}
+
+/// Stores a sink's health in its run record whenever that health changes. Internal.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct HealthPublisher {
+    /// The published health, the worker's epoch, and whether the worker had yet to deliver anything.
+    published: Option<(Health, Option<u64>, bool)>,
+}
+
+impl HealthPublisher {
+    /// Publishes the health of `record`, unless it is unchanged.
+    pub fn publish(&mut self, record: &Record, recorder: &mut RunRecorder) {
         let mut evidence = Evidence::of(record);
         let health = evidence.health(&evidence.verdict(), &record.audience());
-        let current = Some((health, evidence.facts.is_new_worker));
+        let current = Some((health, recorder.epoch(), evidence.facts.is_new_worker));
         if self.published != current {
             evidence.active_process = Some(process_name().into());
             recorder.publish(serde_json::json!(evidence));
@@ -210,7 +223,7 @@ impl Watched {
 
 impl Drop for Watched {
     fn drop(&mut self) {
-        if let Some((_, recorder)) = self.recorder.take() {
+        if let Some(recorder) = self.recorder.take() {
             recorder.end(RunOutcome::Stopped);
         }
     }

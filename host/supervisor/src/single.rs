@@ -25,14 +25,36 @@ pub async fn run_single(
     component: &ComponentPlace,
     config: Config,
     log: RecentLog,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: watch::Receiver<bool>,
     on_start: impl Fn(&mut Worker),
 ) -> Result<(), Failure> {
+    let record = single_record(&config);
+    run_with_record(record, component, config, log, shutdown, on_start).await
+}
+
+/// Creates the record in which [`run_with_record`] keeps the sink's status. Internal.
+#[doc(hidden)]
+pub fn single_record(config: &Config) -> Arc<Record> {
     let name = Name {
         tenant: TENANT.into(),
         sink: config.sink_id.clone(),
     };
-    let record = Record::new(name, config.sink_id.clone(), false);
+    Record::new(name, config.sink_id.clone(), false)
+}
+
+/// As [`run_single`], for a caller that also reads the sink's status. Internal.
+///
+/// # Errors
+/// Returns the same errors as [`run_single`].
+#[doc(hidden)]
+pub async fn run_with_record(
+    record: Arc<Record>,
+    component: &ComponentPlace,
+    config: Config,
+    log: RecentLog,
+    mut shutdown: watch::Receiver<bool>,
+    on_start: impl Fn(&mut Worker),
+) -> Result<(), Failure> {
     let (operations, _listening) = listen(component, &config, record.clone(), log).await?;
     let _monitor = Monitor::start(&operations);
     let settings = admin::settings(config.settings());

@@ -60,16 +60,13 @@ pub(super) async fn ready(State(admin): State<Admin>, headers: HeaderMap) -> (St
         (status = 503, body = String, description = "The sink is not, or not yet, keeping its target up to date"),
     ))]
 pub(super) async fn sink_ready(Sink(sink): Sink) -> (StatusCode, String) {
-    let status = Status::of(&sink);
-    match (status.is_ready, status.stuck) {
-        (true, _) => (StatusCode::OK, "ready\n".into()),
-        (false, Some(trouble)) => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            format!("{}: {}\n", trouble.code, trouble.text),
-        ),
-        (false, None) => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            format!("{}\n", status.state),
-        ),
-    }
+    let (status, _, evidence) = Status::with_parts(&sink);
+    let verdict = evidence.verdict();
+    let problem = match status.stuck {
+        Some(trouble) => format!("{}: {}", trouble.code, trouble.text),
+        None if !status.is_ready => status.state,
+        None if !verdict.is_healthy && evidence.facts.lag.is_some() => verdict.state.name().into(),
+        None => return (StatusCode::OK, "ready\n".into()),
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, problem + "\n")
 }

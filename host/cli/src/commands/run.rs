@@ -10,7 +10,7 @@ use mz_sink_runtime::last_run::{LastRun, RunOutcome, RunRecorder};
 use mz_sink_runtime::once::OnceGuard;
 use mz_sink_runtime::route::Route;
 use mz_sink_runtime::{Failure, Worker};
-use mz_sink_supervisor::{locate, run_single};
+use mz_sink_supervisor::{HealthPublisher, locate, run_with_record, single_record};
 
 use crate::commands::component;
 use crate::commands::endpoints::Endpoints;
@@ -130,7 +130,9 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
                 guard.watch(worker);
             }
         };
-        let mut running = Box::pin(run_single(
+        let (record, mut publisher) = (single_record(&config), HealthPublisher::default());
+        let mut running = Box::pin(run_with_record(
+            record.clone(),
             &component,
             config,
             log,
@@ -147,6 +149,7 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
             if let Ok(result) = ended {
                 break result;
             }
+            publisher.publish(&record, &mut recorder);
         };
         recorder.end(match &result {
             Err(error) => error.into(),

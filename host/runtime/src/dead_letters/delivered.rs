@@ -43,16 +43,23 @@ fn is_delivered(deliveries: &Deliveries, entry: &Entry) -> bool {
     deliveries.get(&entry.key) > Some(&entry.change.time)
 }
 
+/// Returns for each of a sink's dead letters whether its row was delivered since. Does blocking I/O.
+#[doc(hidden)]
+pub fn delivered_since(config: &Config, entries: &[Entry]) -> Vec<bool> {
+    if entries.is_empty() {
+        return Vec::new();
+    }
+    let deliveries = read(config);
+    let flags = entries.iter().map(|entry| is_delivered(&deliveries, entry));
+    flags.collect()
+}
+
 /// Returns how many of a sink's dead letters have rows that were not delivered since. Does blocking
 /// I/O.
 #[doc(hidden)]
 pub fn undelivered(config: &Config, entries: &[Entry]) -> usize {
-    if entries.is_empty() {
-        return 0;
-    }
-    let deliveries = read(config);
-    let undelivered = |entry: &&Entry| !is_delivered(&deliveries, entry);
-    entries.iter().filter(undelivered).count()
+    let flags = delivered_since(config, entries).into_iter();
+    flags.filter(|is_delivered| !is_delivered).count()
 }
 
 /// Returns `None` if the entry has no key, or predates `key_columns`.

@@ -51,7 +51,14 @@ impl Executor {
                 ));
             }
         }
-        Ok(entries.iter().map(DeadLetterSummary::from).collect())
+        let mut summaries = Vec::from_iter(entries.iter().map(DeadLetterSummary::from));
+        if let Subject::Sink(sink) = &self.subject {
+            let flags = mz_sink_runtime::dead_letters::delivered_since(&sink.config, &entries);
+            for (summary, is_delivered) in summaries.iter_mut().zip(flags) {
+                summary.is_superseded = is_delivered;
+            }
+        }
+        Ok(summaries)
     }
 
     /// Returns the dead letter with this id as it is stored. The result is JSON because the row's

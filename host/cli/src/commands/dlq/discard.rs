@@ -33,7 +33,8 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     let intent = Intent::action("dlq discard", arguments.yes);
     let mut target = (arguments.sink).target(named.as_ref(), file, &mut chosen.filters, intent)?;
     block_on(async {
-        let (count, requests) = chosen.select(&mut target, arguments.yes).await?;
+        let (letters, requests) = chosen.select(&mut target, arguments.yes).await?;
+        let count = letters.len();
         if count == 0 {
             target.admit_update().await?;
             return output::print(NONE);

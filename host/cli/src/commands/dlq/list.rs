@@ -74,6 +74,11 @@ fn print(chosen: &[DeadLetterSummary], arguments: &ListArguments) -> Result<(), 
     }
     let mut table = format::table([["id", "time", "view", "change", "key", "category", "why"]]);
     for entry in chosen {
+        let note = if entry.is_superseded {
+            " (superseded)"
+        } else {
+            ""
+        };
         table.add_row([
             one_line(entry.id.get(..SHORT).unwrap_or(&entry.id)),
             output::time(entry.time),
@@ -87,7 +92,7 @@ fn print(chosen: &[DeadLetterSummary], arguments: &ListArguments) -> Result<(), 
                 .as_ref()
                 .map_or("-".into(), |key| one_line(&json!(key).to_string())),
             one_line(&entry.category),
-            one_line(&entry.message),
+            one_line(&entry.message) + note,
         ]);
     }
     text += &(table.trim_fmt() + "\n");
@@ -133,5 +138,6 @@ fn to_json(entry: &DeadLetterSummary) -> Value {
         "row_key": entry.row_key,
         "category": entry.category,
         "message": entry.message,
+        "is_superseded": entry.is_superseded,
     })
 }

@@ -212,24 +212,24 @@ impl Chosen {
         Ok(None)
     }
 
-    /// Returns the number of selected dead letters, and their ids for each command. After a prompt,
+    /// Returns the selected dead letters, and their ids for each command. After a prompt,
     /// ids are always explicit, so that a dead letter that arrives meanwhile is not affected.
     async fn select(
         &self,
         target: &mut Target,
         is_unprompted: bool,
-    ) -> Result<(usize, Vec<Vec<String>>), Failure> {
+    ) -> Result<(Vec<DeadLetterSummary>, Vec<Vec<String>>), Failure> {
         target.require_recovery()?;
         let chosen = select(target, &self.selection()?).await?;
         if self.all && self.filters.sink_id.is_none() && is_unprompted {
-            return Ok((chosen.len(), vec![Vec::new()]));
+            return Ok((chosen, vec![Vec::new()]));
         }
-        let ids: Vec<_> = chosen.into_iter().map(|letter| letter.id).collect();
+        let ids: Vec<_> = chosen.iter().map(|letter| letter.id.clone()).collect();
         let max_ids = match target {
             Target::Local(_) => usize::MAX,
             Target::Remote(_) => IDS_PER_REQUEST,
         };
-        Ok((ids.len(), ids.chunks(max_ids).map(Vec::from).collect()))
+        Ok((chosen, ids.chunks(max_ids).map(Vec::from).collect()))
     }
 
     fn selection(&self) -> Result<Selection, Failure> {

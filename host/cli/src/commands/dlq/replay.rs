@@ -40,12 +40,21 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
     let mut target = (arguments.sink).target(named.as_ref(), None, &mut chosen.filters, intent)?;
     let is_unprompted = arguments.yes || dry_run;
     block_on(async {
-        let (count, requests) = chosen.select(&mut target, is_unprompted).await?;
+        let (letters, requests) = chosen.select(&mut target, is_unprompted).await?;
+        let count = letters.len();
         if count == 0 {
             if !dry_run {
                 target.admit_update().await?;
             }
             return output::print(NONE);
+        }
+        let superseded = letters.iter().filter(|letter| letter.is_superseded).count();
+        if superseded > 0 {
+            output::print(&format!(
+                "warning: a later change has superseded {}, for which an event sink sends the \
+                 outdated event; to avoid that, discard those that `dlq list` marks\n",
+                counted(superseded)
+            ))?;
         }
         let question = format!("write {} to the target?", counted(count));
         if !confirm(&question, is_unprompted)? {

@@ -6,6 +6,7 @@ mod headline;
 use std::time::Duration;
 
 use mz_sink_core::message::Audience;
+use mz_sink_health::verdict::Process;
 use mz_sink_runtime::last_run::LastRun;
 use mz_sink_runtime::route::Route;
 use mz_sink_runtime::{ComponentPlace, Config, Deployment, Failure};
@@ -116,6 +117,32 @@ fn show(arguments: &Arguments) -> Result<(), Failure> {
     if arguments.failure {
         let failure = mz_sink_runtime::last_failure::read(&config)?;
         return last_failure::print(failure, arguments.json, &reader::audience());
+    }
+    let running = LastRun::of(&config).filter(|run| run.process() == Process::Unknown);
+    if let Some(run) = running.filter(|run| run.epoch.is_some() && !arguments.rows) {
+        // The files do not describe a sink that runs a previous version.
+        if mz_sink_supervisor::published(&run).facts.is_change_refused
+            && let Some(Ok(sink)) = arguments
+                .sink
+                .served_name()
+                .map(remote::ServedSink::running)
+        {
+            return on_server(sink);
+        }
+        // Opening the sink would log in, which can revoke the worker's token.
+        let socket = config.admin.socket.clone();
+        if arguments.check
+            && !arguments.json
+            && let Some(worker) = block_on(async {
+                Ok(remote::worker_report(&run.sink_id, &run.route.target, socket).await)
+            })?
+        {
+            let audience = reader::audience();
+            let headline = Sources::new(Some(&worker), None, arguments.max_lag).headline(&audience);
+            let rows = table(&worker_rows(&worker, &audience));
+            output::print(&(headline.text(&run.route, &audience) + &rows))?;
+            return arguments.exit(&headline);
+        }
     }
     block_on(on_this_machine(&component, config, arguments))
 }

@@ -26,7 +26,7 @@ use crate::output::{self, one_line};
 /// How far Materialize's timestamps may be ahead of this machine's clock.
 const CLOCK_SKEW_MS: u64 = 2_000;
 
-/// What `status` has read from the target, Materialize and the sink's state folder.
+/// The facts that `status` has read from the target, Materialize and the sink's state folder.
 #[derive(Default)]
 pub(super) struct Position {
     pub(super) epoch: Option<u64>,
@@ -160,16 +160,20 @@ impl<'a> Sources<'a> {
         let frontier = position.and_then(|position| position.frontier);
         let run = (self.last_run.as_ref()).filter(|run| !self.has_successor(run));
         let last_seen = run.map(last_seen);
-        let checkpoint = position.map_or(CheckpointState::Unread, |it| self.checkpoint(it));
+        let checkpoint = position.map_or(CheckpointState::Unread, |found| self.checkpoint(found));
         let age = |time: u64| Duration::from_millis(self.now.saturating_sub(time));
         let mut process = run.map_or(Process::Unknown, LastRun::process);
         let mut evidence = run.map(mz_sink_supervisor::published).unwrap_or_default();
         if run.is_some() && process == Process::Unknown {
             // The process lives, but `status` cannot reach its socket.
             if evidence.facts.process != Process::Unknown {
-                if !matches!(evidence.verdict().state, State::Running | State::Degraded) {
-                    evidence.facts.lag = evidence.facts.lag.max(frontier.map(age));
-                }
+                // The process publishes only changes of its verdict, and not its growing lag.
+                let slack = match (evidence.verdict().state, position) {
+                    (State::Running | State::Degraded, Some(found)) => 2 * found.idle_interval,
+                    _ => Duration::ZERO,
+                };
+                let lag = frontier.map(|time| age(time).saturating_sub(slack));
+                evidence.facts.lag = evidence.facts.lag.max(lag);
                 return (evidence, None);
             }
             use CheckpointState::{Advancing, AwaitsRefresh, Closed};
