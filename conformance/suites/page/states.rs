@@ -32,7 +32,7 @@ enum Step {
     Begin,
     /// It resumes from a commit that is [`LAG`] old.
     Resume,
-    /// It commits, without catching up.
+    /// The sink commits, without catching up.
     Commit,
     Snapshot,
     /// A quarter of the snapshot is written.
@@ -393,7 +393,7 @@ impl Case {
         let ready = self.is_ready.then_some("Ready");
         let healthy = conditions
             .iter()
-            .find(|it| it["type"] == "Healthy")
+            .find(|condition| condition["type"] == "Healthy")
             .unwrap();
         assert_eq!(
             healthy["reason"].as_str().unwrap().to_lowercase(),

@@ -24,7 +24,7 @@ pub struct StatusParts {
     pub last_error: Option<Message>,
     /// The result of the last comparison.
     pub last_verification: Option<Message>,
-    /// What the sink's health is judged from. Older servers do not send it.
+    /// The evidence of the sink's health. Older servers do not send it.
     pub evidence: Option<Evidence>,
 }
 

@@ -40,9 +40,9 @@ pub struct Health {
 /// The numbers of a sink's stored dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct DeadLetterCount {
-    /// All of them, as `dlq list` shows them.
+    /// All dead letters, as `dlq list` shows them.
     pub stored: usize,
-    /// Those whose rows have not been delivered since.
+    /// The dead letters whose rows have not been delivered since.
     pub undelivered: usize,
 }
 

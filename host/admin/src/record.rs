@@ -107,7 +107,7 @@ struct RecordState {
     form: Form,
     target: Option<String>,
     dead_letters: Option<DeadLetterCount>,
-    /// What the process that writes the sink has published, if that is another one.
+    /// The evidence from the process that writes the sink, if that is another one.
     active: Option<Evidence>,
 }
 
@@ -189,7 +189,7 @@ impl Record {
         self.state().active = active;
     }
 
-    /// What [`Self::set_active`] has noted.
+    /// Returns the evidence that [`Self::set_active`] has noted.
     #[doc(hidden)]
     pub fn active(&self) -> Option<Evidence> {
         self.state().active.clone()

@@ -462,7 +462,7 @@ impl DeadLetters for TableDeadLetters {
         for some in violations.chunks(LETTERS_PER_INSERT) {
             let lines: Vec<_> = some
                 .iter()
-                .map(|it| it.line(&self.rejections.log.sink_id))
+                .map(|refused| refused.line(&self.rejections.log.sink_id))
                 .collect();
             self.store(&lines)?;
         }

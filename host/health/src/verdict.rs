@@ -16,7 +16,7 @@ use crate::{Activity, FAILING, StuckReason};
 /// The lag above which a sink is behind, unless its reader chooses another limit.
 pub const MAX_LAG: Duration = Duration::from_secs(60);
 
-/// What is known of the process that runs a sink, or that ran it last.
+/// The condition of the process that runs a sink, or that ran it last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Process {
@@ -39,7 +39,7 @@ pub enum Process {
     Unknown,
 }
 
-/// What the checkpoint says about a sink whose process is unknown.
+/// The state of the checkpoint, which counts for a sink whose process is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CheckpointState {

@@ -19,12 +19,12 @@ const MAX_PATH_BYTES: usize = 128;
 /// The prefix that marks a key in [`Digests`] as the full name of a setting, rather than a path.
 pub(super) const FULL_NAME: &str = "=";
 
-/// What a change of a leased sink's setting affects, as its keyword `mz:affects` says.
+/// The effect of changing a leased sink's setting, as its keyword `mz:affects` says.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Affects {
-    /// Where the rows are, so the new location is checked for other rows.
+    /// The setting locates the rows, so the new location is checked for other rows.
     Target,
-    /// What is stored for a row, so the same target needs a snapshot.
+    /// The setting changes the stored rows, so the same target needs a snapshot.
     Rows,
     Nothing,
 }

@@ -23,7 +23,10 @@ impl StaleCheck {
     ) -> (Value, i64) {
         let frontiers = &standing.frontiers;
         let is_due = |(at, _): &(Instant, _)| at.elapsed() >= staleness::MIN_INTERVAL;
-        if !frontiers.iter().any(|it| staleness::is_suspect(it.write)) {
+        if !frontiers
+            .iter()
+            .any(|found| staleness::is_suspect(found.write))
+        {
             self.0 = None;
         } else if self.0.as_ref().is_none_or(is_due) {
             let found = staleness::diagnose(deployment).await;

@@ -167,10 +167,10 @@ impl ProcessArguments {
         let (mut sinks, mut unresponsive) = (Vec::new(), None);
         for (process, response) in processes.iter().zip(responses) {
             match response {
-                Ok(found) => sinks.extend(found.into_iter().map(|it| (process.clone(), it))),
+                Ok(found) => sinks.extend(found.into_iter().map(|sink| (process.clone(), sink))),
                 Err(failure) if self.is_given() => return Err(failure),
                 // A process that has just ended no longer has a socket.
-                Err(_) if !self.processes()?.iter().any(|it| it.is(process)) => {}
+                Err(_) if !self.processes()?.iter().any(|other| other.is(process)) => {}
                 Err(failure) => {
                     let failure = failure.map_message(|message| {
                         let advice =
@@ -178,7 +178,9 @@ impl ProcessArguments {
                         message.without_remedy().advise(advice)
                     });
                     let earlier = unresponsive.replace(failure);
-                    earlier.iter().for_each(|it| drop(output::tell(it.text())));
+                    earlier
+                        .iter()
+                        .for_each(|error| drop(output::tell(error.text())));
                 }
             }
         }
@@ -206,7 +208,7 @@ impl ProcessArguments {
         };
         unresponsive
             .iter()
-            .for_each(|it| drop(output::tell(it.text())));
+            .for_each(|error| drop(output::tell(error.text())));
         if found.iter().any(|(_, status)| name(status) != name(first)) {
             return Err(
                 Failure::usage("arguments", format!("several sinks are named {wanted}"))

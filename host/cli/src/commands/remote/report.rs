@@ -14,7 +14,7 @@ pub struct WorkerReport {
     pub status: Status,
     /// The report's messages in typed form.
     pub parts: StatusParts,
-    /// What the sink's health is judged from.
+    /// The evidence of the sink's health.
     pub evidence: Evidence,
     /// The whole response, for the fields that older releases lack.
     pub fields: Value,

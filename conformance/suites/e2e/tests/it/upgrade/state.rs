@@ -309,7 +309,11 @@ pub async fn shared_ledger(commit: &str) {
     deployment.caught_up(&mut host).await.unwrap();
     assert_contains(&host.output(), "resuming from the last commit");
     let documents = deployment.indexes.documents("main", "auction_board");
-    let items = sorted(documents.iter().map(|it| it["item"].to_string()));
+    let items = sorted(
+        documents
+            .iter()
+            .map(|document| document["item"].to_string()),
+    );
     assert_eq!(items, [r#""foreign""#, r#""lamp""#, "null"]);
 }
 

@@ -1,4 +1,4 @@
-//! What each interface says about a sink at one moment, and which alerts its metrics fire.
+//! Asks each interface about a sink at one moment, and checks which alerts its metrics fire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ pub(super) struct Look {
     check: Ended,
     strict: Ended,
     sinks: Ended,
-    /// What each process that responds says in `status --server`, the API and its metrics.
+    /// The state that each responding process shows in `status --server`, the API and its metrics.
     states: Vec<String>,
     responding: usize,
     has_frozen: bool,
@@ -48,7 +48,11 @@ fn state_in(status: &Ended) -> &str {
 
 impl Look {
     pub(super) fn agrees(&self, Expected(states, _): Expected) -> bool {
-        let json = self.strict.output.lines().find(|it| it.starts_with('{'));
+        let json = self
+            .strict
+            .output
+            .lines()
+            .find(|line| line.starts_with('{'));
         let json: Value = serde_json::from_str(json.unwrap_or("null")).unwrap();
         let rows = self
             .sinks
@@ -109,7 +113,10 @@ impl Site {
             sinks,
             states: Vec::new(),
             responding: 0,
-            has_frozen: can_freeze && responses.iter().any(|it| matches!(it, Some(Err(_)))),
+            has_frozen: can_freeze
+                && responses
+                    .iter()
+                    .any(|response| matches!(response, Some(Err(_)))),
             samples: Samples::default(),
         };
         for (instance, response) in responses.into_iter().enumerate() {
@@ -124,7 +131,9 @@ impl Site {
             };
             look.responding += 1;
             let sinks: Value = serde_json::from_str(&sinks).unwrap();
-            let metric = metrics.lines().find(|it| it.starts_with("mz_sink_health{"));
+            let metric = metrics
+                .lines()
+                .find(|line| line.starts_with("mz_sink_health{"));
             let metric = metric.and_then(|line| line.rsplit('"').nth(1));
             let states = [
                 sinks[0]["health"]["state"].as_str(),
@@ -188,7 +197,10 @@ impl Site {
         let firing = firing_from..minutes.len();
         minutes.extend([after; 5]);
 
-        let series: BTreeSet<_> = minutes.iter().flat_map(|it| it.samples.0.keys()).collect();
+        let series: BTreeSet<_> = minutes
+            .iter()
+            .flat_map(|look| look.samples.0.keys())
+            .collect();
         let input = series.into_iter().map(|series| {
             let values = minutes.iter().map(|look| look.samples.0.get(series));
             let values: Vec<_> = values
