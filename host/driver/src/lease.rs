@@ -83,7 +83,7 @@ impl Lease {
         expected: Option<&str>,
         next: &str,
     ) -> Result<(), SinkError> {
-        self.stored = None;
+        let is_own = self.stored.take().as_deref() == expected;
         let info = rows.info().clone();
         let has_effects = info.rows > 0 || !info.snapshot_of.is_empty();
         // Never skip a replay: replays do not advance the frontier, so two different ones can have
@@ -94,8 +94,8 @@ impl Lease {
             self.applied = Some(info.clone());
         }
         store.replace(expected, next).await?;
-        // Skip the wait if there was no previous worker, or if it has released its lease.
-        if self.epoch != Some(info.epoch) && expected.is_none_or(is_closed) {
+        // Start no wait if there was no other worker, or if it has released its lease.
+        if is_own || expected.is_none_or(is_closed) {
             self.epoch = Some(info.epoch);
         }
         self.acquired(info.epoch);

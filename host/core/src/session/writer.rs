@@ -10,6 +10,7 @@ mod retry;
 mod settle;
 mod skip;
 mod standby;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -55,6 +56,8 @@ struct InFlight {
     deferral: Option<Deferral>,
     /// Whether an earlier attempt ended with an unknown outcome, and so could still be applied.
     may_land_late: bool,
+    /// How often this claim was moved on to a newer commit of the previous worker.
+    rebases: u32,
 }
 
 /// What a write is for.

@@ -61,26 +61,35 @@ fn losing_the_race_to_another_claim_looks_again_and_takes_the_next_epoch() {
 }
 
 #[test]
-fn a_predecessors_commit_between_open_and_claim_is_adopted() {
+fn a_busy_worker_is_fenced_without_a_backoff_and_its_last_commit_is_adopted() {
     let mut script = Script::opening(config());
     script.on(Event::SinkOpened(Ok(text(&checkpoint(3, Some(100))))));
-    let moved = text(&checkpoint(3, Some(200)));
-    let commands = script.on(Event::Written(Err(SinkError::Conflict(moved.clone()))));
-    assert_eq!(commands, ["claim lost to 3"]);
-    assert_eq!(script.later(), ["open"]);
-    assert_eq!(script.on(Event::SinkOpened(Ok(moved))), ["claim 4"]);
+    for frontier in 101..=200 {
+        let moved = text(&checkpoint(3, Some(frontier)));
+        let commands = script.on(Event::Written(Err(SinkError::Conflict(moved.clone()))));
+        assert_eq!(commands, ["claim 4"]);
+        assert_eq!(script.write.as_ref().unwrap().expected, moved);
+        assert_eq!(script.next_checkpoint().frontier, Some(frontier));
+    }
+    let fence = Some(script.next());
+    let commands = script.on(Event::Written(Ok(())));
+    assert_eq!(commands, ["disconnect", "connect"]);
+    script.on(connected(Ok(())));
+    assert_eq!(script.source(), ["open"]);
+    assert_eq!(script.on(Event::SinkOpened(Ok(fence))), ["claim 5"]);
     script.on(Event::Written(Ok(())));
     assert_eq!(script.source(), ["declare AS OF 199", "fetch"]);
 }
 
 #[test]
-fn a_busy_worker_does_not_keep_its_successor_out() {
+fn a_claim_looks_again_if_the_previous_worker_has_changed_more_than_its_frontier() {
     let mut script = Script::opening(config());
-    let mut stored = text(&checkpoint(3, Some(100)));
-    for frontier in 101..200 {
-        assert_eq!(script.on(Event::SinkOpened(Ok(stored))), ["claim 4"]);
-        stored = text(&checkpoint(3, Some(frontier)));
-        let commands = script.on(Event::Written(Err(SinkError::Conflict(stored.clone()))));
+    let mut stored = checkpoint(3, Some(100));
+    // More losses than the retry budget has.
+    for _ in 0..20 {
+        assert_eq!(script.on(Event::SinkOpened(Ok(text(&stored)))), ["claim 4"]);
+        stored.generation += 1;
+        let commands = script.on(Event::Written(Err(SinkError::Conflict(text(&stored)))));
         assert_eq!(commands, ["claim lost to 3"]);
         assert_eq!(script.later(), ["open"]);
     }

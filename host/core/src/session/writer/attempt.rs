@@ -217,6 +217,7 @@ impl Writer {
             gap: None,
             deferral: None,
             may_land_late: false,
+            rebases: 0,
         }
     }
 

@@ -36,7 +36,7 @@ impl Writer {
         &mut self,
         now: Now,
         stored: Option<&str>,
-        in_flight: Box<InFlight>,
+        mut in_flight: Box<InFlight>,
         out: &mut VecDeque<Command>,
     ) -> Outcome {
         match self.compare(stored, &in_flight) {
@@ -88,6 +88,9 @@ impl Writer {
                 } else {
                     Outcome::Taken
                 }
+            }
+            Comparison::Stop(_) if self.rebase_claim(stored, &mut in_flight) => {
+                self.send_again(in_flight, out)
             }
             // A claim can lose the race against another claim or against a commit of the previous
             // worker. Read the checkpoint again after a backoff instead of failing.
@@ -260,6 +263,10 @@ impl Writer {
         self.done_segments.extend(in_flight.segments);
         self.state = State::Ready;
         match in_flight.purpose {
+            Purpose::Claim if in_flight.rebases > 0 => {
+                self.reclaim();
+                return Outcome::Taken;
+            }
             Purpose::Claim => {
                 // An earlier worker may have raised the generation without committing its snapshot,
                 // so the next snapshot must raise it again.
