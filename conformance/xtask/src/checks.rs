@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use wasmparser::{Parser, Payload};
 
-use crate::{builtins, guests, process, public_api, sim, test_targets, toolchain};
+use crate::{builtins, guests, process, public_api, sim, test_targets, toolchain, versions};
 
 /// The crate that calls the core and is built for wasm32.
 const PURITY: &str = "core-purity";
@@ -57,6 +57,7 @@ const LONG_FILE: usize = 500;
 
 /// Runs all checks.
 pub fn run() -> Result<()> {
+    versions::check()?;
     let metadata = Metadata::read()?;
     report_long_files(&metadata)?;
     check_direction(&metadata)?;

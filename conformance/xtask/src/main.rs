@@ -58,6 +58,7 @@ mod test_targets;
 mod toolchain;
 mod turbopuffer;
 mod valkey;
+mod versions;
 mod workspace;
 
 use std::fmt::Arguments as Text;

@@ -127,7 +127,10 @@ fn check_version(table: &toml::Table) -> Result<(), String> {
             "the file has version {newer}, but this mz-wasm-sink supports up to version {VERSION}; \
              use a newer mz-wasm-sink"
         )),
-        Some(_) => Err(format!("must be 1 or {VERSION}")),
+        Some(Some(_)) => Err(format!("must be 1 or {VERSION}")),
+        Some(None) => Err(format!(
+            "must be a number without quotes, such as {VERSION}"
+        )),
     }
 }
 

@@ -187,6 +187,7 @@ fn an_error_names_the_file_the_line_the_field_and_the_fix() {
         ),
         ("version = 3\nnew = 1", "version: the file has version 3"),
         ("version = 0", "version: must be 1 or 2"),
+        ("version = '2'", "version: must be a number without quotes"),
         ("sink_id = 'a b'\nsource.object = 't'", "sink_id: must be"),
         ("sink_id = 's'\nsource.object = 't'", "set MATERIALIZE_URL"),
         (
