@@ -89,12 +89,21 @@ SELECT json_build_object(
         WHERE p.attname = a.attname AND (p.attnotnull OR EXISTS (
           SELECT FROM pg_catalog.pg_constraint k
           WHERE k.conrelid = tree.oid AND k.contype = 'c' AND p.attnum = ANY (k.conkey)))),
+      'has_check', EXISTS (
+        SELECT FROM tree JOIN pg_catalog.pg_attribute p ON p.attrelid = tree.oid
+        JOIN pg_catalog.pg_constraint k ON k.conrelid = tree.oid AND k.contype = 'c'
+        WHERE p.attname = a.attname AND k.conkey && ARRAY[p.attnum, 0::int2]),
       'has_default', a.atthasdef OR a.attidentity <> '',
       'may_use_sequence', a.attidentity <> '' OR EXISTS (
         SELECT FROM pg_catalog.pg_attrdef d
-        JOIN pg_catalog.pg_depend p ON p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid
-        WHERE d.adrelid = c.oid AND d.adnum = a.attnum AND p.refobjid <> c.oid
-          AND p.refclassid IN ('pg_class'::regclass, 'pg_proc'::regclass)),
+        WHERE d.adrelid = c.oid AND d.adnum = a.attnum AND (EXISTS (
+          SELECT FROM pg_catalog.pg_depend p
+          WHERE p.classid = 'pg_attrdef'::regclass AND p.objid = d.oid AND p.refobjid <> c.oid
+            AND p.refclassid IN ('pg_class'::regclass, 'pg_proc'::regclass, 'pg_operator'::regclass))
+          -- A call such as nextval('ids'::text) or lastval() records no dependency.
+          OR EXISTS (
+            SELECT FROM pg_catalog.pg_proc f WHERE f.proname IN ('nextval', 'currval', 'lastval', 'setval')
+              AND strpos(d.adbin::text, concat(':funcid ', f.oid, ' ')) > 0))),
       'is_always_identity', a.attidentity = 'a',
       'is_generated', a.attgenerated <> '',
       'is_exact', NOT EXISTS (
@@ -257,6 +266,8 @@ pub(crate) struct Column {
     pub is_not_null: bool,
     /// Whether a CHECK or NOT NULL constraint of the table or of a partition may refuse NULL.
     pub is_checked: bool,
+    /// Whether a CHECK constraint of the table or of a partition reads the column, or the whole row.
+    pub has_check: bool,
     pub has_default: bool,
     /// Whether it is an identity column, or its default uses a sequence or a function of the user.
     pub may_use_sequence: bool,

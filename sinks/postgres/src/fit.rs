@@ -56,18 +56,17 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
         check_extra(table, found, extra)?;
     }
     // An upsert proposes every row as an insert. That is faster than an update followed by an insert, and
-    // equivalent unless the proposal evaluates defaults or fails a check.
-    let is_evaluated =
-        |extra: &&catalog::Column| extra.has_default || extra.is_checked || extra.ty.is_domain;
+    // equivalent unless the proposal has a side effect or fails a constraint.
+    let has_effect = |extra: &&catalog::Column| extra.may_use_sequence || extra.ty.is_domain;
+    let may_refuse = |extra: &&catalog::Column| {
+        extra.has_check || extra.is_checked && (!extra.has_default || extra.is_generated)
+    };
     table.has_triggers = !found.triggers.is_empty();
     table.updates_first = if found.triggers.iter().any(|trigger| trigger.on_insert) {
         // A trigger may read the rows that came before its own, and only an upsert keeps that order.
-        found.insert_only_trigger().is_none()
-            && extras
-                .iter()
-                .any(|extra| extra.may_use_sequence || extra.ty.is_domain)
+        found.insert_only_trigger().is_none() && extras.iter().any(has_effect)
     } else {
-        extras.iter().any(is_evaluated)
+        extras.iter().any(has_effect) || extras.iter().any(may_refuse)
     };
     table.keeps_stale_rows = !table.is_counted
         && (!found.references.is_empty() || extras.iter().any(|extra| !extra.is_generated));

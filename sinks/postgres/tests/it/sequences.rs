@@ -32,6 +32,7 @@ fn updates_use_no_ids() {
         "int GENERATED ALWAYS AS IDENTITY",
         "item_id",
         "int DEFAULT next_id()",
+        "int DEFAULT nextval('public.ids'::text)",
     ] {
         let mut world = items(id);
         world.write(&["0 + 10|green tea", "0 + 20|mocha"]).unwrap();
@@ -41,6 +42,38 @@ fn updates_use_no_ids() {
             ["1|10|green tea", "2|20|latte", "3|30|mocha"],
             "{id}"
         );
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_plain_upsert_is_used_unless_its_proposal_could_matter() {
+    for (column, is_upsert) in [
+        ("text", true),
+        ("timestamptz NOT NULL DEFAULT now()", true),
+        ("uuid NOT NULL DEFAULT gen_random_uuid()", true),
+        ("int GENERATED ALWAYS AS (sku * 2) STORED", true),
+        ("int GENERATED ALWAYS AS (sku * 2) STORED NOT NULL", false),
+        ("int DEFAULT 1 CHECK (extra < sku)", false),
+        ("int DEFAULT 1 CHECK (items IS NOT NULL)", false),
+        ("int DEFAULT nextval('public.ids'::text)", false),
+        ("int DEFAULT currval('public.ids'::text)", false),
+        ("int DEFAULT lastval()", false),
+        ("int DEFAULT next_id()", false),
+        ("item_id", false),
+    ] {
+        let mut world = items("int");
+        world.run(&format!(
+            "UPDATE items SET id = nextval('ids'); ALTER TABLE items ADD extra {column};
+             CREATE TABLE queries (query text);
+             CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+               INSERT INTO public.queries VALUES (current_query()); RETURN NULL; END $$;
+             CREATE TRIGGER note AFTER UPDATE ON items FOR EACH ROW EXECUTE FUNCTION note()"
+        ));
+        world.start().unwrap();
+        world.write(&["0 + 10|green tea"]).unwrap();
+        let queries = world.query("SELECT query FROM queries");
+        assert_eq!(queries[0].starts_with("INSERT"), is_upsert, "{column}");
     }
 }
 
