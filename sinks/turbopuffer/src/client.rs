@@ -18,7 +18,9 @@ use crate::config::Config;
 use crate::namespace_settings::Pinning;
 use crate::schema::Table;
 
-pub(crate) use response::{CHECK_BASE_URL, FIX_THE_CAUSE, Rejection, Trouble, with_advice};
+pub(crate) use response::{
+    CHECK_BASE_URL, CHECK_SCHEMA, FIX_THE_CAUSE, Rejection, Trouble, with_advice,
+};
 use response::{Operation, answered};
 
 /// Namespaces in a page of a listing: the maximum that turbopuffer returns.
@@ -47,6 +49,8 @@ pub(crate) struct Client<H> {
     host: H,
     base_url: String,
     authorization: String,
+    /// The operation of the writes that only declare a schema.
+    declaring: Operation,
     pub(crate) timeout_ms: u32,
     pub(crate) throttle: Arc<Throttle>,
     /// Whether requests wait out a 429. A batch of several requests sets this, because repeating the batch
@@ -67,6 +71,11 @@ impl<H: Http + Clock + Log> Client<H> {
             host,
             base_url: config.base_url()?,
             authorization: format!("Bearer {{{{secret:{}}}}}", config.api_key_secret),
+            declaring: if config.schema.is_empty() {
+                Operation::Write
+            } else {
+                Operation::WriteOptions
+            },
             timeout_ms: config.timeout_ms,
             throttle: Arc::new(Throttle::new(config.requests_in_flight as usize)),
             waits_for_quota: Cell::new(false),
@@ -143,8 +152,11 @@ impl<H: Http + Clock + Log> Client<H> {
         body: Vec<u8>,
         operation: Operation,
     ) -> Pending<H::Exchange> {
-        let request = self.request("POST", &format!("/v2/namespaces/{namespace}"), body);
-        self.start(request, namespace, operation)
+        self.start(self.write_request(namespace, body), namespace, operation)
+    }
+
+    fn write_request(&self, namespace: &str, body: Vec<u8>) -> Request {
+        self.request("POST", &format!("/v2/namespaces/{namespace}"), body)
     }
 
     fn start(
@@ -162,8 +174,7 @@ impl<H: Http + Clock + Log> Client<H> {
 
     /// Writes something other than rows and waits for the answer.
     pub(crate) fn write(&self, namespace: &str, body: Vec<u8>) -> Result<Written, Trouble> {
-        let response =
-            self.send(self.request("POST", &format!("/v2/namespaces/{namespace}"), body));
+        let response = self.send(self.write_request(namespace, body));
         written(namespace, response, Operation::Write)
     }
 
@@ -174,11 +185,12 @@ impl<H: Http + Clock + Log> Client<H> {
 
     /// Declares the schema of a namespace that must exist.
     pub(crate) fn declare(&self, namespace: &str, table: &Table) -> Result<Written, Trouble> {
-        self.write(namespace, declaration(table))
+        let request = self.write_request(namespace, declaration(table));
+        written(namespace, self.send(request), self.declaring)
     }
 
     pub(crate) fn start_declare(&self, namespace: &str, table: &Table) -> Pending<H::Exchange> {
-        self.start_write(namespace, declaration(table), Operation::Write)
+        self.start_write(namespace, declaration(table), self.declaring)
     }
 
     /// Starts to create a namespace, with the settings that only its first write can have.
@@ -198,7 +210,7 @@ impl<H: Http + Clock + Log> Client<H> {
         let mut body = body.into_bytes();
         table.push_schema(&mut body);
         body.push(b'}');
-        self.start_write(namespace, body, Operation::Write)
+        self.start_write(namespace, body, self.declaring)
     }
 
     /// Pins or unpins a namespace.

@@ -9,6 +9,10 @@ use serde::de::DeserializeOwned;
 pub(crate) const FIX_THE_CAUSE: &str =
     "Fix the cause, for example in the account's quotas or billing, and try again";
 
+/// Advice for a rejected schema that has the operator's own options.
+pub(crate) const CHECK_SCHEMA: &str =
+    "If an attribute's options are at fault, correct them in `schema`";
+
 /// Advice for a request that reached no endpoint of the API.
 pub(crate) const CHECK_BASE_URL: &str = "Check `base_url`, which must not end in `/v1` or `/v2`";
 
@@ -31,6 +35,8 @@ pub(super) enum Operation {
     ReadByKey,
     List,
     Write,
+    /// A write of only the schema, with options from the setting `schema`.
+    WriteOptions,
     WriteRows,
     /// A write of a document with made-up values.
     Probe,
@@ -48,7 +54,7 @@ impl Operation {
                 "The API key needs the read permission; use a key that has it"
             }
             Self::List => "The API key needs the list permission; use a key that has it",
-            Self::Write | Self::WriteRows | Self::Probe => {
+            Self::Write | Self::WriteOptions | Self::WriteRows | Self::Probe => {
                 "The API key needs the write permission; use a key that has it"
             }
         }
@@ -196,6 +202,7 @@ pub(super) fn answered<T: DeserializeOwned>(
         300..=399 => ("redirected", "Redirects are not followed: check `base_url`"),
         500.. => ("server-error", ""),
         200..=299 | 408 | 409 | 425 => ("refused", ""),
+        400 | 422 if operation == Operation::WriteOptions => ("refused", CHECK_SCHEMA),
         // The caller knows which setting is at fault.
         _ if is_schema_conflict => ("refused", ""),
         _ => ("refused", FIX_THE_CAUSE),

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::recovery::unsent;
 use super::writes::Writes;
-use crate::client::{FIX_THE_CAUSE, Trouble, Written};
+use crate::client::{CHECK_SCHEMA, FIX_THE_CAUSE, Trouble, Written};
 use crate::encode;
 use crate::ids::IdRule;
 use crate::schema::Table;
@@ -49,6 +49,12 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             );
             return Err(Error::permanent("schema-conflict", message).into());
         }
+        let is_option_suspected = declared.is_err() && !self.config.schema.is_empty();
+        let advice = if is_option_suspected {
+            CHECK_SCHEMA
+        } else {
+            FIX_THE_CAUSE
+        };
         let mut may_arrive_late = false;
         let mut send = |document| -> Result<Written, Unsent> {
             let body = upsert(table, document, self.stamp.written_at_ms)?;
@@ -59,7 +65,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
                     && matches!(written, Err(Trouble::MaybeProcessed(_)));
                 written
             });
-            written.map_err(|trouble| failed(trouble, view, place))
+            written.map_err(|trouble| failed(trouble, view, place, advice))
         };
         send(Document::Tombstone)?;
         let live = send(Document::Live);
@@ -96,13 +102,13 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
     }
 }
 
-fn failed(trouble: Trouble, view: usize, place: &Place) -> Unsent {
+fn failed(trouble: Trouble, view: usize, place: &Place, advice: &str) -> Unsent {
     let Trouble::RowsRejected(failure, rejection) = trouble else {
         return unsent(trouble, view, place);
     };
     let message = format!(
         "turbopuffer returned {} for namespace `{}`, even for a test document without row values: {}. \
-         {FIX_THE_CAUSE}",
+         {advice}",
         rejection.status,
         place.name,
         rejection.quoted()

@@ -93,6 +93,22 @@ fn an_unknown_option_is_sent_as_it_is_and_its_refusal_is_reported() {
 }
 
 #[test]
+fn a_refused_option_is_blamed_on_the_setting_wherever_it_is_sent() {
+    for options in [json!({"phonetic": true}), json!({"sparse_knn": {}})] {
+        let mut world = World::new(json!({}));
+        load(&world, &["a"]);
+        world.settings["schema"] = json!({"title": options});
+        for batch in [rows_at(200, &["b"]), as_snapshot(rows_at(200, &["b"]))] {
+            let error = world.write(batch).unwrap_err().to_string();
+            assert!(
+                error.contains("in `schema`") && !error.contains("billing"),
+                "{error}"
+            );
+        }
+    }
+}
+
+#[test]
 fn settings_that_would_change_what_is_written_are_refused() {
     for (sql, settings, expected) in [
         (
