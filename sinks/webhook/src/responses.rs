@@ -18,7 +18,7 @@ fn configured(config: &Config, key: &str, op: Op) -> Option<Action> {
         .copied()
 }
 
-/// What an operator can do about responses that report failures of single events.
+/// Advice for responses that report failures of single events.
 pub(crate) const SET_RESULTS: &str = "Set sink.results to where the response has each event's status, \
     or set sink.statuses = { 207 = \"done\" } if the endpoint never refuses single events";
 

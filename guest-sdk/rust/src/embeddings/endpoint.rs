@@ -50,7 +50,7 @@ pub(super) struct Job<'a, T> {
     history: History,
 }
 
-/// What has happened to the texts of a job so far.
+/// The failures of a job's texts so far, and the evidence against them.
 #[derive(Clone, Default)]
 struct History {
     retries: u32,
@@ -60,6 +60,8 @@ struct History {
     tests_due: u32,
     failed_tests: u32,
     strikes: u32,
+    /// Whether the job has waited out a quota period behind another job, and so needs none of its own.
+    has_waited: bool,
     parent: Option<Rc<Parent>>,
 }
 
@@ -267,6 +269,7 @@ impl<'a, H: Http + Clock + Log, T> RequestLoop<'a, H, usize> for Endpoint<'a, H,
                 }
                 job.history.suspicion = response.ok().as_ref().map(Refusal::of);
                 job.history.tests_due = job.history.strikes + 1;
+                job.history.has_waited = false;
                 self.requests.waiting.push_front(job);
                 return Ok(());
             }
@@ -353,6 +356,14 @@ impl<'a, H: Http + Clock + Log, T> Endpoint<'a, H, T> {
     /// Returns whether a throttled request may never pass, because of one of its texts.
     fn suspects_texts(&mut self, job: &Job<'a, T>, round: Round) -> bool {
         let (starved_ms, history) = (self.starved_for_ms(round), &job.history);
+        let is_starved = starved_ms >= Some(QUOTA_PERIOD_MS);
+        if is_starved {
+            for other in &mut self.requests.waiting {
+                // A shorter test text is weaker evidence, so a long text gets a quota period of its own.
+                let is_long = matches!(&other.texts[..], [text] if text.len() > MAX_TEST_BYTES);
+                other.history.has_waited = other.history.retries > 0 && !is_long;
+            }
+        }
         let is_suspected = history
             .suspicion
             .as_ref()
@@ -361,7 +372,8 @@ impl<'a, H: Http + Clock + Log, T> Endpoint<'a, H, T> {
         // quota for itself.
         let (texts, limit) = (job.texts.len(), &job.embedder.batch_limit);
         (texts == 1 || limit.has_accepted(texts))
-            && (starved_ms >= Some(QUOTA_PERIOD_MS)
+            && (is_starved
+                || history.has_waited
                 || (is_suspected && (texts > 1 || history.strikes > 0)))
     }
 

@@ -16,12 +16,15 @@ const DIALECTS: [(Option<&str>, bool); 4] = [
     (Some("output_dimension"), false),
 ];
 
+/// OpenAI's error codes for an account without credit.
+const NO_CREDIT: [&str; 2] = ["insufficient_quota", "billing_hard_limit_reached"];
+
 /// Returns the dialect to try first. Only OpenAI's models are known to accept both parameters.
 pub(super) fn first_dialect(transform: &Transform) -> usize {
     usize::from(!transform.model.starts_with("text-embedding-3-"))
 }
 
-/// What a failed request means.
+/// The cause of a failed request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     /// The vectors do not have the configured size.
@@ -189,8 +192,10 @@ impl Embedder {
         };
         let message = |hint: &str| format!("{endpoint} returned {status}{quote}{hint}");
         let body: Value = response.json().unwrap_or_default();
-        let has_no_quota = ["code", "type"].map(|name| body["error"][name] == "insufficient_quota");
-        if status == 402 || has_no_quota.contains(&true) {
+        let mut labels = ["code", "type"]
+            .iter()
+            .filter_map(|name| body["error"][name].as_str());
+        if status == 402 || labels.any(|label| NO_CREDIT.contains(&label)) {
             let hint = ", because the account has no credit: add credit or raise its spending limit, \
                         and start the sink again";
             return (

@@ -225,7 +225,8 @@ fn the_check_reports_what_would_stop_a_run_without_retrying() {
 #[test]
 fn an_account_without_credit_is_reported_at_once() {
     let quota = json!({ "error": { "code": "insufficient_quota", "message": "canary" } });
-    for reply in [(429, quota), (402, json!({}))] {
+    let limit = json!({ "error": { "code": "billing_hard_limit_reached" } });
+    for reply in [(429, quota), (400, limit), (402, json!({}))] {
         let requests = Cell::new(0);
         let outcome = embed(|request| match requests.replace(requests.get() + 1) {
             0 => vectors(request, 2),

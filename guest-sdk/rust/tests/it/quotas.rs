@@ -393,6 +393,41 @@ fn a_text_that_always_gets_429_is_overtaken_and_then_rejected() {
 }
 
 #[test]
+fn texts_that_always_get_429_share_their_waits() {
+    let throttled = [10, 20, 300, 700, 701, 1100];
+    let world = World::new(move |_, body| {
+        let is_sent = |text: &u64| texts(body).contains(&json!(text.to_string()));
+        if throttled.iter().any(is_sent) {
+            Reply::Status(429)
+        } else {
+            Reply::After(LATENCY_MS)
+        }
+    });
+    let mut rejected = world.embed(1500).unwrap();
+    rejected.sort_unstable();
+    assert_eq!(rejected, throttled);
+    assert!(world.now_ms.get() < 240_000, "{:?}", world.now_ms);
+}
+
+#[test]
+fn a_quota_that_returns_as_a_trickle_rejects_no_text() {
+    for interval_ms in [500, 5000, 30_000] {
+        let (mut requests, mut next_ms) = (0, 70_000);
+        let world = World::new(move |now_ms, _| {
+            requests += 1;
+            if requests > 3 {
+                if now_ms < next_ms {
+                    return Reply::Status(429);
+                }
+                next_ms = now_ms + interval_ms;
+            }
+            Reply::After(LATENCY_MS)
+        });
+        assert_eq!(world.embed(1500).unwrap(), [0; 0], "{interval_ms}");
+    }
+}
+
+#[test]
 fn a_rate_limit_that_also_refuses_the_test_text_rejects_no_text() {
     for (rows, until_ms) in [(1, 200_000), (3000, 200_000), (3000, u64::MAX)] {
         let world = World::new(move |now_ms, _| match now_ms {
