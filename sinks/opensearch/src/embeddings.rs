@@ -232,11 +232,10 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 continue;
             }
             for ([vector, hash], embedder) in fields.iter().zip(&table.embedders) {
-                let hash = source
-                    .get(&hash.name)
-                    .map(|it| serde_json::from_str::<String>(it.get()));
-                let vector = source.get(&vector.name).map(|it| it.get());
-                if let (Some(Ok(hash)), Some(vector)) = (hash, vector.and_then(array_literal)) {
+                let literal =
+                    |raw: &&RawValue| array_literal(raw.get(), embedder.settings.dimensions);
+                let vector = source.get(&vector.name).and_then(literal);
+                if let (Some(Value::String(hash)), Some(vector)) = (stored(&hash.name), vector) {
                     vectors.insert(hash + embedder.scope(), vector);
                 }
             }
@@ -258,9 +257,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 }
 
-/// A JSON array of numbers in the text form of `real[]`.
-fn array_literal(json: &str) -> Option<String> {
+/// A JSON array of numbers in the text form of `real[]`; `None` if it has another length.
+fn array_literal(json: &str, dimensions: u32) -> Option<String> {
     let numbers = json.strip_prefix('[')?.strip_suffix(']')?;
     let numbers: String = numbers.split_whitespace().collect();
-    Some(format!("{{{numbers}}}"))
+    (numbers.split_terminator(',').count() == dimensions as usize).then(|| format!("{{{numbers}}}"))
 }

@@ -259,6 +259,12 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
                     let (name, ty) = (&table.columns[at].sql, &table.columns[at].declared_type);
                     sql += &format!(" AND t.{name}::text IS NOT DISTINCT FROM n.c{at}::{ty}::text");
                 }
+                // A column without dimensions accepts a vector of any length.
+                let numbers = format!("translate(t.{}::text, '[]', '{{}}')::real[]", vector.sql);
+                sql += &format!(
+                    " AND cardinality({numbers}) = {}",
+                    embedder.settings.dimensions
+                );
             }
             let (vector, last) = (&vector.sql, params.len());
             let sql = format!(

@@ -206,7 +206,12 @@ fn real_server_finds_the_nearest_text() {
 }
 
 #[test]
-fn a_repair_reuses_a_vector_only_if_its_stored_text_is_right() {
+fn a_repair_reuses_a_vector_only_if_its_stored_text_and_length_are_right() {
+    repair_after_edit("other", &[9, 9]);
+    repair_after_edit("b", &[9]);
+}
+
+fn repair_after_edit(text: &str, vector: &[u8]) {
     let (search, rows) = (Search::start(), [("1", Some("aab")), ("2", Some("b"))]);
     let mut config = config();
     config["routing"] = Value::Null;
@@ -215,7 +220,7 @@ fn a_repair_reuses_a_vector_only_if_its_stored_text_is_right() {
     worker.write(Some(20), &[], []).expect("written");
     let original = search.seen("docs");
     let mut edited = original["2"].clone();
-    (edited["v"], edited["meaning"]) = (json!("other"), json!([9, 9]));
+    (edited["v"], edited["meaning"]) = (json!(text), json!(vector));
     let (status, body) = search.ask("PUT", "/docs/_doc/2", edited);
     assert_eq!(status, 200, "{body}");
     embedded(&search);

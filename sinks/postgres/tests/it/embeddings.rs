@@ -373,3 +373,17 @@ fn a_repair_embeds_only_wrong_texts_and_does_so_in_its_preparation() {
         ["0"]
     );
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_repair_replaces_a_vector_of_the_wrong_length() {
+    let rows = ["0 + 1|aab|0", "0 + 2|bb|0"];
+    let mut world = deployed(t(COLUMNS), config(), &rows);
+    let all = "SELECT * FROM t ORDER BY id";
+    let original = world.query(all);
+    world.run("UPDATE t SET meaning = '{9}' WHERE id = 2");
+    world
+        .commit_with(&world.rows(&rows), Vec::new(), 0)
+        .unwrap();
+    assert_eq!(world.query(all), original);
+}

@@ -118,10 +118,16 @@ impl<'a> Lookup<'a> {
             let Some(document) = documents.find(has_right_texts) else {
                 continue;
             };
-            let vectors = self.attributes().map(|name| {
-                let numbers = Vec::<f32>::deserialize(&document[name]).ok()?;
-                Some(Some(vector::encoded(&numbers)))
-            });
+            let vectors = self
+                .part
+                .table
+                .transforms
+                .iter()
+                .map(|Embedder { settings, .. }| {
+                    let numbers = Vec::<f32>::deserialize(&document[&settings.attribute]).ok()?;
+                    (numbers.len() == settings.dimensions as usize)
+                        .then(|| Some(vector::encoded(&numbers)))
+                });
             if let Some(vectors) = vectors.collect() {
                 self.part.made.insert(row, vectors);
             }
