@@ -19,6 +19,17 @@ pub enum Op {
     Delete,
 }
 
+impl Op {
+    /// Returns `put` or `delete`. Internal.
+    #[doc(hidden)]
+    pub fn name(self) -> &'static str {
+        match self {
+            Op::Put => "put",
+            Op::Delete => "delete",
+        }
+    }
+}
+
 /// One value, borrowed from its chunk. [`ColumnType`](crate::ColumnType) says which variant a
 /// column has.
 #[derive(Clone, Copy, PartialEq)]

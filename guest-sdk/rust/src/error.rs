@@ -83,6 +83,15 @@ impl Error {
     pub fn unknown(code: impl Into<String>, message: impl Into<String>) -> Self {
         Error::Unknown(Failure::new(code, message))
     }
+
+    /// Returns the failure of an [`Error::Retryable`]. Internal.
+    #[doc(hidden)]
+    pub fn transient(&self) -> Option<&Failure> {
+        match self {
+            Error::Retryable(failure) => Some(failure),
+            _ => None,
+        }
+    }
 }
 
 impl From<PullError> for Error {

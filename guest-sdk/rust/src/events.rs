@@ -13,7 +13,7 @@ use crate::documents::{Host, for_each_call};
 use crate::guard::guarded;
 use crate::panics::report_panics;
 pub use crate::transition::{Kind, Transition};
-use crate::{Batch, Context, Description, Envelope, Guarantee, Op, Result, Sink, View};
+use crate::{Batch, Context, Description, Op, Result, Sink, View};
 
 /// A change of a row. It serializes as an object with these fields.
 #[derive(Serialize)]
@@ -52,10 +52,7 @@ impl Event<'_> {
 }
 
 fn op_name<S: Serializer>(op: &Op, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(match op {
-        Op::Put => "put",
-        Op::Delete => "delete",
-    })
+    serializer.serialize_str(op.name())
 }
 
 /// A receiver of events.
@@ -80,13 +77,7 @@ impl<H: Host, T: EventTarget> Sink for EventSink<H, T> {
     type Config = T;
 
     fn describe() -> Description {
-        Description {
-            name: T::NAME.into(),
-            version: T::VERSION.into(),
-            guarantee: Guarantee::AtLeastOnce,
-            envelope: Envelope::Upsert,
-            netted: false,
-        }
+        Description::of_events(T::NAME, T::VERSION)
     }
 
     fn open(host: H, context: Context<T>) -> Result<(Self, Option<String>)> {

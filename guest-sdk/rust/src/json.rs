@@ -1,8 +1,14 @@
 //! Writes values into JSON, for sinks that encode many rows.
 
+use serde_json::Value;
+
 use crate::chunk::ValueRef;
 use crate::text;
 use crate::view::ColumnType;
+
+/// The largest integer that every JSON reader keeps exact: 2^53. Larger integers are strings. Internal.
+#[doc(hidden)]
+pub const MAX_EXACT: u64 = 1 << 53;
 
 /// How to format a column's values as text, for column types that the host does not pass as
 /// strings. The format is Materialize's own text form, except that booleans are `true` and `false`
@@ -112,4 +118,13 @@ pub fn push_bool(value: bool, out: &mut Vec<u8>) {
 /// Appends UTF-8 text as a JSON string.
 pub fn push_text(text: &[u8], out: &mut Vec<u8>) {
     text::write_json_string(text, out);
+}
+
+/// Turns an integer beyond [`MAX_EXACT`] into a string, and returns any other value as it is. Internal.
+#[doc(hidden)]
+pub fn exact(value: Value) -> Value {
+    match value.as_u64().or(value.as_i64().map(i64::unsigned_abs)) {
+        Some(magnitude) if magnitude > MAX_EXACT => Value::String(value.to_string()),
+        _ => value,
+    }
 }

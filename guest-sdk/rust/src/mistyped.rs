@@ -6,10 +6,8 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
+use crate::json::MAX_EXACT;
 use crate::text::Type;
-
-/// The largest integer that typed JSON encodes as a number. Larger integers are strings.
-const MAX_EXACT_INTEGER: u64 = 1 << 53;
 
 /// The maximum nesting depth to check. The arrays, lists, maps and records of a view are not nested
 /// this deeply.
@@ -47,7 +45,7 @@ fn check(ty: &Type, json: &str, depth: usize) -> bool {
         | Type::Uint64
         | Type::MzTimestamp => string
             .and_then(|digits| digits.parse::<i64>().ok())
-            .is_some_and(|number| number.unsigned_abs() <= MAX_EXACT_INTEGER),
+            .is_some_and(|number| number.unsigned_abs() <= MAX_EXACT),
         Type::Float32 | Type::Float64 => string
             .and_then(|digits| digits.parse::<f64>().ok())
             .is_some_and(f64::is_finite),

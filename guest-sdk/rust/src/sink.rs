@@ -56,6 +56,15 @@ impl Description {
             netted: true,
         }
     }
+
+    /// Describes a sink that sends every change as an event. Internal.
+    #[doc(hidden)]
+    pub fn of_events(name: &str, version: &str) -> Self {
+        Description {
+            netted: false,
+            ..Self::keyed(name, version, Guarantee::AtLeastOnce)
+        }
+    }
 }
 
 /// The arguments of [`Sink::open`].

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use crate::json::PlainText;
 use crate::text::Type;
 
 thread_local! {
@@ -122,6 +123,12 @@ pub enum ColumnType {
 }
 
 impl ColumnType {
+    /// Returns whether the type is a signed or unsigned integer, or `mz_timestamp`. Internal.
+    #[doc(hidden)]
+    pub fn is_integer(&self) -> bool {
+        PlainText::of(self) == Some(PlainText::Integer)
+    }
+
     /// Returns the scalar type with this name in Materialize's catalog. Internal.
     #[doc(hidden)]
     pub fn from_catalog_name(name: &str) -> Option<Self> {

@@ -1,5 +1,7 @@
 //! The wording of errors that several built-in sinks report. Internal; not a stable API.
 
+use std::ops::RangeInclusive;
+
 use crate::{Error, HttpError, Result, View};
 
 /// The maximum number of characters of a server's own text in a message.
@@ -29,6 +31,17 @@ pub fn check_names<'a>(
         ))),
         None => Ok(()),
     }
+}
+
+/// Fails unless the numeric `setting` is from `min` to `max`.
+pub fn check_range(setting: &str, value: u32, range: RangeInclusive<u32>) -> Result {
+    if range.contains(&value) {
+        return Ok(());
+    }
+    let (min, max) = range.into_inner();
+    Err(invalid(format!(
+        "`{setting}` is {value}: it must be from {min} to {max}"
+    )))
 }
 
 /// Classifies an HTTP error as its conversion to [`Error`] does, in a message about `request`.

@@ -342,16 +342,12 @@ pub(crate) fn trouble(
     };
     let message = format!("the search server returned {status}{kind}: {text}{hint}");
     let failure = Failure::new(code, message).retry_after_ms(pause_ms);
+    // 500 with this type is a rejected change of the cluster's state.
+    let is_state_rejected = status == 500 && error.kind == "illegal_state_exception";
     match (status, code) {
         // An index that is blocked or closed now may be usable later.
         (_, "index-blocked" | "index-closed") | (429, _) => Trouble::NotProcessed(failure),
-        // 500 with this type is a rejected change of the cluster's state.
-        (500, _) if error.kind == "illegal_state_exception" => Trouble::Refused(Refusal {
-            status,
-            kind: error.kind.clone(),
-            failure,
-        }),
-        (408 | 500.., _) => Trouble::MaybeProcessed(failure),
+        (408 | 500.., _) if !is_state_rejected => Trouble::MaybeProcessed(failure),
         _ => Trouble::Refused(Refusal {
             status,
             kind: error.kind.clone(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::convergent::Names;
+use mz_sink_guest::wording::check_range;
 pub(crate) use mz_sink_guest::wording::invalid;
 use mz_sink_guest::{Error, View};
 use schemars::JsonSchema;
@@ -128,22 +129,13 @@ const MAX_SUFFIX_LEN: usize = Names::MAX_SUFFIX_LEN + "-rows".len();
 impl Config {
     /// Checks what the JSON Schema cannot express.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        for (field, value, least, most) in [
-            (
-                "max_request_bytes",
-                self.max_request_bytes,
-                64 << 10,
-                100 << 20,
-            ),
-            ("requests_in_flight", self.requests_in_flight, 1, 64),
-            ("timeout_ms", self.timeout_ms, 1, u32::MAX),
-        ] {
-            if !(least..=most).contains(&value) {
-                return Err(invalid(format!(
-                    "`{field}` is {value}: it must be from {least} to {most}"
-                )));
-            }
-        }
+        check_range(
+            "max_request_bytes",
+            self.max_request_bytes,
+            64 << 10..=100 << 20,
+        )?;
+        check_range("requests_in_flight", self.requests_in_flight, 1..=64)?;
+        check_range("timeout_ms", self.timeout_ms, 1..=u32::MAX)?;
         if !self.url.starts_with("https://") && !self.url.starts_with("http://") {
             return Err(invalid("`url` must start with https:// or http://"));
         }

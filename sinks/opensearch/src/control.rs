@@ -271,7 +271,8 @@ impl Document {
             Err(Trouble::Refused(refusal)) if refusal.status == 409 || refusal.is_missing() => {
                 Ok(false)
             }
-            Err(trouble) => Err(self.unsure(trouble)),
+            Err(Trouble::MaybeProcessed(failure)) => Err(Error::Unknown(failure)),
+            Err(trouble) => Err(self.unfit(trouble)),
         }
     }
 
@@ -410,14 +411,6 @@ impl Document {
                 self.taken(&refusal.failure.message)
             }
             trouble => trouble.of_idempotent(),
-        }
-    }
-
-    /// The error for a checkpoint whose write did not succeed.
-    fn unsure(&self, trouble: Trouble) -> Error {
-        match trouble {
-            Trouble::MaybeProcessed(failure) => Error::Unknown(failure),
-            trouble => self.unfit(trouble),
         }
     }
 }

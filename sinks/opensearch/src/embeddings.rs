@@ -114,14 +114,8 @@ impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
     }
 
     fn check_not_fenced(&mut self) -> Result<(), Error> {
-        convergent::retry(
-            self.sink.client.host(),
-            |error| match error {
-                Error::Retryable(failure) => Some(failure),
-                _ => None,
-            },
-            || self.sink.check_not_fenced(),
-        )
+        let check = || self.sink.check_not_fenced();
+        convergent::retry(self.sink.client.host(), Error::transient, check)
     }
 
     fn store(

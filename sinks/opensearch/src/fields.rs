@@ -98,6 +98,12 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// The fields of the key's columns.
+    pub(crate) fn key_fields(&self) -> impl Iterator<Item = &Field> {
+        let is_key = |field: &&Field| self.key.contains(&field.column);
+        self.fields.iter().filter(is_key)
+    }
+
     /// The fields for the vector and for the hash of each transform.
     pub(crate) fn embedding_fields(&self) -> &[[Field; 2]] {
         let derived = &self.fields[self.fields.len() - 2 * self.embedders.len()..];
@@ -375,24 +381,12 @@ fn encoding(ty: &ColumnType, field: &str) -> Encoding {
     match ty {
         _ if is_text => Encoding::Text(plain),
         ColumnType::Boolean => Encoding::Bool,
-        ColumnType::Int16
-        | ColumnType::Int32
-        | ColumnType::Int64
-        | ColumnType::Uint16
-        | ColumnType::Uint32
-        | ColumnType::Uint64
-        | ColumnType::MzTimestamp
-        | ColumnType::Float32
-        | ColumnType::Float64
-        | ColumnType::Numeric(_) => Encoding::Number(plain),
+        _ if ty.is_integer() => Encoding::Number(plain),
+        ColumnType::Float32 | ColumnType::Float64 | ColumnType::Numeric(_) => {
+            Encoding::Number(plain)
+        }
         ColumnType::Timestamp | ColumnType::TimestampTz => Encoding::Timestamp,
         ColumnType::Json => Encoding::Json,
-        ColumnType::Text
-        | ColumnType::Bytes
-        | ColumnType::Uuid
-        | ColumnType::Date
-        | ColumnType::Time
-        | ColumnType::Interval
-        | ColumnType::Other(_) => Encoding::Text(plain),
+        _ => Encoding::Text(plain),
     }
 }

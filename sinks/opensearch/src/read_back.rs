@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use mz_sink_guest::json::PlainText;
+use mz_sink_guest::json::{PlainText, exact};
 use mz_sink_guest::mistyped;
 use mz_sink_guest::nested::{self, Node};
 use mz_sink_guest::text::Type;
@@ -19,7 +19,7 @@ use serde_json::{Map, Value, json};
 
 use crate::client::{Refusal, Trouble, of_all_shards};
 use crate::fields::{Elements, Encoding, Field, Table};
-use crate::requests::{existing, parsed, segment};
+use crate::requests::{Searched, existing, parsed, segment};
 use crate::sink::OpenSearch;
 use crate::source::{SourceFilter, plain_json, plain_number};
 
@@ -33,9 +33,6 @@ const KEEP_ALIVE: &str = "5m";
 /// that has just committed a snapshot moves it.
 const MAX_LOOKS: usize = 10;
 const PAUSE_MS: u32 = 200;
-
-/// The largest integer that every JSON reader keeps exact: 2^53.
-const EXACT: u64 = 1 << 53;
 
 /// Which server it is. The difference is only in points in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,19 +50,6 @@ struct Position {
     sort: String,
     /// The sort values of the last document.
     after: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct Found<'a> {
-    #[serde(borrow)]
-    hits: Hits<'a>,
-    pit_id: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Hits<'a> {
-    #[serde(borrow)]
-    hits: Vec<Hit<'a>>,
 }
 
 #[derive(Deserialize)]
@@ -117,7 +101,7 @@ impl<H: Http + Clock + Log> ReadBack for OpenSearch<H> {
             }
             trouble.of_idempotent()
         })?;
-        let found: Found<'_> = serde_json::from_slice(&response.body)?;
+        let found: Searched<Hit<'_>> = serde_json::from_slice(&response.body)?;
         let hits = found.hits.hits;
         let last = hits.last().filter(|_| hits.len() >= limit as usize);
         let next = last.map(|last| Position {
@@ -165,16 +149,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// Which fields readers get. Fails if they lack a part of the key.
     fn source_filter(&self, view: usize) -> Result<SourceFilter, Error> {
         let (table, alias) = (&self.tables[view], &self.aliases[view]);
-        let index = self
-            .client
-            .describe(alias)
-            .map_err(Trouble::of_idempotent)?;
+        let index = self.client.describe(alias)?;
         let source = index.unwrap_or_default().source;
-        let mut key = table
-            .fields
-            .iter()
-            .filter(|it| table.key.contains(&it.column));
-        if key.all(|field| source.keeps(&field.name)) {
+        if table.key_fields().all(|field| source.keeps(&field.name)) {
             return Ok(source);
         }
         let message = format!(
@@ -222,9 +199,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
             if !position.after.is_empty() {
                 search["search_after"] = json!(position.after);
             }
-            self.client
-                .ask("POST", "/_search", &search)
-                .and_then(of_all_shards)
+            self.client.search("/_search", &search)
         };
         let found = search(&position);
         if let Err(Trouble::Refused(Refusal { status: 400, .. })) = &found
@@ -332,13 +307,7 @@ pub(crate) fn of_column(table: &Table, field: &Field, stored: &RawValue) -> Valu
         (Encoding::Number(None), Value::Number(_)) => {
             json!(plain_number(text).as_deref().unwrap_or(text))
         }
-        (Encoding::Number(_), Value::Number(number)) => {
-            let magnitude = number.as_u64().or(number.as_i64().map(i64::unsigned_abs));
-            match magnitude {
-                Some(magnitude) if magnitude > EXACT => json!(text),
-                _ => Value::Number(number),
-            }
-        }
+        (Encoding::Number(_), number @ Value::Number(_)) => exact(number),
         (Encoding::Timestamp, Value::String(text)) => json!(sql_timestamp(&text, ty)),
         (Encoding::Text(Some(PlainText::Base64)), Value::String(text)) => {
             let bytes = STANDARD.decode(&text).ok();

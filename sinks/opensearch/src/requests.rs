@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::convergent::digest;
-use mz_sink_guest::{Http, Response};
+use mz_sink_guest::{Error, Http, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -111,6 +111,18 @@ pub(crate) struct Found {
     pub(crate) source: Value,
 }
 
+/// The response to a search, with hits of type `T`.
+#[derive(Deserialize)]
+pub(crate) struct Searched<T> {
+    pub(crate) hits: Hits<T>,
+    pub(crate) pit_id: Option<String>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Hits<T> {
+    pub(crate) hits: Vec<T>,
+}
+
 pub(crate) fn parsed<T: DeserializeOwned>(response: &Response) -> Result<T, Trouble> {
     serde_json::from_slice(&response.body).map_err(|_| unexpected())
 }
@@ -130,11 +142,20 @@ impl<H: Http> Client<H> {
         self.send(method, path, body.to_string().into_bytes())
     }
 
+    /// Sends a `GET` request, and parses its response. `None` if the path names something that does not exist.
+    fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Trouble> {
+        let found = existing(self.send("GET", path, Vec::new()))?;
+        found.map(|response| parsed(&response)).transpose()
+    }
+
+    /// Runs a search, and fails unless all shards have answered.
+    pub(crate) fn search(&self, path: &str, search: &Value) -> Result<Response, Trouble> {
+        self.ask("POST", path, search).and_then(of_all_shards)
+    }
+
     /// Reads a document as it was written last.
     pub(crate) fn document(&self, index: &str, id: &str) -> Result<Option<Found>, Trouble> {
-        let path = format!("/{}/_doc/{}", segment(index), segment(id));
-        let found = existing(self.send("GET", &path, Vec::new()))?;
-        found.map(|response| parsed(&response)).transpose()
+        self.get(&format!("/{}/_doc/{}", segment(index), segment(id)))
     }
 
     /// Creates an index. Returns false if it exists already.
@@ -176,10 +197,7 @@ impl<H: Http> Client<H> {
     /// The indices for a name, an alias or a pattern, also hidden ones, each with its aliases.
     pub(crate) fn indices(&self, expression: &str) -> Result<BTreeMap<String, Aliases>, Trouble> {
         let path = format!("/{}/_alias?expand_wildcards=all", segment(expression));
-        let Some(response) = existing(self.send("GET", &path, Vec::new()))? else {
-            return Ok(BTreeMap::new());
-        };
-        let found: BTreeMap<String, Aliased> = parsed(&response)?;
+        let found: BTreeMap<String, Aliased> = self.get(&path)?.unwrap_or_default();
         let found = found.into_iter();
         Ok(found.map(|(index, found)| (index, found.aliases)).collect())
     }
@@ -187,29 +205,25 @@ impl<H: Http> Client<H> {
     /// The definitions of an index's fields. `None` if there is no index.
     pub(crate) fn fields(&self, index: &str) -> Result<Option<Map<String, Value>>, Trouble> {
         let path = format!("/{}/_mapping", segment(index));
-        let Some(response) = existing(self.send("GET", &path, Vec::new()))? else {
-            return Ok(None);
-        };
-        let found: BTreeMap<String, Mapped> = parsed(&response)?;
-        let found = found.into_values().next().unwrap_or_default();
-        Ok(Some(found.mappings.properties))
+        let found: Option<BTreeMap<String, Mapped>> = self.get(&path)?;
+        let index = found.map(|found| found.into_values().next().unwrap_or_default());
+        Ok(index.map(|index| index.mappings.properties))
     }
 
     /// Describes an index, or the one behind an alias. `None` if there is none.
-    pub(crate) fn describe(&self, name: &str) -> Result<Option<Described>, Trouble> {
+    pub(crate) fn describe(&self, name: &str) -> Result<Option<Described>, Error> {
         let path = format!(
             "/{}?filter_path=*.aliases,*.mappings._source,*.settings.index.uuid,*.settings.index.history",
             segment(name)
         );
-        let Some(response) = existing(self.send("GET", &path, Vec::new()))? else {
-            return Ok(None);
-        };
-        let mut found: BTreeMap<String, Value> = parsed(&response)?;
+        let found = self.get(&path).map_err(Trouble::of_idempotent)?;
+        let mut found: BTreeMap<String, Value> = found.unwrap_or_default();
         let Some((name, index)) = found.pop_first() else {
             return Ok(None);
         };
         let settings = &index["settings"]["index"];
-        let uuid = settings["uuid"].as_str().ok_or_else(unexpected)?;
+        let uuid = settings["uuid"].as_str();
+        let uuid = uuid.ok_or_else(|| unexpected().of_idempotent())?;
         let history = settings["history"]["uuid"].as_str().unwrap_or_default();
         Ok(Some(Described {
             name,
@@ -224,15 +238,16 @@ impl<H: Http> Client<H> {
         self.refresh(index)?;
         // Unlike `_count`, a search lets `of_all_shards` notice shards that are still being restored.
         let search = json!({ "size": 0, "track_total_hits": true, "query": query });
-        let response = self.ask("POST", &format!("/{}/_search", segment(index)), &search)?;
-        let found: Value = parsed(&of_all_shards(response)?)?;
+        let response = self.search(&format!("/{}/_search", segment(index)), &search)?;
+        let found: Value = parsed(&response)?;
         found["hits"]["total"]["value"]
             .as_u64()
             .ok_or_else(unexpected)
     }
 
-    pub(crate) fn count_all(&self, index: &str) -> Result<u64, Trouble> {
-        self.count(index, &json!({ "match_all": {} }))
+    pub(crate) fn count_all(&self, index: &str) -> Result<u64, Error> {
+        let count = self.count(index, &json!({ "match_all": {} }));
+        count.map_err(Trouble::of_idempotent)
     }
 
     /// All indices of the server that such a sink has created, each with its owner.

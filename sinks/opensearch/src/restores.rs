@@ -40,10 +40,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     /// # Errors
     /// `index-restored` if it may lack committed changes.
     pub(crate) fn check_restore(&self, view: usize, index: &str) -> Result<Option<String>, Error> {
-        let found = self
-            .client
-            .describe(index)
-            .map_err(Trouble::of_idempotent)?;
+        let found = self.client.describe(index)?;
         let Some(identity) = found.map(|found| found.identity) else {
             return Ok(None);
         };

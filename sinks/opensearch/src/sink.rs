@@ -170,10 +170,11 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
             "aliases": { rows_alias(&name): { "is_hidden": true } },
         });
         let created = self.client.create_index(&name, &definition);
-        if let Err(trouble) = created.and_then(|_| self.register(&name)) {
+        let created = created.map_err(Trouble::of_idempotent);
+        if let Err(error) = created.and_then(|_| self.register(&name)) {
             // The answer may be lost.
             self.discard(&name);
-            return Err(trouble.of_idempotent());
+            return Err(error);
         }
         let fields = [("view", self.tables[view].view.as_str()), ("index", &name)];
         let host = self.client.host();
@@ -351,7 +352,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 
     /// Records a new index, and hides it from the aliases of templates until it is complete.
-    fn register(&mut self, name: &str) -> Result<(), Trouble> {
+    fn register(&mut self, name: &str) -> Result<(), Error> {
         let mut index = self.client.describe(name)?.unwrap_or_default();
         index.aliases.remove(&rows_alias(name));
         self.client.detach(name, &index.aliases)?;

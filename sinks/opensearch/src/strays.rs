@@ -13,11 +13,11 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::client::{Trouble, of_all_shards};
+use crate::client::Trouble;
 use crate::fields::{DELETED_AT, Field, Table};
 use crate::lines;
 use crate::read_back::of_column;
-use crate::requests::segment;
+use crate::requests::{Searched, segment};
 use crate::sink::OpenSearch;
 
 /// Bytes of rows that are pulled at once.
@@ -36,18 +36,6 @@ struct Key {
     values: Vec<String>,
     /// A query for documents with this key. It may find others, too.
     query: Value,
-}
-
-#[derive(Deserialize)]
-struct Found<'a> {
-    #[serde(borrow)]
-    hits: Hits<'a>,
-}
-
-#[derive(Deserialize)]
-struct Hits<'a> {
-    #[serde(borrow)]
-    hits: Vec<Hit<'a>>,
 }
 
 #[derive(Deserialize)]
@@ -93,7 +81,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     fn delete_doubles(&self, table: &Table, index: &str, chunk: &Chunk) -> Result<(), Error> {
         let keys = (0..chunk.len()).filter_map(|row| key(table, chunk, row));
         let keys: Vec<Key> = keys.collect();
-        let fields: Vec<&Field> = key_fields(table).collect();
+        let fields: Vec<&Field> = table.key_fields().collect();
         for keys in keys.chunks((MAX_CLAUSES / (fields.len() + 1)).max(1)) {
             let ids: Vec<_> = keys.iter().map(|key| key.id.as_str()).collect();
             let queries: Vec<_> = keys.iter().map(|key| &key.query).collect();
@@ -110,7 +98,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 
     fn delete_keyless(&self, table: &Table, index: &str) -> Result<(), Error> {
-        let fields: Vec<&Field> = key_fields(table).collect();
+        let fields: Vec<&Field> = table.key_fields().collect();
         let searchable = fields.iter().filter(|field| is_searchable(table, field));
         let without = searchable
             .map(|field| json!({ "bool": { "must_not": { "exists": { "field": field.name } } } }));
@@ -135,17 +123,14 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         query: &Value,
         is_stray: impl Fn(&Hit<'_>) -> bool,
     ) -> Result<(), Error> {
-        let names: Vec<_> = key_fields(table).map(|field| &field.name).collect();
+        let names: Vec<_> = table.key_fields().map(|field| &field.name).collect();
         let search = json!({
             "size": MAX_HITS, "query": query, "seq_no_primary_term": true, "_source": names,
         });
         let path = format!("/{}/_search", segment(index));
-        let response = self
-            .client
-            .ask("POST", &path, &search)
-            .and_then(of_all_shards);
+        let response = self.client.search(&path, &search);
         let response = response.map_err(Trouble::of_idempotent)?;
-        let found: Found<'_> = serde_json::from_slice(&response.body)?;
+        let found: Searched<Hit<'_>> = serde_json::from_slice(&response.body)?;
         let strays = found.hits.hits.iter().filter(|hit| is_stray(hit));
         let lines = strays.map(|hit| {
             let mut action = json!({
@@ -171,12 +156,6 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 }
 
-/// The fields of the key's columns.
-fn key_fields(table: &Table) -> impl Iterator<Item = &Field> {
-    let is_key = |field: &&Field| table.key.contains(&field.column);
-    table.fields.iter().filter(is_key)
-}
-
 /// The key that a document has, as texts. `None` if a part is missing.
 fn values(
     table: &Table,
@@ -200,7 +179,7 @@ fn key(table: &Table, chunk: &Chunk, row: usize) -> Option<Key> {
     if !table.id.push(chunk, row, &mut scratch, &mut id) {
         return None;
     }
-    let fields: Vec<&Field> = key_fields(table).collect();
+    let fields: Vec<&Field> = table.key_fields().collect();
     let document = lines::fields(&fields, chunk, row)?;
     let source: BTreeMap<String, &RawValue> = serde_json::from_slice(&document).ok()?;
     let terms = fields.iter().filter_map(|field| {

@@ -110,7 +110,7 @@ impl<H: Http> Client<H> {
     /// # Errors
     /// `index-template` if it cannot store a checkpoint.
     pub(crate) fn control_index(&self, alias: &str) -> Result<Option<Described>, Error> {
-        let Some(mut index) = self.describe(alias).map_err(Trouble::of_idempotent)? else {
+        let Some(mut index) = self.describe(alias)? else {
             return Ok(None);
         };
         if !is_control_index(&index.name, alias) {
@@ -133,24 +133,20 @@ impl<H: Http> Client<H> {
         else {
             return Ok(());
         };
-        if self
-            .count_all(&index.name)
-            .map_err(Trouble::of_idempotent)?
-            == 0
-        {
-            self.detach(&index.name, &index.aliases)
-                .map_err(Trouble::of_idempotent)?;
+        if self.count_all(&index.name)? == 0 {
+            self.detach(&index.name, &index.aliases)?;
         }
         Ok(())
     }
 
-    pub(crate) fn detach(&self, index: &str, aliases: &Aliases) -> Result<(), Trouble> {
+    pub(crate) fn detach(&self, index: &str, aliases: &Aliases) -> Result<(), Error> {
         let remove = |alias| json!({ "remove": { "index": index, "alias": alias } });
         let actions: Vec<_> = aliases.keys().map(remove).collect();
         if actions.is_empty() {
             return Ok(());
         }
-        existing(self.update_aliases(&actions)).map(drop)
+        let detached = existing(self.update_aliases(&actions));
+        detached.map(drop).map_err(Trouble::of_idempotent)
     }
 }
 
@@ -160,10 +156,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         let mut warnings = Vec::from_iter(self.check_control_templates()?);
         for (view, active) in self.control.incarnations().active.into_iter().enumerate() {
             let index = active.unwrap_or_else(|| self.names[view].name(&Info::default(), ""));
-            let existing = self
-                .client
-                .describe(&index)
-                .map_err(Trouble::of_idempotent)?;
+            let existing = self.client.describe(&index)?;
             let templates = self.client.templates(&index);
             let filters = templates.iter().map(|it| &it.source);
             let filters: Vec<_> = filters

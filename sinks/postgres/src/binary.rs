@@ -5,7 +5,7 @@ use mz_sink_guest::{Chunk, ColumnType, ValueRef};
 use crate::cell::Cells;
 use crate::changes::Change;
 use crate::form::Form;
-use crate::table::{Source, Table};
+use crate::table::{Column, Source, Table};
 
 /// What comes before all rows: the signature, no flags, and no extension.
 pub(crate) const HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
@@ -40,18 +40,17 @@ enum Wire {
     Jsonb,
 }
 
-/// Writes rows of some columns of a table.
+/// Writes the rows of a table.
 pub(crate) struct Rows {
-    columns: Vec<(usize, Wire)>,
+    columns: Vec<Wire>,
 }
 
 impl Rows {
     /// `None` when one of the columns has a type that is only sent as text.
-    pub fn new(table: &Table, columns: &[usize]) -> Option<Self> {
-        let wire = |at: &usize| {
-            let column = &table.columns[*at];
+    pub fn new(table: &Table) -> Option<Self> {
+        let wire = |column: &Column| {
             let is_text = matches!(column.form, Form::Scalar(ColumnType::Text) | Form::Other);
-            let wire = match column.sql_type.as_str() {
+            Some(match column.sql_type.as_str() {
                 _ if column.conversion.is_some() => return None,
                 "boolean" => Wire::Bool,
                 "smallint" => Wire::Int2,
@@ -72,20 +71,19 @@ impl Rows {
                 "text" | "character varying" if is_text => Wire::Text,
                 "jsonb" => Wire::Jsonb,
                 _ => return None,
-            };
-            Some((*at, wire))
+            })
         };
-        let columns = columns.iter().map(wire).collect::<Option<_>>()?;
+        let columns = table.columns.iter().map(wire).collect::<Option<_>>()?;
         Some(Rows { columns })
     }
 
     /// Appends a row.
     pub fn write(&self, cells: &mut Cells<'_>, chunk: &Chunk, change: &Change, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.columns.len() as i16).to_be_bytes());
-        for (at, wire) in &self.columns {
+        for (at, wire) in self.columns.iter().enumerate() {
             let start = out.len();
             out.extend_from_slice(&[0; 4]);
-            let length = match write(*wire, *at, cells, chunk, change, out) {
+            let length = match write(*wire, at, cells, chunk, change, out) {
                 Some(()) => (out.len() - start - 4) as i32,
                 None => -1,
             };

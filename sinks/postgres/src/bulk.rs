@@ -47,7 +47,7 @@ impl<'t> BulkWriter<'t> {
         if !allows_any_order || table.checks().next().is_some() || first.len() < MIN_CHUNK_ROWS {
             return None;
         }
-        let encoder = binary::Rows::new(table, &Vec::from_iter(0..table.columns.len()))?;
+        let encoder = binary::Rows::new(table)?;
         Some(Self { table, encoder })
     }
 

@@ -215,22 +215,14 @@ impl Suspects {
             if is_key && data.is_some_and(ColumnData::has_nulls) {
                 columns.push(suspect(Why::NullInKey));
             }
-            let zero = suspect(Why::NegativeZero);
-            if is_key && column.merges_zeros() && (0..chunk.len()).any(|row| zero.is_in(chunk, row))
-            {
-                columns.push(zero);
-            }
-            let nul = suspect(Why::Nul);
             let may_have_nul = !column.form.is_plain() && (is_key || !table.replaces_nul);
-            if may_have_nul && (0..chunk.len()).any(|row| nul.is_in(chunk, row)) {
-                columns.push(nul);
-            }
-            if let Some(most) = column.most_characters {
-                let spaces = suspect(Why::Spaces(most));
-                if (0..chunk.len()).any(|row| spaces.is_in(chunk, row)) {
-                    columns.push(spaces);
-                }
-            }
+            let possible = [
+                (is_key && column.merges_zeros()).then_some(Why::NegativeZero),
+                may_have_nul.then_some(Why::Nul),
+                column.most_characters.map(Why::Spaces),
+            ];
+            let occurs = |suspect: &Suspect| (0..chunk.len()).any(|row| suspect.is_in(chunk, row));
+            columns.extend(possible.into_iter().flatten().map(suspect).filter(occurs));
         }
         columns.sort_by_key(|suspect| !table.is_key(suspect.column));
         Suspects { columns }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::postgres::Transaction;
-use mz_sink_guest::{Batch, Chunk, Error, Info};
+use mz_sink_guest::{Batch, Chunk, Error};
 
 use crate::bulk::BulkWriter;
 use crate::config::Settings;
@@ -51,16 +51,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
                 let message = "the snapshot of a changed view has several timestamps";
                 return Err(Error::permanent("malformed-batch", message).into());
             }
-            next = staging::copy(
-                &mut work,
-                batch,
-                table,
-                &staged.name,
-                chunk,
-                stale,
-                config.on_violation,
-            )?;
-            staged.analyze(&mut work)?;
+            next = staged.load(&mut work, batch, chunk, stale, config.on_violation)?;
             continue;
         }
         if replaced.remove(&view) {
@@ -68,9 +59,9 @@ pub(crate) fn write<T: Transaction, B: Batch>(
                 &mut work,
                 &mut deletes,
                 batch,
-                (view, table),
+                tables,
+                view,
                 Some(chunk),
-                &info,
                 config,
             )?;
             continue;
@@ -94,15 +85,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         next = pull(batch)?;
     }
     for view in replaced {
-        replace(
-            &mut work,
-            &mut deletes,
-            batch,
-            (view, &tables[view]),
-            None,
-            &info,
-            config,
-        )?;
+        replace(&mut work, &mut deletes, batch, tables, view, None, config)?;
     }
     for (ddl, ..) in altered.values() {
         work.alter(ddl)?;
@@ -126,12 +109,12 @@ fn replace<'t, T: Transaction, B: Batch>(
     work: &mut Work<T>,
     deletes: &mut Deletes<'t>,
     batch: &mut B,
-    (view, table): (usize, &'t Table),
+    tables: &'t [Table],
+    view: usize,
     first: Option<Chunk>,
-    info: &Info,
     config: &Settings,
 ) -> Result<Option<(Chunk, usize)>, Stop> {
-    let is_first = info.committed.is_none();
+    let (table, is_first) = (&tables[view], batch.info().committed.is_none());
     let is_empty = staging::is_empty(work, table, is_first, config.on_existing)?;
     if !is_empty && (first.is_none() || table.is_counted) {
         deletes.retain(work, view, KeySet::new(table, view), None)?;
@@ -145,16 +128,7 @@ fn replace<'t, T: Transaction, B: Batch>(
         return staging::copy(work, batch, table, &into, first, &mut stale, on_violation);
     }
     let staged = Staging::create(work, table, view)?;
-    let next = staging::copy(
-        work,
-        batch,
-        table,
-        &staged.name,
-        first,
-        &mut stale,
-        on_violation,
-    )?;
-    staged.analyze(work)?;
+    let next = staged.load(work, batch, first, &mut stale, on_violation)?;
     deletes.retain(work, view, stale, Some(staged.name.clone()))?;
     staged.write_different(work)?;
     Ok(next)

@@ -27,7 +27,7 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
     }
     let mut missing = Vec::new();
     for (at, column) in table.columns.iter_mut().enumerate() {
-        match found.columns.iter().find(|there| there.name == column.name) {
+        match found.column(&column.name) {
             Some(there) => check_column(&table.sql, column, there, table.key.contains(&at))?,
             None if column.is_derived => {
                 missing.push(format!("{} {}", column.sql, column.declared_type));
@@ -298,14 +298,9 @@ fn room(table: &Table, found: &Relation) -> Room {
     let others = others.filter(|index| !index.is_deferrable && !is_key(table, index));
     // A foreign key to a column, or to one that may be generated from it, could take NULL over into
     // the other table.
-    let is_generated = |name: &String| {
-        found
-            .columns
-            .iter()
-            .any(|c| c.name == *name && c.is_generated)
-    };
+    let is_generated = |name: &String| found.column(name).is_some_and(|there| there.is_generated);
     let can_be_null = |name: &String| {
-        let there = found.columns.iter().find(|there| there.name == *name);
+        let there = found.column(name);
         there.is_some_and(|there| !there.is_checked && !there.ty.is_domain)
             && !found
                 .references

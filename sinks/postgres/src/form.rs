@@ -2,15 +2,13 @@
 
 use std::borrow::Cow;
 
+use mz_sink_guest::json::{MAX_EXACT, push_text};
 use mz_sink_guest::nested::{self, Node, Shape};
 use mz_sink_guest::text::{self, Type};
 use mz_sink_guest::{ColumnType, ValueRef};
 use serde_json::{Number, Value};
 
 use crate::json;
-
-/// The largest integer that every JSON reader keeps exact: 2^53.
-pub(crate) const EXACT: u64 = 1 << 53;
 
 /// How the values of a column are written and read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -242,18 +240,14 @@ fn read_scalar(ty: &ColumnType, text: &str, json: &mut Vec<u8>) -> Option<()> {
         ColumnType::Float32 | ColumnType::Float64 if !text.ends_with(['N', 'y']) => {
             serde_json::to_writer(json, &text.parse::<Number>().ok()?)
         }
-        ColumnType::Int16
-        | ColumnType::Int32
-        | ColumnType::Int64
-        | ColumnType::Uint16
-        | ColumnType::Uint32
-        | ColumnType::Uint64
-        | ColumnType::MzTimestamp => match text.parse::<i64>() {
-            Ok(number) if number.unsigned_abs() <= EXACT => serde_json::to_writer(json, &number),
+        _ if ty.is_integer() => match text.parse::<i64>() {
+            Ok(number) if number.unsigned_abs() <= MAX_EXACT => {
+                serde_json::to_writer(json, &number)
+            }
             _ => serde_json::to_writer(json, text.parse::<i128>().ok().map(|_| &text)?),
         },
         _ => {
-            mz_sink_guest::json::push_text(text.as_bytes(), json);
+            push_text(text.as_bytes(), json);
             Ok(())
         }
     }
@@ -288,16 +282,7 @@ fn of_materialize<'a>(ty: &ColumnType, text: &'a str) -> Option<Cow<'a, str>> {
         ColumnType::Float32 => text::write_float32(text.parse::<f32>().ok()?.into(), &mut out),
         ColumnType::Float64 => text::write_float64(text.parse().ok()?, &mut out),
         // A numeric column with a fixed scale has more zeros at the end.
-        ColumnType::Numeric(_)
-        | ColumnType::Int16
-        | ColumnType::Int32
-        | ColumnType::Int64
-        | ColumnType::Uint16
-        | ColumnType::Uint32
-        | ColumnType::Uint64
-        | ColumnType::MzTimestamp
-            if text.contains('.') =>
-        {
+        _ if (ty.is_integer() || matches!(ty, ColumnType::Numeric(_))) && text.contains('.') => {
             return Some(text.trim_end_matches('0').trim_end_matches('.').into());
         }
         ColumnType::Interval if !text.contains("month") => {

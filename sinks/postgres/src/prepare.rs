@@ -265,12 +265,7 @@ impl<H: Postgres + Log> TableSink<H> {
             let asked = Statement::new(asked)
                 .param(self.checkpoint.sink_id.as_str())
                 .param(stored);
-            let outcome = self.run(asked)?;
-            if outcome
-                .rows
-                .first()
-                .is_some_and(|row| row[..] == [Value::Bool(true)])
-            {
+            if self.run(asked)?.rows == [[Value::Bool(true)]] {
                 return Err(staging::not_empty(table));
             }
         }

@@ -1,6 +1,6 @@
 //! Reads a table back as rows of its view, so that they can be compared.
 
-use mz_sink_guest::json::{PlainText, push_bool, push_text};
+use mz_sink_guest::json::{MAX_EXACT, PlainText, push_bool, push_text};
 use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Statement, Transaction, Value};
 use mz_sink_guest::text::Type;
 use mz_sink_guest::{ColumnType, Error, Log, Page, ReadBack, ValueRef, text};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
 use crate::conversion::Conversion;
-use crate::form::{EXACT, Form};
+use crate::form::Form;
 use crate::record::{self, Field};
 use crate::sink::TableSink;
 use crate::table::{Column, Source, Table};
@@ -312,7 +312,7 @@ fn push_value(column: &Column, field: Field<'_>, json: &mut Vec<u8>) {
         Field::Null => json.extend_from_slice(b"null"),
         Field::Bool(value) => push_bool(value, json),
         Field::Int(number) => {
-            let quote = (number.unsigned_abs() > EXACT).then_some(b'"');
+            let quote = (number.unsigned_abs() > MAX_EXACT).then_some(b'"');
             json.extend(quote);
             PlainText::Integer.push(ValueRef::Int(number), json);
             json.extend(quote);

@@ -63,8 +63,7 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
     stale: &mut KeySet<'_>,
     on_violation: OnViolation,
 ) -> Result<Option<(Chunk, usize)>, Stop> {
-    let columns: &Vec<usize> = &(0..table.columns.len()).collect();
-    let binary = binary::Rows::new(table, columns);
+    let binary = binary::Rows::new(table);
     let mut buffer = Vec::with_capacity(COPIED_AT_ONCE * 2);
     let format = match binary {
         Some(_) => " (FORMAT binary)",
@@ -108,7 +107,7 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
         for change in &changes.puts {
             match &binary {
                 Some(rows) => rows.write(&mut cells, chunk, change, &mut buffer),
-                None => write_row(&mut cells, columns, chunk, change, &mut buffer),
+                None => write_row(&mut cells, chunk, change, &mut buffer),
             }
             if buffer.len() >= COPIED_AT_ONCE {
                 stream.write(&buffer)?;
@@ -147,17 +146,14 @@ impl<'t> Staging<'t> {
         table: &'t Table,
         view: usize,
     ) -> Result<Self, Stop> {
-        let columns: Vec<usize> = (0..table.columns.len()).collect();
+        let columns = table.columns.iter().zip(0..);
         let name = format!("pg_temp.mz_wasm_sink_{view}");
         let definition = if table.ddl.is_some() {
-            let typed = |at: &usize| format!("c{at} {}", table.columns[*at].declared_type);
-            format!(
-                "({}) ON COMMIT DROP",
-                columns.iter().map(typed).collect::<Vec<_>>().join(", ")
-            )
+            let typed = columns.map(|(column, at)| format!("c{at} {}", column.declared_type));
+            format!("({}) ON COMMIT DROP", Vec::from_iter(typed).join(", "))
         } else {
-            let select = |at: &usize| format!("{} AS c{at}", table.columns[*at].sql);
-            let select = columns.iter().map(select).collect::<Vec<_>>().join(", ");
+            let select = columns.map(|(column, at)| format!("{} AS c{at}", column.sql));
+            let select = Vec::from_iter(select).join(", ");
             format!(
                 "ON COMMIT DROP AS SELECT {select} FROM {} WITH NO DATA",
                 table.sql
@@ -169,9 +165,20 @@ impl<'t> Staging<'t> {
         Ok(Staging { table, name })
     }
 
-    /// Nobody else analyzes a temporary table, and without it the plans would be bad.
-    pub fn analyze<T: Transaction>(&self, work: &mut Work<T>) -> Result<(), Stop> {
-        work.push(Statement::new(format!("ANALYZE {}", self.name)))
+    /// Fills the table as [`copy`] does.
+    pub fn load<T: Transaction, B: Batch>(
+        &self,
+        work: &mut Work<T>,
+        batch: &mut B,
+        first: Chunk,
+        stale: &mut KeySet<'_>,
+        on_violation: OnViolation,
+    ) -> Result<Option<(Chunk, usize)>, Stop> {
+        let (table, name) = (self.table, &self.name);
+        let next = copy(work, batch, table, name, first, stale, on_violation)?;
+        // Nobody else analyzes a temporary table, and without it the plans would be bad.
+        work.push(Statement::new(format!("ANALYZE {name}")))?;
+        Ok(next)
     }
 
     /// Updates the rows that differ, and inserts those that are new. Rows that are the same are not
@@ -210,19 +217,13 @@ impl<'t> Staging<'t> {
 }
 
 /// Appends a row in the text format of COPY.
-fn write_row(
-    cells: &mut Cells<'_>,
-    columns: &[usize],
-    chunk: &Chunk,
-    change: &Change,
-    out: &mut Vec<u8>,
-) {
-    for (at, column) in columns.iter().enumerate() {
-        if at > 0 {
+fn write_row(cells: &mut Cells<'_>, chunk: &Chunk, change: &Change, out: &mut Vec<u8>) {
+    for column in 0..cells.table().columns.len() {
+        if column > 0 {
             out.push(b'\t');
         }
-        let is_plain = cells.is_plain(*column);
-        match cells.text(*column, chunk, change) {
+        let is_plain = cells.is_plain(column);
+        match cells.text(column, chunk, change) {
             None => out.extend_from_slice(b"\\N"),
             Some(text) if is_plain => out.extend_from_slice(text),
             Some(text) => write_escaped(text, out),

@@ -20,10 +20,7 @@ pub(crate) fn changes<T: Transaction>(
     chunk: &Chunk,
     range: Range<usize>,
 ) -> Result<Changes, Stop> {
-    let checks = table
-        .checks()
-        .map(|(at, check)| (at, check, Why::DoesNotFit));
-    checked(work, table, chunk, range, checks)
+    checked(work, table, chunk, range, std::iter::empty())
 }
 
 /// The same, and also checks keys that normally fit. A statement fails as a whole on a key that the
@@ -36,16 +33,9 @@ pub(crate) fn changes_with_valid_keys<T: Transaction>(
     let keys = table.key.iter().filter_map(|at| {
         let column = &table.columns[*at];
         let check = format!("v::{}::text IS NOT NULL", column.sql_type);
-        (column.conversion.is_none() && !column.form.always_parses()).then_some((
-            *at,
-            check,
-            Why::InvalidKey,
-        ))
+        (column.conversion.is_none() && !column.form.always_parses()).then_some((*at, check))
     });
-    let checks = table
-        .checks()
-        .map(|(at, check)| (at, check, Why::DoesNotFit));
-    checked(work, table, chunk, 0..chunk.len(), keys.chain(checks))
+    checked(work, table, chunk, 0..chunk.len(), keys)
 }
 
 fn checked<T: Transaction>(
@@ -53,10 +43,12 @@ fn checked<T: Transaction>(
     table: &Table,
     chunk: &Chunk,
     range: Range<usize>,
-    checks: impl Iterator<Item = (usize, String, Why)>,
+    keys: impl Iterator<Item = (usize, String)>,
 ) -> Result<Changes, Stop> {
     let mut changes = Changes::new(table, chunk, range.clone());
-    for (column, check, why) in checks {
+    let keys = keys.map(|key| (key, Why::InvalidKey));
+    let values = table.checks().map(|value| (value, Why::DoesNotFit));
+    for ((column, check), why) in keys.chain(values) {
         let mut rows = changes.puts.clone();
         if table.is_key(column) {
             rows.extend(changes.gone.iter().chain(&changes.stale));

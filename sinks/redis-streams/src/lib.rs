@@ -9,8 +9,7 @@ use mz_sink_guest::delivery::{EventReader, Snapshot};
 use mz_sink_guest::event_format::{EventFormat, PairedChange};
 use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{
-    Batch, Context, Description, Diagnose, Envelope, Error, Guarantee, Log, Result, Retire, Sink,
-    View, typed_rows,
+    Batch, Context, Description, Diagnose, Error, Log, Result, Retire, Sink, View, typed_rows,
 };
 use redis_fence::{Action, Candidate, Claim, KEY_PREFIX, Operation, Pattern, Store, Write};
 use schemars::JsonSchema;
@@ -63,8 +62,8 @@ fn default_max_row_bytes() -> usize {
 }
 
 impl Settings {
-    fn stream<'a>(&'a self, view: &'a View) -> &'a str {
-        self.streams.get(&view.name).unwrap_or(&view.name)
+    fn stream<'a>(&'a self, view: &'a str) -> &'a str {
+        self.streams.get(view).map_or(view, String::as_str)
     }
 }
 
@@ -81,13 +80,7 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
     type Config = Settings;
 
     fn describe() -> Description {
-        Description {
-            name: "redis-streams".into(),
-            version: env!("CARGO_PKG_VERSION").into(),
-            guarantee: Guarantee::AtLeastOnce,
-            envelope: Envelope::Upsert,
-            netted: false,
-        }
+        Description::of_events("redis-streams", env!("CARGO_PKG_VERSION"))
     }
 
     fn open(host: H, mut context: Context<Settings>) -> Result<(Self, Option<String>)> {
@@ -105,14 +98,14 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
         }
         if let Some(view) = views
             .iter()
-            .find(|view| settings.stream(view).starts_with(KEY_PREFIX))
+            .find(|view| settings.stream(&view.name).starts_with(KEY_PREFIX))
         {
             return invalid(format!(
                 "keys that begin with {KEY_PREFIX} are reserved for checkpoints; set sink.streams.{} to another key",
                 view.name
             ));
         }
-        let stream = |view: &View| Pattern::stream(&view.name, settings.stream(view));
+        let stream = |view: &View| Pattern::stream(&view.name, settings.stream(&view.name));
         let streams = Vec::from_iter(views.iter().map(stream));
         let keys = streams.iter().map(Pattern::acl_rule);
         let commands = ["+type", "+xadd"]
@@ -162,6 +155,16 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
     }
 }
 
+/// Streams have no snapshots to write from scratch, and do not expire.
+fn claim(streams: &[Pattern]) -> Claim<'_> {
+    Claim {
+        patterns: streams,
+        snapshots: &[],
+        takes_over: false,
+        expiry: const { &BTreeMap::new() },
+    }
+}
+
 /// Claims the streams, and makes room on a full server.
 fn prepare<H: Redis + Log>(
     write: &mut Write<H>,
@@ -170,21 +173,9 @@ fn prepare<H: Redis + Log>(
     frontier: u64,
 ) -> Result {
     let settings = &context.config;
-    let key = |pattern: &Pattern| {
-        settings
-            .streams
-            .get(&pattern.view)
-            .unwrap_or(&pattern.view)
-            .clone()
-    };
+    let key = |pattern: &Pattern| settings.stream(&pattern.view).to_owned();
     if !write.store.holds(streams, frontier)? {
-        let claim = Claim {
-            patterns: streams,
-            snapshots: &[],
-            takes_over: false,
-            expiry: &BTreeMap::new(),
-        };
-        write.claim(&claim, |store, candidate: &Candidate<'_>| {
+        write.claim(&claim(streams), |store, candidate: &Candidate<'_>| {
             // Appending destroys nothing, but trimming could delete the entries of a hidden sink.
             let key = key(candidate.pattern);
             if candidate.has_hidden_peers
@@ -265,7 +256,7 @@ fn append<'a>(
                 .cloned()
                 .chain(["*".into()])
                 .chain(fields);
-            let stream = settings.stream(view);
+            let stream = settings.stream(&view.name);
             positions.push(stream, row.position);
             write.push(Operation::new(
                 stream.into(),
@@ -299,13 +290,8 @@ fn payload(
 /// Streams stay, because their consumers may not have read them yet.
 impl<H: Redis + Log> Diagnose for StreamsSink<H> {
     fn diagnose(&mut self) -> Result<Vec<String>> {
-        let claim = Claim {
-            patterns: &self.streams,
-            snapshots: &[],
-            takes_over: false,
-            expiry: &BTreeMap::new(),
-        };
-        self.store.check_claim(&claim, |_, _| Ok(false))?;
+        self.store
+            .check_claim(&claim(&self.streams), |_, _| Ok(false))?;
         Ok(Vec::new())
     }
 }

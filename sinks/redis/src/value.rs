@@ -1,12 +1,9 @@
 //! The values of one column as Redis stores them, and as `verify` reads them.
 
-use mz_sink_guest::json::{PlainText, push_bool, push_plain, push_text};
+use mz_sink_guest::json::{MAX_EXACT, PlainText, push_bool, push_plain, push_text};
 use mz_sink_guest::text::{self, Type};
 use mz_sink_guest::{Column, ColumnType, ValueRef, View, mistyped};
 use serde::de::IgnoredAny;
-
-/// The largest integer that every JSON reader keeps exact.
-const EXACT: u64 = 1 << 53;
 
 pub(crate) struct Codec {
     pub ty: ColumnType,
@@ -80,13 +77,13 @@ impl Codec {
             }
             ValueRef::Float(number) => number.is_finite(),
             ValueRef::Int(number)
-                if self.plain == Some(PlainText::Integer) && number.unsigned_abs() <= EXACT =>
+                if self.plain == Some(PlainText::Integer) && number.unsigned_abs() <= MAX_EXACT =>
             {
                 PlainText::Integer.push(value, out);
                 return;
             }
             ValueRef::Int(_) => false,
-            ValueRef::Uint(number) => number <= EXACT,
+            ValueRef::Uint(number) => number <= MAX_EXACT,
             ValueRef::Bool(value) => return push_bool(value, out),
             ValueRef::Text(_) => true,
         };

@@ -41,11 +41,6 @@ pub(crate) struct ControlDocument {
     loading: RefCell<Vec<String>>,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    rows: Vec<Document>,
-}
-
 /// A document as a query returns it. A null attribute is left out.
 #[derive(Deserialize)]
 struct Document {
@@ -131,22 +126,14 @@ impl ControlDocument {
         &self,
         client: &Client<H>,
     ) -> Result<Option<Stored>, Error> {
-        let query = json!({
-            "rank_by": ["id", "asc"],
-            "filters": ["id", "Eq", self.id],
-            "limit": 1,
-            "include_attributes": true,
-            "consistency": { "level": "strong" },
-        });
-        let page: Page = match client.query(&self.namespace, query.to_string().into_bytes()) {
-            Ok(page) => page,
-            Err(Trouble::NoNamespace(_)) => Page { rows: Vec::new() },
+        let documents = match client.find(&self.namespace, json!(["id", "Eq", self.id]), 1) {
+            Ok(documents) => documents,
             Err(Trouble::SchemaConflict(failure)) => return Err(self.unfit(&failure)),
             Err(trouble) => return Err(trouble.of_idempotent()),
         };
         self.pointers.set_stored(Patch::new());
         self.loading.take();
-        let document = page.rows.into_iter().next();
+        let document = documents.into_iter().next();
         document
             .map(|document| self.understand(document))
             .transpose()
@@ -233,7 +220,6 @@ impl ControlDocument {
                 Err(Error::Permanent(with_advice(failure, CHECK_BASE_URL)))
             }
             Err(Trouble::NoNamespace(_)) => Err(Error::Conflict(None)),
-            Err(Trouble::NotProcessed(failure)) => Err(Error::Retryable(failure)),
             Err(Trouble::MaybeProcessed(failure)) => Err(Error::Unknown(failure)),
             Err(Trouble::SchemaConflict(failure)) => Err(self.unfit(&failure)),
             Err(trouble) => Err(trouble.of_idempotent()),
@@ -280,11 +266,8 @@ impl ControlDocument {
             "delete_condition": ["digest", "Eq", digest(expected)],
         });
         let deleted = client.write(&self.namespace, request.to_string().into_bytes());
-        match deleted
-            .map_err(|trouble| trouble.of_idempotent())?
-            .rows_deleted
-            .unwrap_or(0)
-        {
+        let deleted = deleted.map_err(Trouble::of_idempotent)?;
+        match deleted.rows_deleted.unwrap_or(0) {
             0 => match self.read(client)? {
                 // An earlier request has done it.
                 None => Ok(()),

@@ -44,6 +44,12 @@ pub(crate) struct Written {
     pub(crate) patched_ids: Vec<Value>,
 }
 
+/// The response to a query.
+#[derive(Deserialize)]
+pub(crate) struct Found<T> {
+    pub(crate) rows: T,
+}
+
 /// Sends requests with a placeholder for the API key; the host inserts the key.
 pub(crate) struct Client<H> {
     host: H,
@@ -175,7 +181,7 @@ impl<H: Http + Clock + Log> Client<H> {
     /// Writes something other than rows and waits for the answer.
     pub(crate) fn write(&self, namespace: &str, body: Vec<u8>) -> Result<Written, Trouble> {
         let response = self.send(self.write_request(namespace, body));
-        written(namespace, response, Operation::Write)
+        written(namespace, answered(namespace, response, Operation::Write)?)
     }
 
     /// Writes a document with made-up values. Unlike for rows, errors include the server's message.
@@ -186,7 +192,10 @@ impl<H: Http + Clock + Log> Client<H> {
     /// Declares the schema of a namespace that must exist.
     pub(crate) fn declare(&self, namespace: &str, table: &Table) -> Result<Written, Trouble> {
         let request = self.write_request(namespace, declaration(table));
-        written(namespace, self.send(request), self.declaring)
+        written(
+            namespace,
+            answered(namespace, self.send(request), self.declaring)?,
+        )
     }
 
     pub(crate) fn start_declare(&self, namespace: &str, table: &Table) -> Pending<H::Exchange> {
@@ -216,11 +225,8 @@ impl<H: Http + Clock + Log> Client<H> {
     /// Pins or unpins a namespace.
     pub(crate) fn pin(&self, namespace: &str, pinning: Pinning) -> Result<(), Trouble> {
         let body = json!({ "pinning": pinning }).to_string().into_bytes();
-        let request = self.request(
-            "PATCH",
-            &format!("/v1/namespaces/{namespace}/metadata"),
-            body,
-        );
+        let path = format!("/v1/namespaces/{namespace}/metadata");
+        let request = self.request("PATCH", &path, body);
         answered::<IgnoredAny>(namespace, self.send(request), Operation::Write).map(drop)
     }
 
@@ -228,41 +234,48 @@ impl<H: Http + Clock + Log> Client<H> {
     pub(crate) fn query<T: DeserializeOwned>(
         &self,
         namespace: &str,
-        body: Vec<u8>,
+        query: &Value,
     ) -> Result<T, Trouble> {
-        let response = self.send(self.query_request(namespace, body));
+        let response = self.send(self.query_request(namespace, query));
         answered(namespace, response, Operation::Read)
     }
 
-    /// Queries a namespace with a filter on keys. Errors omit the server's message, which may quote them.
-    pub(crate) fn query_by_key<T: DeserializeOwned>(
+    /// Returns the documents that match `filter`, in the order of their ids. A missing namespace has none.
+    pub(crate) fn find<T: DeserializeOwned>(
         &self,
         namespace: &str,
-        body: Vec<u8>,
-    ) -> Result<T, Trouble> {
-        self.start_query_by_key(namespace, body).parse()
+        filter: Value,
+        limit: usize,
+    ) -> Result<Vec<T>, Trouble> {
+        let query = json!({
+            "rank_by": ["id", "asc"],
+            "filters": filter,
+            "limit": limit,
+            "include_attributes": true,
+            "consistency": { "level": "strong" },
+        });
+        match self.query(namespace, &query) {
+            Err(Trouble::NoNamespace(_)) => Ok(Vec::new()),
+            found => found.map(|Found { rows }| rows),
+        }
     }
 
-    pub(crate) fn start_query_by_key(
-        &self,
-        namespace: &str,
-        body: Vec<u8>,
-    ) -> Pending<H::Exchange> {
-        self.start(
-            self.query_request(namespace, body),
-            namespace,
-            Operation::ReadByKey,
-        )
+    /// Starts a query with a filter on keys. Errors omit the server's message, which may quote them.
+    pub(crate) fn query_by_key(&self, namespace: &str, query: &Value) -> Pending<H::Exchange> {
+        let request = self.query_request(namespace, query);
+        self.start(request, namespace, Operation::ReadByKey)
     }
 
-    fn query_request(&self, namespace: &str, body: Vec<u8>) -> Request {
+    fn query_request(&self, namespace: &str, query: &Value) -> Request {
+        let body = query.to_string().into_bytes();
         self.request("POST", &format!("/v2/namespaces/{namespace}/query"), body)
     }
 
     /// Whether a namespace exists.
     pub(crate) fn exists(&self, namespace: &str) -> Result<bool, Trouble> {
-        let body = br#"{"rank_by":["id","asc"],"limit":1,"consistency":{"level":"strong"}}"#;
-        match self.query::<IgnoredAny>(namespace, body.to_vec()) {
+        let query =
+            json!({ "rank_by": ["id", "asc"], "limit": 1, "consistency": { "level": "strong" } });
+        match self.query::<IgnoredAny>(namespace, &query) {
             Ok(_) => Ok(true),
             Err(Trouble::NoNamespace(_)) => Ok(false),
             Err(trouble) => Err(trouble),
@@ -271,11 +284,8 @@ impl<H: Http + Clock + Log> Client<H> {
 
     /// Reads the metadata of a namespace.
     pub(crate) fn metadata(&self, namespace: &str) -> Result<Value, Trouble> {
-        let request = self.request(
-            "GET",
-            &format!("/v2/namespaces/{namespace}/metadata"),
-            Vec::new(),
-        );
+        let path = format!("/v2/namespaces/{namespace}/metadata");
+        let request = self.request("GET", &path, Vec::new());
         answered(namespace, self.send(request), Operation::Read)
     }
 
@@ -384,11 +394,8 @@ where
 impl<E: Exchange> Pending<E> {
     /// Waits for the response, and parses its body.
     pub(crate) fn parse<T: DeserializeOwned>(self) -> Result<T, Trouble> {
-        answered(
-            &self.namespace,
-            self.exchange.and_then(E::wait),
-            self.operation,
-        )
+        let response = self.exchange.and_then(E::wait);
+        answered(&self.namespace, response, self.operation)
     }
 
     /// Waits for the response to [`Client::start_create`].
@@ -406,11 +413,7 @@ impl<E: Exchange> Pending<E> {
 
     /// Waits for the response to a write.
     pub(crate) fn wait(self) -> Result<Written, Trouble> {
-        written(
-            &self.namespace,
-            self.exchange.and_then(E::wait),
-            self.operation,
-        )
+        written(&self.namespace.clone(), self.parse()?)
     }
 
     /// Whether the response is known to have arrived.
@@ -419,12 +422,8 @@ impl<E: Exchange> Pending<E> {
     }
 }
 
-fn written(
-    namespace: &str,
-    response: Result<Response, HttpError>,
-    operation: Operation,
-) -> Result<Written, Trouble> {
-    let written: Written = answered(namespace, response, operation)?;
+/// Fails unless the response to a write reports success.
+fn written(namespace: &str, written: Written) -> Result<Written, Trouble> {
     if written.status == "OK" {
         return Ok(written);
     }

@@ -6,6 +6,7 @@ use mz_sink_guest::Error;
 use mz_sink_guest::embeddings::check_secret_name;
 #[doc(inline)]
 pub use mz_sink_guest::embeddings::{Element, Transform};
+use mz_sink_guest::wording::check_range;
 pub(crate) use mz_sink_guest::wording::invalid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -234,28 +235,16 @@ fn default_retired_grace() -> String {
 impl Config {
     /// Checks what the JSON Schema cannot express.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        for (field, value, least, most) in [
-            (
-                "max_request_bytes",
-                self.max_request_bytes,
-                64 << 10,
-                256 << 20,
-            ),
-            ("max_request_rows", self.max_request_rows, 1, u32::MAX),
-            ("requests_in_flight", self.requests_in_flight, 1, 64),
-            ("timeout_ms", self.timeout_ms, 1, u32::MAX),
-            (
-                "embedding_tokens_per_minute",
-                self.embedding_tokens_per_minute.unwrap_or(u32::MAX),
-                1000,
-                u32::MAX,
-            ),
-        ] {
-            if !(least..=most).contains(&value) {
-                return Err(invalid(format!(
-                    "`{field}` is {value}: it must be from {least} to {most}"
-                )));
-            }
+        check_range(
+            "max_request_bytes",
+            self.max_request_bytes,
+            64 << 10..=256 << 20,
+        )?;
+        check_range("max_request_rows", self.max_request_rows, 1..=u32::MAX)?;
+        check_range("requests_in_flight", self.requests_in_flight, 1..=64)?;
+        check_range("timeout_ms", self.timeout_ms, 1..=u32::MAX)?;
+        if let Some(rate) = self.embedding_tokens_per_minute {
+            check_range("embedding_tokens_per_minute", rate, 1000..=u32::MAX)?;
         }
         if self.control_namespace() == self.namespace {
             return Err(invalid(

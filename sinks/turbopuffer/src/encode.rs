@@ -159,12 +159,7 @@ pub(crate) fn id(table: &Table, chunk: &Chunk, row: usize) -> Result<serde_json:
 /// The value of a row's attribute; null if it cannot be written.
 pub(crate) fn value(attribute: &Attribute, chunk: &Chunk, row: u32) -> serde_json::Value {
     let mut out = Vec::new();
-    push_column(
-        attribute,
-        &chunk.columns()[attribute.column],
-        &[row],
-        &mut out,
-    );
+    push_column(attribute, chunk, &[row], &mut out);
     serde_json::from_slice(&out).unwrap_or_default()
 }
 
@@ -182,12 +177,8 @@ fn push_attribute(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     open_column(&attribute.name, out);
-    let column = &chunk.columns()[attribute.column];
-    if push_column(attribute, column, rows, out) {
-        Ok(())
-    } else {
-        Err(mismatch(table))
-    }
+    let sound = push_column(attribute, chunk, rows, out);
+    sound.then_some(()).ok_or_else(|| mismatch(table))
 }
 
 /// Like [`push_attribute`], but omits empty strings, which turbopuffer refuses to embed.
@@ -209,7 +200,7 @@ fn push_embedded(
         if is_omitted(row) {
             out.extend_from_slice(b"null");
         } else {
-            sound &= push_column(attribute, column, &[row as u32], out);
+            sound &= push_column(attribute, chunk, &[row as u32], out);
         }
     });
     sound.then_some(()).ok_or_else(|| mismatch(table))
@@ -382,12 +373,8 @@ fn separated(rows: &[u32], out: &mut Vec<u8>, mut push: impl FnMut(usize, &mut V
 
 /// Writes one column. The types are matched once, not for each value. Returns false when they do
 /// not fit.
-fn push_column(
-    attribute: &Attribute,
-    column: &ColumnData,
-    rows: &[u32],
-    out: &mut Vec<u8>,
-) -> bool {
+fn push_column(attribute: &Attribute, chunk: &Chunk, rows: &[u32], out: &mut Vec<u8>) -> bool {
+    let column = &chunk.columns()[attribute.column];
     match (attribute.encoding, column.values()) {
         (Encoding::Bool, Values::Booleans(values)) => push_values(column, rows, out, |row, out| {
             push_bool(values[row] != 0, out);

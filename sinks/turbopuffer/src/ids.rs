@@ -14,6 +14,7 @@ use mz_sink_guest::json::push_text;
 use mz_sink_guest::{Chunk, ColumnType, Error, ValueRef, View};
 
 use crate::config::{Config, IdType, invalid};
+use crate::scalar::push_integer;
 
 /// turbopuffer's limit in bytes.
 pub(crate) const MAX_LEN: usize = 64;
@@ -68,15 +69,11 @@ pub(crate) fn push_id(
     let value = |column: usize| chunk.columns().get(column)?.get(row);
     match rule {
         IdRule::Uint { column } => match value(*column) {
-            Some(ValueRef::Uint(id)) => {
-                out.extend_from_slice(itoa::Buffer::new().format(id).as_bytes());
-            }
+            Some(ValueRef::Uint(id)) => push_integer(id, out),
             _ => return false,
         },
         IdRule::NonNegative { column } => match value(*column) {
-            Some(ValueRef::Int(id)) if id >= 0 => {
-                out.extend_from_slice(itoa::Buffer::new().format(id).as_bytes());
-            }
+            Some(ValueRef::Int(id)) if id >= 0 => push_integer(id, out),
             _ => return false,
         },
         IdRule::Uuid { column } => match value(*column) {

@@ -9,14 +9,14 @@ mod identity;
 
 use base64_simd::STANDARD;
 use mz_sink_guest::convergent::missing;
-use mz_sink_guest::json::PlainText;
+use mz_sink_guest::json::{PlainText, exact};
 use mz_sink_guest::text::{Type, append};
 use mz_sink_guest::{Clock, Error, Http, Level, Log, Page, ReadBack};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::client::Trouble;
+use crate::client::{Found, Trouble};
 use crate::ids::IdRule;
 use crate::schema::{Attribute, EXACT_KEY, Table};
 use crate::sink::Turbopuffer;
@@ -35,9 +35,6 @@ const MAX_PAGE_ELEMENTS: u32 = 500_000;
 /// The maximum number of further tenants in one page, because each costs a query.
 const MAX_TENANTS: usize = 100;
 
-/// The largest integer that every JSON reader keeps exact: 2^53.
-const EXACT: u64 = 1 << 53;
-
 /// The value of each column of the view; `None` if the column is not compared.
 type Row = Vec<Option<Cell>>;
 
@@ -48,11 +45,6 @@ struct PageRow {
     /// What the sink cannot have written, so that the row differs whatever its values.
     extra: Vec<String>,
     values: Row,
-}
-
-#[derive(Deserialize)]
-struct Found {
-    rows: DocumentTable,
 }
 
 /// Where the documents of a page have the sink's attributes.
@@ -256,13 +248,13 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             "exclude_attributes": excluded,
             "consistency": { "level": "strong" },
         });
-        let body = query.to_string().into_bytes();
+
         let found = if after.is_some() {
-            self.client.query_by_key(namespace, body)
+            self.client.query_by_key(namespace, &query).parse()
         } else {
-            self.client.query(namespace, body)
+            self.client.query(namespace, &query)
         };
-        let found: Found = match found {
+        let found: Found<DocumentTable> = match found {
             Ok(found) => found,
             Err(Trouble::NoNamespace(_)) => return Ok(None),
             // The host asks for fewer rows. If even one fails, the size was not the cause.
@@ -452,13 +444,4 @@ fn invalid_text(stored: &Value) -> Value {
 fn integer(text: &str) -> Option<Value> {
     let number: serde_json::Number = text.parse().ok()?;
     (!number.is_f64() && number.to_string() == text).then(|| exact(number.into()))
-}
-
-/// Integers above 2^53 become text.
-fn exact(value: Value) -> Value {
-    let magnitude = value.as_u64().or(value.as_i64().map(i64::unsigned_abs));
-    match magnitude {
-        Some(magnitude) if magnitude > EXACT => Value::String(value.to_string()),
-        _ => value,
-    }
 }

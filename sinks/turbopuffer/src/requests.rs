@@ -59,14 +59,14 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
             .last()
             .is_some_and(|last| !routing::continues(last, &chunk))
         {
-            send_chunks(sink, &mut writes, std::mem::take(&mut chunks), batch)?;
+            send_chunks(&mut writes, std::mem::take(&mut chunks), batch)?;
         }
         chunks.push(chunk);
         if table.tenant_column.is_none() || chunks.len() == JOINED_CHUNKS {
-            send_chunks(sink, &mut writes, std::mem::take(&mut chunks), batch)?;
+            send_chunks(&mut writes, std::mem::take(&mut chunks), batch)?;
         }
     }
-    send_chunks(sink, &mut writes, chunks, batch)?;
+    send_chunks(&mut writes, chunks, batch)?;
     writes.finish(batch)?;
     writes.blame_remaining(batch)?;
     Ok(Sent {
@@ -76,15 +76,15 @@ pub(crate) fn send_all<H: Http + Clock + Log, B: Batch>(
 }
 
 /// Sends consecutive chunks of one view to their namespaces.
-fn send_chunks<'a, H: Http + Clock + Log, B: Batch>(
-    sink: &'a Turbopuffer<H>,
-    writes: &mut Writes<'a, H>,
+fn send_chunks<H: Http + Clock + Log, B: Batch>(
+    writes: &mut Writes<'_, H>,
     chunks: Vec<Chunk>,
     batch: &mut B,
 ) -> Result<(), Unsent> {
     let Some(view) = chunks.first().map(Chunk::view) else {
         return Ok(());
     };
+    let sink = writes.sink;
     let (table, sources) = (&sink.tables[view], &sink.vector_sources[view]);
     let chunk = Rc::new(routing::join(chunks).ok_or_else(|| mismatch(table))?);
     if table.tenant_column.is_some() || !table.transforms.is_empty() {
@@ -101,14 +101,8 @@ fn send_chunks<'a, H: Http + Clock + Log, B: Batch>(
         })
     };
     let Some(column) = table.tenant_column else {
-        return send_rows(
-            writes,
-            table,
-            &input(incarnation.name.clone()),
-            &rows,
-            sources,
-            batch,
-        );
+        let input = input(incarnation.name.clone());
+        return send_rows(writes, table, &input, &rows, sources, batch);
     };
     if is_new {
         // There is nothing to hide, so these rows need no namespace.

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use mz_sink_guest::convergent::{Place, Unsent, abandoned};
 use mz_sink_guest::{Clock, Error, Http, Level, Log};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::client::Trouble;
 use crate::requests::Loads;
@@ -80,9 +80,9 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
     }
 
     fn count(&self, incarnation: &str) -> Option<u64> {
-        let query = br#"{"aggregate_by":{"count":["Count"]}}"#;
+        let query = json!({ "aggregate_by": { "count": ["Count"] } });
         let count = |namespace: &String| {
-            let response: Value = self.client.query(namespace, query.to_vec()).ok()?;
+            let response: Value = self.client.query(namespace, &query).ok()?;
             response["aggregations"]["count"].as_u64()
         };
         let namespaces = self

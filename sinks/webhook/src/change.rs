@@ -149,7 +149,7 @@ impl<'a> Change<'a> {
         format!(
             r#"{{"view":{},"op":"{}","timestamp":"{}","count":{},{}"idempotency_key":"{}","correlation_key":"{}",{members}}}"#,
             quoted(&self.view.name),
-            self.op_name(),
+            self.op.name(),
             self.timestamp(),
             self.count,
             if self.is_resync {
@@ -184,7 +184,7 @@ impl<'a> Change<'a> {
     fn head_fields(&self, row: &Rc<Object>) -> impl Iterator<Item = (&'static str, Value)> {
         let variables = [
             ("view", self.view.name.as_str().into()),
-            ("op", self.op_name().into()),
+            ("op", self.op.name().into()),
             ("timestamp", self.timestamp().into()),
             ("count", Value::Number(self.count as f64)),
             ("resync", Value::Bool(self.is_resync)),
@@ -241,14 +241,6 @@ impl<'a> Change<'a> {
             Some((column.name.as_str(), value))
         });
         Some(Object::new(fields.collect::<Option<Vec<_>>>()?).into())
-    }
-
-    fn op_name(&self) -> &'static str {
-        if self.op == Op::Delete {
-            "delete"
-        } else {
-            "put"
-        }
     }
 
     fn timestamp(&self) -> String {

@@ -3,8 +3,7 @@
 use mz_sink_guest::delivery::{Delivery, EventReader, Progress};
 use mz_sink_guest::event_format::EventFormat;
 use mz_sink_guest::{
-    Batch, Clock, Context, Description, Diagnose, Envelope, Guarantee, Http, Log, Op, Result, Sink,
-    typed_rows,
+    Batch, Clock, Context, Description, Diagnose, Http, Log, Op, Result, Sink, typed_rows,
 };
 
 use crate::change::Change;
@@ -33,13 +32,7 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
     type Config = Config;
 
     fn describe() -> Description {
-        Description {
-            name: "webhook".into(),
-            version: env!("CARGO_PKG_VERSION").into(),
-            guarantee: Guarantee::AtLeastOnce,
-            envelope: Envelope::Upsert,
-            netted: false,
-        }
+        Description::of_events("webhook", env!("CARGO_PKG_VERSION"))
     }
 
     fn open(host: H, mut context: Context<Config>) -> Result<(Self, Option<String>)> {

@@ -7,7 +7,7 @@ use super::RowId;
 use crate::convergent::digest;
 use crate::event_format::{EventFormat, PairedChange};
 use crate::events::{Event, Transition};
-use crate::{Batch, Context, Info, JsonRow, Op, PullError, Result, TypedRow, View};
+use crate::{Batch, Context, Info, JsonRow, PullError, Result, TypedRow, View};
 
 /// What to do with the rows of the first snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -154,10 +154,7 @@ pub struct Change<'a> {
 impl Change<'_> {
     /// Returns the name of the operation: `put` or `delete`.
     pub fn op_name(&self) -> &'static str {
-        match self.row.op {
-            Op::Put => "put",
-            Op::Delete => "delete",
-        }
+        self.row.op.name()
     }
 
     /// Returns the change together with its previous row, or `None` in the plain format.

@@ -22,10 +22,7 @@ pub use crate::delivery::Outcome;
 use crate::delivery::{Change, EventReader, Progress, Snapshot};
 use crate::documents::Host;
 use crate::event_format::EventFormat;
-use crate::{
-    Batch, Context, Description, Diagnose, Envelope, Error, Guarantee, Http, Request, Response,
-    Result, Sink,
-};
+use crate::{Batch, Context, Description, Diagnose, Error, Http, Request, Response, Result, Sink};
 use publisher::Publisher;
 
 /// The maximum length of a view name, chosen to leave room within the 1,024 bytes of a Pub/Sub
@@ -147,13 +144,7 @@ impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
     type Config = Q;
 
     fn describe() -> Description {
-        Description {
-            name: Q::NAME.into(),
-            version: env!("CARGO_PKG_VERSION").into(),
-            guarantee: Guarantee::AtLeastOnce,
-            envelope: Envelope::Upsert,
-            netted: false,
-        }
+        Description::of_events(Q::NAME, env!("CARGO_PKG_VERSION"))
     }
 
     fn open(host: H, mut context: Context<Q>) -> Result<(Self, Option<String>)> {

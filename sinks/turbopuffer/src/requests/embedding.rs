@@ -79,7 +79,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             self.embeddings.queue.seal();
         }
         let host = self.client.host();
-        let (admitted, cost_ns) = self.token_rate.admit(host, table, &chunk, &part.rows);
+        let (admitted, cost_ns) = self.sink.token_rate.admit(host, table, &chunk, &part.rows);
         let rows: Vec<u32> = part.rows.drain(..admitted).collect();
         let shared = Rc::new(RefCell::new(part.with_rows(rows.clone())));
         for row in rows {

@@ -141,9 +141,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
                 self.client.throttle.shrink();
                 return self.recover(write, rows, batch);
             }
-            Err(trouble) => {
-                return Err(self.explain(trouble, write.table, input.chunk.view(), &input.place));
-            }
+            Err(trouble) => return Err(self.explain(trouble, input.chunk.view(), &input.place)),
         };
         self.accepted(write, rows, batch);
         self.confirmed_ns = self.client.host().monotonic_ns();

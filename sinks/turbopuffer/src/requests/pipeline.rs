@@ -38,15 +38,20 @@ pub(super) struct Part<'a> {
     pub(super) made: Made,
 }
 
-impl Part<'_> {
-    /// Other rows of the same chunk and namespace, without vectors.
-    pub(super) fn with_rows(&self, rows: Vec<u32>) -> Self {
+impl<'a> Part<'a> {
+    /// Creates a part without vectors.
+    pub(super) fn new(table: &'a Table, input: &Rc<Input>, rows: Vec<u32>) -> Self {
         Self {
-            table: self.table,
-            input: self.input.clone(),
+            table,
+            input: input.clone(),
             rows,
             made: Made::new(),
         }
+    }
+
+    /// Other rows of the same chunk and namespace, without vectors.
+    pub(super) fn with_rows(&self, rows: Vec<u32>) -> Self {
+        Self::new(self.table, &self.input, rows)
     }
 }
 
@@ -83,12 +88,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         if rows.is_empty() {
             return Ok(());
         }
-        let part = Part {
-            table,
-            input: input.clone(),
-            rows,
-            made: Made::new(),
-        };
+        let part = Part::new(table, input, rows);
         self.queues.steps.push_back(if input.place.is_new {
             Step::Lookup(Lookup::new(part, sources, false))
         } else if self.stamp.is_repair
@@ -154,16 +154,9 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 self.settle_embeddings(batch)?;
             } else {
                 match self.queues.steps.pop_front() {
-                    Some(Step::Patch(Part {
-                        table, input, rows, ..
-                    })) => {
-                        self.send(
-                            table,
-                            &input,
-                            &rows,
-                            Content::Patch { is_probed: false },
-                            batch,
-                        )?;
+                    Some(Step::Patch(part)) => {
+                        let content = Content::Patch { is_probed: false };
+                        self.send(part.table, &part.input, &part.rows, content, batch)?;
                     }
                     Some(Step::Lookup(lookup)) => self.start_lookup(lookup)?,
                     Some(Step::Embed(part)) => self.queue_texts(part),

@@ -33,19 +33,23 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
     /// Fails if the namespace rejects writes whatever their rows are. The server's message can be shown,
     /// because these requests have no row values. Returns whether the namespace needs another schema than
     /// the configured one, which explains a rejection.
-    pub(super) fn probe(&self, table: &Table, view: usize, place: &Place) -> Result<bool, Unsent> {
+    pub(super) fn probe(&self, view: usize, place: &Place) -> Result<bool, Unsent> {
+        let table = &self.tables[view];
         let declared = self.client.declare(&place.name, table);
         let has_other_schema = matches!(
             declared,
             Err(Trouble::SchemaConflict(_) | Trouble::BadRequest(_))
-        ) && self.schemas.fall_back(self.client, table, &place.name)?;
+        ) && self
+            .sink
+            .schemas
+            .fall_back(self.client, table, &place.name)?;
         if !has_other_schema && let Err(Trouble::SchemaConflict(failure)) = declared {
             let message = format!(
                 "turbopuffer rejects the configured schema of view `{}`: {}. If you changed `types` or \
                  `id_type`, change it back; otherwise {}",
                 table.view,
                 failure.message,
-                self.document.start_again()
+                self.sink.document.start_again()
             );
             return Err(Error::permanent("schema-conflict", message).into());
         }
@@ -58,7 +62,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         let mut may_arrive_late = false;
         let mut send = |document| -> Result<Written, Unsent> {
             let body = upsert(table, document, self.stamp.written_at_ms)?;
-            let body = self.schemas.adapt(table, &place.name, body);
+            let body = self.sink.schemas.adapt(table, &place.name, body);
             let written = self.with_retries(table, || {
                 let written = self.client.write_probe(&place.name, body.clone());
                 may_arrive_late |= document == Document::Live
@@ -86,15 +90,9 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
 
     /// The error for a write of rows that cannot be recovered. If its status does not explain it, a probe
     /// may fail too, with a message that can be shown.
-    pub(super) fn explain(
-        &self,
-        trouble: Trouble,
-        table: &Table,
-        view: usize,
-        place: &Place,
-    ) -> Unsent {
+    pub(super) fn explain(&self, trouble: Trouble, view: usize, place: &Place) -> Unsent {
         if trouble.is_unexplained()
-            && let Err(error @ Unsent::Error(Error::Permanent(_))) = self.probe(table, view, place)
+            && let Err(error @ Unsent::Error(Error::Permanent(_))) = self.probe(view, place)
         {
             return error;
         }

@@ -56,7 +56,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         let (place, row_limit) = (&write.input.place, write.row_limit(rows));
         let mut parts = Parts::new(rows, usize::MAX);
         // A single row is sent again, in case the error has passed.
-        if !self.probe(table, view, place)? && rows.len() > 1 {
+        if !self.probe(view, place)? && rows.len() > 1 {
             parts = Parts::new(&[], 1);
             let _ = parts.halve(rows);
         }
@@ -80,7 +80,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                         }
                     }
                 }
-                Err(trouble) => return Err(self.explain(trouble, table, view, place)),
+                Err(trouble) => return Err(self.explain(trouble, view, place)),
             }
         }
         if failed_alone == 0 && largest_accepted < rows.len() {

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use super::flight::Job;
 use super::pipeline::{Part, Queues, Step};
-use super::writes::{Content, Write, Writes};
-use crate::client::{Client, Pending, Trouble, Written};
-use crate::encode::{self, Made};
+use super::writes::{Content, Writes};
+use crate::client::{Client, Found, Pending, Trouble, Written};
+use crate::encode;
 use crate::schema::Attribute;
 use crate::transform::SOURCE_HASH;
 use crate::vector;
@@ -26,11 +26,6 @@ const JSON_FACTOR: usize = 3;
 
 /// turbopuffer runs 16 queries of a namespace at once, and readers need most of them.
 const MAX_QUERIES_PER_NAMESPACE: usize = 4;
-
-#[derive(Deserialize)]
-struct Page {
-    rows: Vec<Value>,
-}
 
 /// The search for documents that have the ids and source hashes of a part's rows.
 pub(super) struct Lookup<'a> {
@@ -79,25 +74,24 @@ impl<'a> Lookup<'a> {
         transforms.map(|transform| transform.settings.attribute.as_str())
     }
 
-    fn query(&self) -> Result<Vec<u8>, Error> {
+    fn query(&self) -> Result<Value, Error> {
         let (table, chunk) = (self.part.table, &self.part.input.chunk);
         let rows = self.searching.iter();
         let ids = rows.map(|(row, _)| encode::id(table, chunk, *row as usize));
         let ids = ids.collect::<Result<Vec<_>, _>>()?;
         let hashes = Vec::from_iter(self.searching.iter().map(|(_, hash)| hash));
         let texts = self.texts.iter().map(|text| text.name.as_str());
-        let query = json!({
+        Ok(json!({
             "rank_by": ["id", "asc"],
             "filters": ["And", [["id", "In", ids], [SOURCE_HASH, "In", hashes]]],
             "limit": self.searching.len(),
             "include_attributes": Vec::from_iter(self.attributes().chain([SOURCE_HASH]).chain(texts)),
-        });
-        Ok(query.to_string().into_bytes())
+        }))
     }
 
-    fn record(&mut self, page: &Page) {
+    fn record(&mut self, documents: &[Value]) {
         let mut by_hash = HashMap::<_, Vec<_>>::new();
-        for document in &page.rows {
+        for document in documents {
             by_hash
                 .entry(document[SOURCE_HASH].as_str())
                 .or_default()
@@ -168,7 +162,7 @@ impl<'a, H: Http + Clock + Log> RequestLoop<'a, H, Queues<'a>> for Lookups<'a, H
     fn start(&mut self, lookup: &mut Lookup<'a>) -> Result<Option<(Self::Pending, usize)>, Error> {
         let query = self
             .client
-            .start_query_by_key(&lookup.sources[0], lookup.query()?);
+            .query_by_key(&lookup.sources[0], &lookup.query()?);
         // The part keeps the vectors of all its queries until it is written.
         let vectors = lookup.part.rows.len() + lookup.searching.len() * JSON_FACTOR;
         Ok(Some((query, vectors * lookup.part.table.least_bytes())))
@@ -179,13 +173,13 @@ impl<'a, H: Http + Clock + Log> RequestLoop<'a, H, Queues<'a>> for Lookups<'a, H
         query: InFlight<Lookup<'a>, Self::Pending>,
         queues: &mut Queues<'a>,
     ) -> Result<(), Error> {
-        let (mut lookup, page) = (query.job, query.pending.parse::<Page>());
+        let (mut lookup, page) = (query.job, query.pending.parse::<Found<Vec<Value>>>());
         if let Some(failure) = page.as_ref().err().and_then(Trouble::passing) {
             return self.requests.retry(lookup, query.round, failure);
         }
         self.requests.throttle.succeeded();
         match page {
-            Ok(page) => lookup.record(&page),
+            Ok(page) => lookup.record(&page.rows),
             // It was deleted, or written with other settings.
             Err(Trouble::NoNamespace(_) | Trouble::BadRequest(_)) => lookup.unsearched.clear(),
             Err(trouble) => return Err(trouble.of_idempotent()),
@@ -223,19 +217,14 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
         response: Result<Written, Trouble>,
         batch: &mut B,
     ) -> Result<(), Unsent> {
-        let Write {
-            table,
-            input,
-            content,
-        } = job.write.clone();
+        let (table, input) = (job.write.table, job.write.input.clone());
         let (chunk, place, count) = (&input.chunk, &input.place, job.rows.len());
         let patched: HashSet<String> = match response {
             Ok(written) => written.patched_ids.iter().map(Value::to_string).collect(),
             Err(Trouble::RowsRejected(..)) => {
+                let is_first = matches!(job.write.content, Content::Patch { is_probed: false });
                 job.write.content = Content::Patch { is_probed: true };
-                if matches!(content, Content::Patch { is_probed: false })
-                    && self.probe(table, chunk.view(), place)?
-                {
+                if is_first && self.probe(chunk.view(), place)? {
                     self.requests.waiting.push_front(job);
                     return Ok(());
                 } else if count > 1 {
@@ -245,7 +234,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 // A row that cannot be patched is upserted, which rejects it if necessary.
                 HashSet::new()
             }
-            Err(trouble) => return Err(self.explain(trouble, table, chunk.view(), place)),
+            Err(trouble) => return Err(self.explain(trouble, chunk.view(), place)),
         };
         let mut rows = Vec::new();
         for row in job.rows {
@@ -255,12 +244,7 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
                 rows.push(row);
             }
         }
-        self.embed_later(Part {
-            table,
-            input,
-            rows,
-            made: Made::new(),
-        });
+        self.embed_later(Part::new(table, &input, rows));
         Ok(())
     }
 

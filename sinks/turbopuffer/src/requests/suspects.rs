@@ -12,15 +12,13 @@
 
 use mz_sink_guest::convergent::{Place, RejectedRow, Unsent};
 use mz_sink_guest::{Batch, Clock, Error, Http, Level, Log, Op};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::recovery::unsent;
 use super::writes::{Content, Write, Writes};
-use crate::client::{Rejection, Trouble};
+use crate::client::{Found, Rejection, Trouble};
 use crate::encode;
-use crate::schema::Table;
 
 /// The longest run that is blamed on the evidence of probes alone.
 const MAX_FINAL_RUN: usize = 32;
@@ -53,11 +51,6 @@ enum Sent {
     Row { tombstone: Option<Vec<u8>> },
     /// The tombstone of a row that is a dead letter already.
     Tombstone,
-}
-
-#[derive(Deserialize)]
-struct Found {
-    rows: Vec<IgnoredAny>,
 }
 
 impl Suspects {
@@ -128,7 +121,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         batch: &mut B,
     ) -> Result<(), Unsent> {
         let view = write.input.chunk.view();
-        self.probe(write.table, view, &write.input.place)?;
+        self.probe(view, &write.input.place)?;
         self.limit_run(view, MAX_RUN, batch)?;
         self.blame_confirmed(view, batch)
     }
@@ -175,10 +168,10 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
                 match self.attempt(table, place, body) {
                     Ok(()) => continue,
                     Err(Trouble::RowsRejected(..)) => {}
-                    Err(trouble) => return Err(self.explain(trouble, table, view, place)),
+                    Err(trouble) => return Err(self.explain(trouble, view, place)),
                 }
             }
-            self.require_absent(&suspect, table, view, place)?;
+            self.require_absent(&suspect, view)?;
             without_tombstone += 1;
         }
         if without_tombstone > 0 {
@@ -192,13 +185,8 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
     }
 
     /// Fails unless it is certain that a rejected tombstone had no document to hide.
-    fn require_absent(
-        &self,
-        suspect: &Suspect,
-        table: &Table,
-        view: usize,
-        place: &Place,
-    ) -> Result<(), Unsent> {
+    fn require_absent(&self, suspect: &Suspect, view: usize) -> Result<(), Unsent> {
+        let (table, place) = (&self.tables[view], &suspect.place);
         let query = json!({
             "rank_by": ["id", "asc"],
             "filters": ["And", [
@@ -209,10 +197,8 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             "limit": 1,
             "consistency": { "level": "strong" },
         });
-        let found = self.with_retries(table, || {
-            let body = query.to_string().into_bytes();
-            self.client.query_by_key::<Found>(&place.name, body)
-        });
+        let ask = || self.client.query_by_key(&place.name, &query).parse();
+        let found: Result<Found<Vec<IgnoredAny>>, _> = self.with_retries(table, ask);
         let outcome = match found {
             Ok(found) if found.rows.is_empty() => return Ok(()),
             Ok(_) => "so readers still see its old document",

@@ -12,15 +12,12 @@ use super::flight::Job;
 use super::pipeline::Queues;
 use super::reuse::Lookups;
 use super::suspects::Suspects;
-use crate::checkpoint::ControlDocument;
 use crate::client::{Client, Pending};
 use crate::config::Config;
 use crate::encode::{self, Made, Stamp};
 use crate::row_limit::RowLimit;
 use crate::schema::Table;
-use crate::schema_updates::SchemaState;
 use crate::sink::Turbopuffer;
-use crate::token_rate::TokenRate;
 use crate::vector::ColumnVectors;
 
 /// The memory for each write that may be in flight. Larger ones leave room for fewer.
@@ -41,9 +38,8 @@ pub(crate) struct Load {
 
 /// The writes of one batch.
 pub(super) struct Writes<'a, H: Http> {
+    pub(super) sink: &'a Turbopuffer<H>,
     pub(super) client: &'a Client<H>,
-    /// For what an error says.
-    pub(super) document: &'a ControlDocument,
     pub(super) tables: &'a [Table],
     /// One for each view; `None` when the batch must not have rows for it.
     pub(super) places: &'a [Option<Place>],
@@ -56,13 +52,11 @@ pub(super) struct Writes<'a, H: Http> {
     /// One for each view.
     pub(super) loads: Vec<Loads>,
     pub(super) has_several_tenants: bool,
-    pub(super) token_rate: &'a TokenRate,
     pub(super) queues: Queues<'a>,
     pub(super) embeddings: Embeddings<'a, H>,
     /// Queries have their own loop, because they would wait behind the much slower writes.
     pub(super) lookups: Lookups<'a, H>,
     pub(super) requests: Requests<'a, H, Job<'a>, Pending<H::Exchange>>,
-    pub(super) schemas: &'a SchemaState,
     /// When an upsert last succeeded.
     pub(super) confirmed_ns: u64,
     /// Measured on the last body, so that the next one is allocated with the right size.
@@ -124,8 +118,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             IN_FLIGHT_BYTES
         };
         Writes {
+            sink,
             client: &sink.client,
-            document: &sink.document,
             tables,
             places,
             stamp: Stamp {
@@ -135,12 +129,10 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             },
             loads: tables.iter().map(|_| Loads::new()).collect(),
             has_several_tenants: false,
-            token_rate: &sink.token_rate,
             config,
             queues: Queues::default(),
             embeddings: Embeddings::new(&sink.client, in_flight),
             requests: sink.client.requests(write_bytes),
-            schemas: &sink.schemas,
             lookups: Lookups::new(&sink.client, IN_FLIGHT_BYTES),
             confirmed_ns: sink.client.host().monotonic_ns(),
             bytes_per_row: 0,
@@ -184,7 +176,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
             Content::Tombstones => encode::tombstones(table, chunk, rows, self.stamp),
             Content::Patch { .. } => encode::patch(table, chunk, rows, self.stamp),
         };
-        Ok(self.schemas.adapt(table, &write.input.place.name, body?))
+        let namespace = &write.input.place.name;
+        Ok(self.sink.schemas.adapt(table, namespace, body?))
     }
 
     fn is_snapshot(&self) -> bool {

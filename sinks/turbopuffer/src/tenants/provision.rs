@@ -41,14 +41,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         incarnation: &str,
     ) -> Result<(), Error> {
         self.registry_state.created.take();
-        self.registry().register(
-            incarnation,
-            &self.config.namespace,
-            table.tenant_type,
-            Some(&self.schemas.of_new(table, incarnation)?),
-            &[],
-            0,
-        )
+        let (registry, progress) = (self.registry(), self.schemas.of_new(table, incarnation)?);
+        registry.register(incarnation, table, Some(&progress), &[], 0)
     }
 
     /// Finds those of these distinct tenants that need a namespace, and fails if they are too many. Known
@@ -97,16 +91,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         self.retried(|| self.confirm_epoch())?;
         let (registry, client, now_ms) =
             (self.registry(), &self.client, self.client.host().now_ms());
-        self.retried(|| {
-            registry.register(
-                incarnation,
-                &self.config.namespace,
-                table.tenant_type,
-                None,
-                tenants,
-                now_ms,
-            )
-        })?;
+        self.retried(|| registry.register(incarnation, table, None, tenants, now_ms))?;
         self.retried(|| self.confirm_epoch())?;
         let name = |tenant: &str| template::namespace(incarnation, tenant);
         let start = |tenant: &&str| client.start_create(&name(tenant), table, &self.config);
@@ -138,14 +123,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
 
     /// Retries a step, because the host would repeat the requests of all tenants in the batch.
     fn retried<T>(&self, step: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
-        retry(
-            self.client.host(),
-            |error| match error {
-                Error::Retryable(failure) => Some(failure),
-                _ => None,
-            },
-            step,
-        )
+        retry(self.client.host(), Error::transient, step)
     }
 }
 

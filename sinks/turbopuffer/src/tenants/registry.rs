@@ -17,8 +17,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::template::{self, TenantType};
+use super::template;
 use crate::client::{Client, Trouble, Written};
+use crate::schema::Table;
 use crate::sink::Turbopuffer;
 
 /// The maximum number of documents in one request.
@@ -70,15 +71,12 @@ struct Snapshot {
     schema_progress: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct Page<T> {
-    rows: Vec<T>,
-}
-
 /// The requests to the registry. All are idempotent.
 pub(crate) struct Registry<'a, H> {
     client: &'a Client<H>,
     namespace: &'a str,
+    /// The setting `namespace`.
+    template: &'a str,
     state: &'a RegistryState,
     /// A sink that never had a template makes no requests.
     is_used: bool,
@@ -89,6 +87,7 @@ impl<H> Turbopuffer<H> {
         Registry {
             client: &self.client,
             namespace: &self.document.namespace,
+            template: &self.config.namespace,
             state: &self.registry_state,
             is_used: self.document.has_tenants.get(),
         }
@@ -168,10 +167,7 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
             "aggregate_by": { "count": ["Count"] },
             "filters": range(&tenant_id(incarnation, ""), ""),
         });
-        let response: Value = self
-            .client
-            .query(self.namespace, query.to_string().into_bytes())
-            .map_err(failed)?;
+        let response: Value = self.client.query(self.namespace, &query).map_err(failed)?;
         Ok(response["aggregations"]["count"].as_u64().unwrap_or(0))
     }
 
@@ -180,12 +176,12 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
     pub(super) fn register(
         &self,
         incarnation: &str,
-        template: &str,
-        tenant_type: Option<TenantType>,
+        table: &Table,
         schema_progress: Option<&str>,
         tenants: &[&str],
         now_ms: u64,
     ) -> Result<(), Error> {
+        let (template, tenant_type) = (self.template, table.tenant_type);
         let id = self.snapshot_id(incarnation);
         let mut rows = vec![json!({
             "id": id, "incarnation": incarnation, "template": template, "tenant_type": tenant_type,
@@ -282,21 +278,8 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
     }
 
     fn query<T: DeserializeOwned>(&self, filter: Value, limit: usize) -> Result<Vec<T>, Error> {
-        let query = json!({
-            "rank_by": ["id", "asc"],
-            "filters": filter,
-            "limit": limit,
-            "include_attributes": true,
-            "consistency": { "level": "strong" },
-        });
-        match self
-            .client
-            .query(self.namespace, query.to_string().into_bytes())
-        {
-            Ok(Page { rows }) => Ok(rows),
-            Err(Trouble::NoNamespace(_)) => Ok(Vec::new()),
-            Err(trouble) => Err(trouble.of_idempotent()),
-        }
+        let found = self.client.find(self.namespace, filter, limit);
+        found.map_err(Trouble::of_idempotent)
     }
 
     fn write(&self, mut request: Value) -> Result<Written, Error> {
