@@ -114,14 +114,8 @@ impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
     }
 
     fn check_not_fenced(&mut self) -> Result<(), Error> {
-        convergent::retry(
-            self.sink.client.host(),
-            |error| match error {
-                Error::Retryable(failure) => Some(failure),
-                _ => None,
-            },
-            || self.sink.check_not_fenced(),
-        )
+        let check = || self.sink.check_not_fenced();
+        convergent::retry(self.sink.client.host(), Error::transient, check)
     }
 
     fn store(
@@ -232,11 +226,10 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                 continue;
             }
             for ([vector, hash], embedder) in fields.iter().zip(&table.embedders) {
-                let hash = source
-                    .get(&hash.name)
-                    .map(|it| serde_json::from_str::<String>(it.get()));
-                let vector = source.get(&vector.name).map(|it| it.get());
-                if let (Some(Ok(hash)), Some(vector)) = (hash, vector.and_then(array_literal)) {
+                let literal =
+                    |raw: &&RawValue| array_literal(raw.get(), embedder.settings.dimensions);
+                let vector = source.get(&vector.name).and_then(literal);
+                if let (Some(Value::String(hash)), Some(vector)) = (stored(&hash.name), vector) {
                     vectors.insert(hash + embedder.scope(), vector);
                 }
             }
@@ -258,9 +251,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
     }
 }
 
-/// A JSON array of numbers in the text form of `real[]`.
-fn array_literal(json: &str) -> Option<String> {
+/// A JSON array of numbers in the text form of `real[]`; `None` if it has another length.
+fn array_literal(json: &str, dimensions: u32) -> Option<String> {
     let numbers = json.strip_prefix('[')?.strip_suffix(']')?;
     let numbers: String = numbers.split_whitespace().collect();
-    Some(format!("{{{numbers}}}"))
+    (numbers.split_terminator(',').count() == dimensions as usize).then(|| format!("{{{numbers}}}"))
 }
