@@ -260,7 +260,7 @@ impl Writer {
         self.ledger_committed(&text, &mut in_flight, out);
         self.expected = Some(text);
         self.last_commit = now;
-        self.done_segments.extend(in_flight.segments);
+        self.done_segments.append(&mut in_flight.segments);
         self.state = State::Ready;
         match in_flight.purpose {
             Purpose::Claim if in_flight.rebases > 0 => {
