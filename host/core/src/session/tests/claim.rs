@@ -76,7 +76,8 @@ fn a_busy_worker_is_fenced_without_a_backoff_and_its_last_commit_is_adopted() {
     assert_eq!(commands, ["disconnect", "connect"]);
     script.on(connected(Ok(())));
     assert_eq!(script.source(), ["open"]);
-    assert_eq!(script.on(Event::SinkOpened(Ok(fence))), ["claim 5"]);
+    script.on(Event::SinkOpened(Ok(fence)));
+    assert_eq!(script.next_checkpoint().epoch, 5);
     script.on(Event::Written(Ok(())));
     assert_eq!(script.source(), ["declare AS OF 199", "fetch"]);
 }
