@@ -112,7 +112,7 @@ impl Evidence {
         if let Some(mut active) = active {
             let state = active.verdict().state;
             // The active process publishes only changes of its verdict, and not its growing lag.
-            if !matches!(state, State::Running | State::Degraded) {
+            if is_standby && !matches!(state, State::Running | State::Degraded) {
                 active.facts.lag = active.facts.lag.max(lag);
             }
             if !(has_newer_failure && state == State::Behind) {

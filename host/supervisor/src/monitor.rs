@@ -117,6 +117,14 @@ fn count((record, spec): &(Arc<Record>, Arc<SinkSpec>)) -> (Name, Duration) {
             undelivered: dead_letters::undelivered(&spec.config, &entries),
         }),
         Ok(None) => {}
+        // A damaged line is a dead letter too, and `dlq list` names it.
+        Err(_) if spec.config.dead_letter_store.is_none() => {
+            let known = record.dead_letters();
+            record.set_dead_letters(DeadLetterCount {
+                stored: known.map_or(0, |count| count.stored).max(1),
+                undelivered: known.map_or(0, |count| count.undelivered).max(1),
+            });
+        }
         Err(error) => tracing::debug!(sink = %record.name, "cannot count dead letters: {error}"),
     }
     (record.name.clone(), started.elapsed())

@@ -196,7 +196,11 @@ async fn on_this_machine(
             }
         };
         facts.position = details.as_ref().ok().map(Details::position);
-        facts.unreadable = details.as_ref().err().map(|error| error.message().clone());
+        // An outage also affects the worker, but a permanent error may concern only this command.
+        let error = details.as_ref().err();
+        let error = error.filter(|error| worker.is_none() || error.is_transient());
+        let is_judged = arguments.check && error.is_none();
+        facts.unreadable = error.map(|error| error.message().clone());
         let headline = facts.headline(&audience);
         let route = facts.route_of_last_writer().unwrap_or(&route);
         let (fields, rows) = match &details {
@@ -208,7 +212,9 @@ async fn on_this_machine(
         } else {
             print(&headline, route, (fields, rows), &audience, arguments)?;
         }
-        details?;
+        if !is_judged {
+            details?;
+        }
         if !arguments.watch {
             return arguments.exit(&headline);
         }

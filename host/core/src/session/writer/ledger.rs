@@ -34,6 +34,9 @@ pub(in crate::session) struct Reload {
 pub(super) struct LedgerState {
     /// The ledger's status as of the last claim or commit; `None` if the sink has no ledger.
     status: Option<Status>,
+    /// The warning about an invalid ledger, until the claim has succeeded. Before that, the ledger may
+    /// only be ahead of the checkpoint that was read, because the previous worker still commits.
+    pub(super) warning: Option<Notice>,
     /// The ledger's status when the sink was last opened.
     opened: Option<Status>,
     /// The views with rows that were delivered before a column was added.
@@ -123,7 +126,7 @@ impl Writer {
             Some(status) => Some(Notice::LedgerInvalid(status.clone())),
         };
         if before != self.ledger.status {
-            out.extend(notice.map(Command::Tell));
+            self.ledger.warning = notice;
         }
         if sends_events && self.expected.is_none() && self.ledger.status.is_some() {
             out.push_back(Command::Tell(Notice::StartingAfresh));

@@ -274,6 +274,7 @@ impl Writer {
                 self.watched = None;
                 self.follows_command = false;
                 self.has_abandoned = false;
+                out.extend(self.ledger.warning.take().map(Command::Tell));
                 out.push_back(Command::Tell(Notice::Claimed {
                     epoch: self.epoch,
                     frontier: self.committed,
