@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::batch_limit::{Oversize, split_point};
 use super::protocol::Fault;
 use super::{Embedded, Embedder, Refusal};
+use crate::guard::HANDLED;
 use crate::requests::{InFlight, RequestLoop, Requests, Split};
 use crate::throttle::{Round, Throttle};
 use crate::{Clock, Error, Exchange, Failure, Http, HttpError, Level, Log, Response, Result};
@@ -41,6 +42,9 @@ const NEW_SIZE_WAIT_MS: u64 = 5_000;
 /// How long the service may throttle everything before the texts are suspected: just over a minute,
 /// the period in which quotas are renewed.
 const QUOTA_PERIOD_MS: u64 = 65_000;
+/// How long a single text may be throttled before it is suspected. No test is sent in that time, so
+/// that the text has the whole quota. The throttle gives up after five minutes.
+const TEXT_WAIT_MS: u64 = 3 * QUOTA_PERIOD_MS;
 
 /// The content of one request. Each text has a tag `T`.
 pub(super) struct Job<'a, T> {
@@ -62,6 +66,8 @@ struct History {
     strikes: u32,
     /// Whether the job has waited out a quota period behind another job, and so needs none of its own.
     has_waited: bool,
+    /// When the texts were first throttled, since a test has last cleared them.
+    throttled_ms: Option<u64>,
     parent: Option<Rc<Parent>>,
 }
 
@@ -241,9 +247,13 @@ impl<'a, H: Http + Clock + Log, T> RequestLoop<'a, H, usize> for Endpoint<'a, H,
                     .is_some()
                 {
                     (history.tests_due, history.strikes, history.parent) = (0, 0, None);
+                    history.throttled_ms = None;
+                    // The test is not repeated, which the host would report as an ignored failure.
+                    let message = "a test text was throttled";
+                    (self.requests.host).log(Level::Trace, message, &[(HANDLED, "")]);
                 }
             }
-            Fault::Throttled if !self.suspects_texts(&job, request.round) => {
+            Fault::Throttled if !self.suspects_texts(&mut job, request.round) => {
                 return self.retry_throttled(job, request.round, failure);
             }
             Fault::Temporary => {}
@@ -354,27 +364,20 @@ impl<'a, H: Http + Clock + Log, T> Endpoint<'a, H, T> {
     }
 
     /// Returns whether a throttled request may never pass, because of one of its texts.
-    fn suspects_texts(&mut self, job: &Job<'a, T>, round: Round) -> bool {
-        let (starved_ms, history) = (self.starved_for_ms(round), &job.history);
-        let is_starved = starved_ms >= Some(QUOTA_PERIOD_MS);
-        if is_starved {
-            for other in &mut self.requests.waiting {
-                // A shorter test text is weaker evidence, so a long text gets a quota period of its own.
-                let is_long = matches!(&other.texts[..], [text] if text.len() > MAX_TEST_BYTES);
-                other.history.has_waited = other.history.retries > 0 && !is_long;
-            }
+    fn suspects_texts(&mut self, job: &mut Job<'a, T>, round: Round) -> bool {
+        let (now_ms, history) = (self.now_ms(), &mut job.history);
+        let throttled_ms = *history.throttled_ms.get_or_insert(now_ms);
+        let is_starved = self.starved_for_ms(round) >= Some(QUOTA_PERIOD_MS);
+        for other in self.requests.waiting.iter_mut().filter(|_| is_starved) {
+            other.history.has_waited = other.history.retries > 0;
         }
-        let is_suspected = history
-            .suspicion
-            .as_ref()
-            .is_some_and(Refusal::is_throttling);
-        // The halves of a suspected request are tested at once. A single text first gets the whole
-        // quota for itself.
-        let (texts, limit) = (job.texts.len(), &job.embedder.batch_limit);
-        (texts == 1 || limit.has_accepted(texts))
-            && (is_starved
-                || history.has_waited
-                || (is_suspected && (texts > 1 || history.strikes > 0)))
+        if job.texts.len() == 1 {
+            return now_ms.saturating_sub(throttled_ms) >= TEXT_WAIT_MS;
+        }
+        // The halves of a suspected request are tested at once.
+        let is_suspected = (history.suspicion.as_ref()).is_some_and(Refusal::is_throttling);
+        job.embedder.batch_limit.has_accepted(job.texts.len())
+            && (is_starved || history.has_waited || is_suspected)
     }
 
     fn retry_throttled(&mut self, job: Job<'a, T>, round: Round, failure: &Failure) -> Result {

@@ -61,10 +61,11 @@ impl Refusal {
         let is_about_length = phrases
             .iter()
             .any(|phrase| self.server_message.contains(phrase));
-        if is_about_length || matches!(self.status, 413 | 429) {
-            2
-        } else {
-            5
+        match self.status {
+            429 => 3,
+            413 => 2,
+            _ if is_about_length => 2,
+            _ => 5,
         }
     }
 

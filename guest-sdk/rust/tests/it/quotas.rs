@@ -368,8 +368,8 @@ fn unrelated_refusals_reject_no_text_and_do_not_shrink_requests() {
 #[test]
 fn a_text_that_always_gets_429_is_overtaken_and_then_rejected() {
     for (hint_ms, max_ms) in [
-        (None, 180_000),
-        (Some(1000), 180_000),
+        (None, 240_000),
+        (Some(1000), 240_000),
         (Some(20_000), 400_000),
     ] {
         let world = World::new(move |_, body| match hint_ms {
@@ -407,6 +407,20 @@ fn texts_that_always_get_429_share_their_waits() {
     rejected.sort_unstable();
     assert_eq!(rejected, throttled);
     assert!(world.now_ms.get() < 240_000, "{:?}", world.now_ms);
+}
+
+#[test]
+fn a_text_that_is_throttled_for_three_minutes_is_not_rejected() {
+    for rows in [1, 300] {
+        let world = World::new(|now_ms, body| {
+            if now_ms < 180_000 && texts(body).contains(&json!("0")) {
+                Reply::Status(429)
+            } else {
+                Reply::After(LATENCY_MS)
+            }
+        });
+        assert_eq!(world.embed(rows).unwrap(), [0; 0], "{rows}");
+    }
 }
 
 #[test]
