@@ -259,10 +259,10 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
                     let (name, ty) = (&table.columns[at].sql, &table.columns[at].declared_type);
                     sql += &format!(" AND t.{name}::text IS NOT DISTINCT FROM n.c{at}::{ty}::text");
                 }
-                // A column without dimensions accepts a vector of any length.
+                // A column without dimensions accepts any length, and `real[]` also NULL and NaN.
                 let numbers = format!("translate(t.{}::text, '[]', '{{}}')::real[]", vector.sql);
                 sql += &format!(
-                    " AND cardinality({numbers}) = {}",
+                    " AND array_dims({numbers}) = '[1:{}]' AND {numbers}::text !~ '[NI]'",
                     embedder.settings.dimensions
                 );
             }

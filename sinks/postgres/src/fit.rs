@@ -58,16 +58,16 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
     // An upsert proposes every row as an insert. That is faster than an update followed by an insert, and
     // equivalent unless the proposal has a side effect or fails a constraint.
     let has_effect = |extra: &&catalog::Column| extra.may_use_sequence || extra.ty.is_domain;
+    // A generated column may be computed from the default of another one.
+    let has_own_values = extras.iter().any(|extra| !extra.is_generated);
     let may_refuse = |extra: &&catalog::Column| {
-        extra.has_check || extra.is_checked && (!extra.has_default || extra.is_generated)
+        extra.has_check
+            || (extra.is_generated && (extra.is_checked || has_own_values))
+            || (extra.is_checked && !extra.has_default)
     };
     table.has_triggers = !found.triggers.is_empty();
-    table.updates_first = if found.triggers.iter().any(|trigger| trigger.on_insert) {
-        // A trigger may read the rows that came before its own, and only an upsert keeps that order.
-        found.insert_only_trigger().is_none() && extras.iter().any(has_effect)
-    } else {
-        extras.iter().any(has_effect) || extras.iter().any(may_refuse)
-    };
+    table.updates_first = found.insert_only_trigger().is_none()
+        && (extras.iter().any(has_effect) || extras.iter().any(may_refuse));
     table.keeps_stale_rows = !table.is_counted
         && (!found.references.is_empty() || extras.iter().any(|extra| !extra.is_generated));
     table.room = room(table, found);
@@ -101,14 +101,20 @@ fn check_extra(table: &Table, found: &Relation, extra: &catalog::Column) -> Resu
     Err(Error::permanent("missing-privilege", message))
 }
 
-/// Returns a warning if a trigger makes the sink propose updates as inserts.
+/// Returns a warning if a trigger sees updates as inserts.
 pub(crate) fn trigger_warning((table, found): (&Table, &Relation)) -> Option<String> {
+    let insert_only = found.insert_only_trigger();
+    let mut triggers = found.triggers.iter().filter(|_| !table.updates_first);
+    let trigger = insert_only.or(triggers.find(|trigger| trigger.on_insert))?;
+    let remedy = match insert_only {
+        Some(_) => "To save the ids, declare the trigger BEFORE INSERT OR UPDATE",
+        None => "The trigger then runs again with TG_OP = 'UPDATE'",
+    };
     Some(format!(
-        "the table {} has the BEFORE INSERT trigger {:?}, so the sink proposes each update as an insert, \
-         which runs the trigger, evaluates all defaults and uses up an id of each serial column. To \
-         avoid that, declare the trigger BEFORE INSERT OR UPDATE, and have it check TG_OP",
-        table.sql,
-        found.insert_only_trigger()?.name
+        "the table {} has the BEFORE INSERT trigger {:?}, and the sink proposes each update as an \
+         insert, which runs the trigger, evaluates all defaults and uses up an id of each serial \
+         column. If the trigger skips or refuses that insert, the row is not updated. {remedy}",
+        table.sql, trigger.name
     ))
 }
 

@@ -168,7 +168,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         for (table, name) in self.loaded_views() {
             if self.registry().template_of(&name)?.is_some() {
                 while self.update_page(table, &name)? && host.monotonic_ns() < deadline_ns {}
-            } else if self.lacks_schema(table, &name) {
+            } else if self.may_lack_options(&name) || self.lacks_schema(table, &name) {
                 let declared = self.client.declare(&name, table);
                 if matches!(
                     declared,
@@ -178,6 +178,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                     continue;
                 }
                 declared.map_err(Trouble::of_idempotent)?;
+                self.schemas.current.borrow_mut().insert(name.clone());
                 let fields = [("namespace", name.as_str())];
                 host.log(Level::Info, "updated the schema of a namespace", &fields);
             }
@@ -220,6 +221,15 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             let is_replaced = |it: &StoredView| it.name == table.view && it.needs_snapshot;
             Some((table, active?)).filter(|_| !stored.iter().any(is_replaced))
         })
+    }
+
+    /// Whether `schema` has options that [`Self::lacks_schema`] cannot compare, and this instance has not
+    /// declared them in the namespace yet.
+    fn may_lack_options(&self, namespace: &str) -> bool {
+        let compared = ["type", "fuzzy", "regex", "glob", "filterable"];
+        let mut options = self.config.schema.values().flat_map(Map::keys);
+        options.any(|option| !compared.contains(&option.as_str()))
+            && !self.schemas.current.borrow().contains(namespace)
     }
 
     /// Whether a single namespace lacks an attribute, or differs in an index that is switched on or off. If its metadata

@@ -52,7 +52,7 @@ fn the_plain_upsert_is_used_unless_its_proposal_could_matter() {
         ("text", true),
         ("timestamptz NOT NULL DEFAULT now()", true),
         ("uuid NOT NULL DEFAULT gen_random_uuid()", true),
-        ("int GENERATED ALWAYS AS (sku * 2) STORED", true),
+        ("int GENERATED ALWAYS AS (100 / (sku + id)) STORED", false),
         ("int GENERATED ALWAYS AS (sku * 2) STORED NOT NULL", false),
         ("int DEFAULT 1 CHECK (extra < sku)", false),
         ("int DEFAULT 1 CHECK (items IS NOT NULL)", false),
@@ -112,6 +112,8 @@ fn only_a_table_without_a_sequence_has_its_updates_proposed_to_triggers() {
             ));
         }
         world.write(&["0 + 10|green tea", "0 + 30|cocoa"]).unwrap();
+        world.start().unwrap();
+        assert_eq!(warnings(&world).is_empty(), id == "serial");
         world.query("SELECT event FROM fired ORDER BY event")
     });
     let proposal = Vec::from_iter(without.iter().filter(|event| !with.contains(event)));
@@ -296,6 +298,21 @@ fn a_trigger_that_fires_for_updates_costs_no_ids_whatever_its_source() {
         );
         assert_eq!(warnings(&world), [""; 0]);
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_trigger_does_not_expose_an_update_to_a_check_of_the_defaults() {
+    let mut world = items("int");
+    world.run(
+        "ALTER TABLE items ADD note text CHECK (note IS NOT NULL OR name <> 'mocha');
+         UPDATE items SET note = 'ok';
+         CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NEW; END $$;
+         CREATE TRIGGER keep BEFORE INSERT OR UPDATE ON items FOR EACH ROW EXECUTE FUNCTION keep()",
+    );
+    world.start().unwrap();
+    world.write(&["0 + 20|mocha"]).unwrap();
+    assert_eq!(world.query(ALL)[1], "NULL|20|mocha");
 }
 
 /// The table `items` with a `BEFORE` row trigger.

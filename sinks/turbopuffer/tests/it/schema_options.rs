@@ -49,6 +49,16 @@ fn load(world: &World, values: &[&str]) -> ChunkBatch {
 }
 
 #[test]
+fn an_option_that_the_sink_does_not_know_is_sent_to_an_idle_namespace() {
+    let mut world = World::new(json!({}));
+    load(&world, &["narwhal"]);
+    world.settings["schema"] = json!({"title": {"glbo": true}});
+    let mut sink = world.run(&mut ChunkBatch::default()).unwrap();
+    let error = sink.maintain(101).unwrap_err().to_string();
+    assert!(error.contains("glbo"), "{error}");
+}
+
+#[test]
 fn fuzzy_and_regex_indexes_reach_an_idle_namespace_and_every_later_snapshot() {
     let titles = ["The walrus den", "SKU-0042", "narwhal"];
     let fuzzy = |text: &str| {
