@@ -24,7 +24,7 @@ use crate::random_seed;
 use crate::state;
 
 pub use crate::state::keep_by_default;
-pub(crate) use delivered::Tracked;
+pub(crate) use delivered::{Tracked, record_complete_view};
 #[doc(hidden)]
 pub use delivered::{delivered_since, undelivered};
 use locate::DOUBT;

@@ -153,7 +153,7 @@ async fn compare_views(
     let config = &deployment.config;
     // Fail early if the dead letters are unreadable, because the `rejected` callback cannot return
     // an error.
-    dead_letters::list(config)?;
+    let has_letters = dead_letters::list(config)?.is_some_and(|letters| !letters.is_empty());
     let state = deployment.state()?;
     let options = VerifyOptions {
         view: request.view.clone(),
@@ -174,7 +174,7 @@ async fn compare_views(
         SpawnedReadBack::new(deployment.sink()?, pacer),
         deployment.session(),
     );
-    mz_sink_driver::verify_within(
+    let verified = mz_sink_driver::verify_within(
         &mut source,
         &mut side,
         &mut sink,
@@ -184,8 +184,17 @@ async fn compare_views(
         progress,
     )
     .await
-    .map(sort_differences)
-    .map_err(failure)
+    .map_err(failure)?;
+    for found in verified
+        .iter()
+        .filter(|_| has_letters && request.sample >= 1.0)
+    {
+        let is_whole = found.form.left_out().next().is_none();
+        if is_whole && found.counts.is_right() && found.counts.rejected == 0 {
+            dead_letters::record_complete_view(&state.config(), &found.view.name, found.frontier);
+        }
+    }
+    Ok(sort_differences(verified))
 }
 
 /// Returns whether the worker leaves one row in the target when a view has several rows with the

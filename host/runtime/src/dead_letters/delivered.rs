@@ -2,8 +2,9 @@
 //! longer count against the sink's health.
 //!
 //! The worker watches for the keys of its dead letters in the batches that its sink commits, and
-//! records the matches in a file in the sink's state folder. A match that is missed or lost only
-//! leaves an alert firing.
+//! records the matches in a file in the sink's state folder. So does a comparison that finds a whole
+//! view in the target, as it does after a repair. A match that is missed or lost only leaves an alert
+//! firing.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -24,8 +25,11 @@ use serde_json::{Value, json};
 
 use crate::state::{State, failure_file};
 
-/// The timestamp of the change that delivered a row, by the row's correlation key.
+/// The timestamp of the change that delivered a row, by the row's correlation key. A key that begins
+/// with [`VIEW_PREFIX`] has the frontier below which the target had every row of that view.
 type Deliveries = BTreeMap<String, Timestamp>;
+
+const VIEW_PREFIX: &str = "view:";
 
 /// The name of a view, and the [`key_text`] of a row.
 type RowKey = (String, String);
@@ -40,7 +44,22 @@ fn read(config: &Config) -> Deliveries {
 }
 
 fn is_delivered(deliveries: &Deliveries, entry: &Entry) -> bool {
-    deliveries.get(&entry.key) > Some(&entry.change.time)
+    let of_view = deliveries.get(&format!("{VIEW_PREFIX}{}", entry.view));
+    deliveries.get(&entry.key).max(of_view) > Some(&entry.change.time)
+}
+
+fn write(config: &Config, deliveries: &Deliveries) {
+    if let Err(error) = failure_file::write(&path(config), json!(deliveries).to_string().as_bytes())
+    {
+        tracing::debug!(%error, "the delivered rows of dead letters cannot be recorded");
+    }
+}
+
+/// Records that the target had every row of `view` below `frontier`. Does blocking I/O.
+pub(crate) fn record_complete_view(config: &Config, view: &str, frontier: Frontier) {
+    let mut deliveries = read(config);
+    deliveries.insert(format!("{VIEW_PREFIX}{view}"), frontier);
+    write(config, &deliveries);
 }
 
 /// Returns for each of a sink's dead letters whether its row was delivered since. Does blocking I/O.
@@ -172,7 +191,8 @@ impl DeliveryTracker {
             .filter(|entry| entry.category != KEY_VIOLATION)
         {
             if is_delivered(&deliveries, entry) {
-                (rows.deliveries).insert(entry.key.clone(), deliveries[&entry.key]);
+                let own = deliveries.get_key_value(&entry.key);
+                (rows.deliveries).extend(own.map(|(key, time)| (key.clone(), *time)));
             } else if let Some(row) = row_key(entry) {
                 rows.reject(row, entry.key.clone(), entry.change.time);
             }
@@ -181,10 +201,11 @@ impl DeliveryTracker {
 
     /// Stores the deliveries. Does blocking I/O.
     fn store(&self) {
-        let bytes = json!(self.rows().deliveries).to_string();
-        if let Err(error) = failure_file::write(&path(&self.state.config()), bytes.as_bytes()) {
-            tracing::debug!(%error, "the delivered rows of dead letters cannot be recorded");
-        }
+        let config = self.state.config();
+        let mut deliveries = read(&config);
+        deliveries.retain(|key, _| key.starts_with(VIEW_PREFIX));
+        deliveries.extend(self.rows().deliveries.clone());
+        write(&config, &deliveries);
     }
 }
 

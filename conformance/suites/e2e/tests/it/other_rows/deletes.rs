@@ -76,6 +76,21 @@ async fn a_rejected_row_that_is_accepted_later_is_deleted_with_its_row() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
+async fn a_dead_letter_is_superseded_once_a_comparison_finds_its_row() {
+    let fixture = with_rejected_row().await;
+    for is_delivered in [false, true] {
+        if is_delivered {
+            let row = json!({ "k": "c", "v": "x".repeat(200) });
+            fixture.indexes.insert("main", "t", "k", row);
+        }
+        fixture.run("verify --other-rows keep").await.assert(0, &[]);
+        let listed = fixture.run("dlq list").await.output;
+        assert_eq!(listed.contains("superseded"), is_delivered, "{listed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
 async fn a_missing_or_outdated_ledger_proves_nothing() {
     for has_backup in [false, true] {
         let fixture = Fixture::new(Quirks::default()).await;
