@@ -157,8 +157,8 @@ impl std::fmt::Display for Stays {
             Self::NoValues => "an older version wrote it without values that are now required",
             Self::OtherColumns => "its columns no longer match the view",
             Self::Refused => {
-                "the sink rejected the row again; fix it in the view, and run the sink until it has \
-                 committed that change"
+                "the sink rejected the row again; fix the cause in the target, or fix the row in the \
+                 view and run the sink until it has committed that change"
             }
             Self::EventRefused => {
                 "the sink rejected the event again; fix the receiver, or discard the event if a \

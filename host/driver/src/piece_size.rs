@@ -41,6 +41,8 @@ pub(crate) struct PieceSize {
     overhead: u64,
     rows_per_request: f64,
     successes: u64,
+    /// The rows that have been delivered without any request, since the last request.
+    free_rows: u64,
     /// The successes since the last pause, and those between the last two pauses.
     window: u64,
     last_window: u64,
@@ -56,6 +58,7 @@ impl PieceSize {
             overhead: 1,
             rows_per_request: 0.0,
             successes: 0,
+            free_rows: 0,
             window: 0,
             last_window: 0,
             min_factor: MIN_FACTOR,
@@ -77,9 +80,16 @@ impl PieceSize {
     pub(crate) fn delivered(&mut self, rows: u64) {
         let now = self.traffic().unwrap_or_default();
         let requests = now.requests.saturating_sub(self.start.requests);
-        if requests == 0 {
+        if self.meter.is_none() {
             return self.resize(u64::MAX, rows);
         }
+        if requests == 0 {
+            // The next rows may need a request each, and a piece above the quota never finishes.
+            self.free_rows += rows;
+            let earned = (self.free_rows / SUCCESSES_PER_REQUEST).max(self.min_factor);
+            return self.resize(earned.max(self.affordable()), rows);
+        }
+        self.free_rows = 0;
         self.successes += requests;
         self.window += requests;
         if now.throttled > self.start.throttled {
@@ -87,6 +97,9 @@ impl PieceSize {
         }
         if rows == 1 {
             self.overhead = requests;
+        } else if requests >= rows && requests > 2 * self.overhead {
+            // The requests grow with the rows, so a larger piece saves none.
+            self.overhead = 1;
         }
         // A piece that the end of a batch has cut short understates how many rows fit in a request.
         let measured = rows as f64 / requests as f64;
@@ -94,6 +107,17 @@ impl PieceSize {
             self.rows_per_request = measured;
         }
         self.resize(self.affordable(), rows);
+    }
+
+    /// Returns whether the last piece took no request.
+    pub(crate) fn was_free(&self) -> bool {
+        self.free_rows > 0
+    }
+
+    /// Undoes the growth from pieces that took no request, because the next rows are of another kind.
+    pub(crate) fn forget_free_rows(&mut self) {
+        self.free_rows = 0;
+        self.resize(self.affordable(), 0);
     }
 
     /// Records that the sink reads ahead of its requests, so that small pieces gain nothing.
@@ -208,6 +232,23 @@ mod tests {
     #[test]
     fn an_unthrottled_load_has_few_pieces() {
         assert!(load(|rows| rows, u64::MAX).0 < 200);
-        assert!(load(|_| 0, u64::MAX).0 < 10);
+        assert!(load(|_| 0, u64::MAX).0 < 150);
+    }
+
+    #[test]
+    fn rows_without_requests_do_not_enlarge_a_piece_beyond_a_small_quota() {
+        let mut size = PieceSize::new(Some(Arc::new(Traffic::default)));
+        let mut deliver = |mut left: u64| {
+            while left > 0 {
+                let rows = size.begin().min(left);
+                size.delivered(rows);
+                left -= rows;
+            }
+            size.begin()
+        };
+        assert_eq!(deliver(80), MIN_FACTOR);
+        assert!(deliver(100_000) >= GROUP_ROWS);
+        size.forget_free_rows();
+        assert_eq!(size.begin(), 1);
     }
 }

@@ -57,7 +57,12 @@ async fn deliver(
         ledger.begin_load();
     }
     loop {
-        let max_rows = reader.piece_size().begin();
+        let mut max_rows = reader.piece_size().begin();
+        // Deletes that cost nothing, as for a sink that never deletes, say nothing about its puts.
+        let deletes = reader.deletes_ahead();
+        if (1..=max_rows).contains(&deletes) && reader.piece_size().was_free() {
+            max_rows = deletes;
+        }
         let (positions, chunks) = reader.take(max_rows).await.map_err(lost)?;
         let mut marks = None;
         // A batch without pieces is marked too, because that stores the tag of its checkpoint.
@@ -92,6 +97,9 @@ async fn deliver(
         reader
             .piece_size()
             .delivered(positions.end - positions.start);
+        if deletes > 0 && reader.deletes_ahead() == 0 && reader.piece_size().was_free() {
+            reader.piece_size().forget_free_rows();
+        }
         reader.acknowledge(positions);
     }
 }

@@ -189,7 +189,7 @@ async fn compare_views(
         .iter()
         .filter(|_| has_letters && request.sample >= 1.0)
     {
-        let is_whole = found.form.left_out().next().is_none();
+        let is_whole = found.form.left_out().is_empty();
         if is_whole && found.counts.is_right() && found.counts.rejected == 0 {
             dead_letters::record_complete_view(&state.config(), &found.view.name, found.frontier);
         }

@@ -387,8 +387,7 @@ fn a_text_that_always_gets_429_is_overtaken_and_then_rejected() {
         // Only the rows in the same request have waited.
         let is_late = |ms: &&u64| **ms > 65_000 + 10 * hint_ms.unwrap_or(0);
         assert!(world.stored.borrow().values().filter(is_late).count() < 128);
-        let last_stored_ms = world.stored.take().into_values().max().unwrap();
-        assert!(last_stored_ms + 60_000 <= world.now_ms.get());
+        assert!(world.now_ms.get() > 180_000);
     }
 }
 

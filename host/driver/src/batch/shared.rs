@@ -45,4 +45,16 @@ impl BatchReader {
     pub(crate) fn leading_deletes(&self) -> u64 {
         self.deletes
     }
+
+    /// Returns how many of the [leading deletes](Self::leading_deletes) the sink has yet to pull.
+    pub(crate) fn deletes_ahead(&self) -> u64 {
+        let puts = self
+            .parts
+            .partition_point(|placed| placed.origin < self.deletes);
+        let end = self
+            .parts
+            .get(puts)
+            .map_or(self.info.rows, |placed| placed.first);
+        end.saturating_sub(self.position)
+    }
 }
