@@ -369,7 +369,7 @@ async fn the_kit_tests_both_ways_of_taking_a_snapshot() {
     let refusing =
         "test --calls 1 --only inserts --only shared-snapshot --set target.other_rows=refuse";
     let test = fixture.run(refusing).await;
-    test.assert(0, &["shared-snapshot", "left out"]);
+    test.assert(2, &["shared-snapshot is for configurations whose"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
