@@ -200,6 +200,12 @@ impl Evidence {
         }
     }
 
+    /// Whether the reporting process knows the lag. A fenced process that does not stand by no longer
+    /// reads the checkpoint.
+    pub(crate) fn has_own_lag(&self, activity: Activity) -> bool {
+        !(self.is_standby && activity == Activity::Failed)
+    }
+
     /// Adds the result of the last comparison.
     pub fn set_verification(&mut self, last: &verification::Verification, audience: &Audience) {
         if last.verdict != verification::Verdict::Skipped {

@@ -244,7 +244,9 @@ impl Sample {
             undelivered: is_counted.then_some(facts.dead_letters as f64),
             clock_skew: facts.clock_skew_ms as f64 / 1000.0,
             is_change_refused: facts.is_change_refused,
-            lag: lag(record, worker.committed, seen.activity).map(|lag| lag.as_secs_f64()),
+            lag: lag(record, worker.committed, seen.activity)
+                .filter(|_| evidence.has_own_lag(seen.activity))
+                .map(|lag| lag.as_secs_f64()),
             history_left: seen.margin_ms.map(|ms| ms as f64 / 1000.0),
             snapshot_unread: progress.loading().map(|loading| 1.0 - loading.ratio()),
             snapshot_remaining: progress

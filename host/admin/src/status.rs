@@ -174,8 +174,6 @@ impl Status {
         let last = record.progress.last_message();
         let mut evidence = Evidence::gather(record, &worker, &seen);
         let stuck = evidence.verdict().stuck();
-        // A fenced process that does not stand by no longer reads the checkpoint.
-        let is_replaced = evidence.is_standby && seen.activity == Activity::Failed;
         let audience = Audience {
             restarts: stuck == Some(Reason::Stuck(StuckReason::Failing)),
             ..record.audience()
@@ -206,7 +204,7 @@ impl Status {
             epoch: worker.epoch,
             frontier: (worker.committed != 0).then_some(worker.committed),
             lag_ms: lag(record, record.progress.current_frontier(), seen.activity)
-                .filter(|_| !is_replaced)
+                .filter(|_| evidence.has_own_lag(seen.activity))
                 .map(millis),
             last_commit_ago_ms: worker.since_commit.map(millis),
             history_left_ms: seen.margin_ms,

@@ -66,7 +66,7 @@ pub struct LastRun {
     has_heartbeat: bool,
     /// The time since the record was last touched.
     #[serde(skip)]
-    age: Duration,
+    pub age: Duration,
     /// Identifies the run. It is random, because two runs can start in the same millisecond.
     id: u64,
     /// A digest of the checkpoint's location and the Materialize URL.

@@ -191,6 +191,12 @@ impl Watched {
                 Process::Unresponsive => Process::Unresponsive,
                 _ => Process::Exited,
             };
+            if matches!(
+                active.facts.process,
+                Process::Unresponsive | Process::Exited
+            ) {
+                active.facts.lag = active.facts.lag.max(Some(run.age));
+            }
             active
         });
         let active = active.filter(|active| active.facts.process != Process::Unknown);

@@ -23,6 +23,7 @@ mod languages;
 mod last_failure;
 mod lease;
 mod limits;
+mod logins;
 mod manual;
 mod meilisearch;
 mod operate;

@@ -51,8 +51,8 @@ pub fn run(mut arguments: Arguments) -> Result<(), Failure> {
         let superseded = letters.iter().filter(|letter| letter.is_superseded).count();
         if superseded > 0 {
             output::print(&format!(
-                "warning: a later change has superseded {}, for which an event sink sends the \
-                 outdated event; to avoid that, discard those that `dlq list` marks\n",
+                "note: a later change has superseded {}. A keyed sink writes the current row. An \
+                 event sink sends the outdated event, unless you discard those that `dlq list` marks\n",
                 counted(superseded)
             ))?;
         }

@@ -196,9 +196,10 @@ async fn on_this_machine(
             }
         };
         facts.position = details.as_ref().ok().map(Details::position);
-        // An outage also affects the worker, but a permanent error may concern only this command.
+        // An outage also affects the worker, but other errors may concern only this command.
+        let is_outage = |error: &Failure| error.is_transient() && error.code() != "dead-letter";
         let error = details.as_ref().err();
-        let error = error.filter(|error| worker.is_none() || error.is_transient());
+        let error = error.filter(|error| worker.is_none() || is_outage(error));
         let is_judged = arguments.check && error.is_none();
         facts.unreadable = error.map(|error| error.message().clone());
         let headline = facts.headline(&audience);

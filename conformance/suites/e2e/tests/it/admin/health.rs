@@ -18,6 +18,7 @@ enum Fault {
     DiscardedDeadLetter,
     DeliveredDeadLetter,
     DeadLetterAndRestart,
+    DamagedDeadLetter,
     Killed,
     Stopped,
     Paused,
@@ -35,16 +36,18 @@ enum Fault {
     MaterializeDown,
 }
 
+const DAMAGED: &str = "{damaged\n";
+
 const ALL: &[Mode] = &[Mode::Run, Mode::Serve, Mode::Pair];
 const SERVED: &[Mode] = &[Mode::Serve, Mode::Pair];
 
 /// The faults from this index on take up to a minute to show, so only a full run has them.
-const FIRST_SLOW: usize = 13;
+const FIRST_SLOW: usize = 14;
 
 /// Each fault, where it applies, the states that it may cause, and its alert. A process that does
 /// not respond causes `MzSinkDown` instead.
 #[rustfmt::skip]
-const FAULTS: [(Fault, &[Mode], Expected); 18] = [
+const FAULTS: [(Fault, &[Mode], Expected); 19] = [
     (Fault::DiscardedDeadLetter, ALL, Expected(&["degraded"], "MzSinkDeadLetters")),
     (Fault::DeliveredDeadLetter, ALL, Expected(&["degraded"], "MzSinkDeadLetters")),
     (Fault::DeadLetterAndRestart, ALL, Expected(&["degraded"], "MzSinkDeadLetters")),
@@ -58,6 +61,7 @@ const FAULTS: [(Fault, &[Mode], Expected); 18] = [
     (Fault::HistoryLost, ALL, Expected(&["failed", "stuck"], "MzSinkStuck")),
     (Fault::TargetDiffers, ALL, Expected(&["degraded"], "MzSinkTargetDiffers")),
     (Fault::ActiveKilled, &[Mode::Pair], Expected(&["stuck"], "MzSinkStuck")),
+    (Fault::DamagedDeadLetter, ALL, Expected(&["degraded"], "MzSinkDeadLetters")),
     (Fault::Frozen, ALL, Expected(&["stuck"], "MzSinkDown")),
     (Fault::ActiveFrozen, &[Mode::Pair], Expected(&["stuck"], "MzSinkStuck")),
     (Fault::WrongClock, ALL, Expected(&["degraded"], "MzSinkClockSkew")),
@@ -142,6 +146,11 @@ impl Site {
                     self.start().await;
                 }
             }
+            Fault::DamagedDeadLetter => {
+                Box::pin(self.cause(Fault::DeliveredDeadLetter)).await;
+                self.await_agreement(FAULTS[0].2).await;
+                self.edit_dead_letters(|lines| format!("{DAMAGED}{lines}"));
+            }
             Fault::Killed => self.kill(self.all()),
             Fault::ActiveKilled => self.kill(1..2),
             Fault::Stopped => self.terminate().await,
@@ -184,6 +193,10 @@ impl Site {
             Fault::DeliveredDeadLetter | Fault::DeadLetterAndRestart => {
                 self.sql("UPDATE t SET v = 'accepted' WHERE k = 2").await;
             }
+            Fault::DamagedDeadLetter => {
+                self.edit_dead_letters(|lines| lines.replace(DAMAGED, ""));
+                self.sql("UPDATE t SET v = 'accepted' WHERE k = 2").await;
+            }
             Fault::Frozen | Fault::ActiveFrozen => self.freeze(self.all(), false),
             Fault::Paused => self.succeeds("resume NAME").await,
             Fault::RefusedSinkFile | Fault::RefusedTenantFile => self.write_files(),
@@ -203,6 +216,22 @@ impl Site {
             _ => {}
         }
         self.start().await;
+    }
+
+    fn edit_dead_letters(&self, edit: impl Fn(&str) -> String) {
+        let mut paths = vec![self.world.file("")];
+        while let Some(path) = paths.pop() {
+            if let Ok(entries) = path.read_dir() {
+                paths.extend(entries.map(|entry| entry.unwrap().path()));
+            } else if path
+                .extension()
+                .is_some_and(|extension| extension == "jsonl")
+            {
+                let lines = std::fs::read_to_string(&path).unwrap();
+                return std::fs::write(path, edit(&lines)).unwrap();
+            }
+        }
+        panic!("the sink has no dead-letter file");
     }
 
     /// Changes a row in the target behind the sink's back.
