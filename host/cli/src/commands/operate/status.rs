@@ -119,7 +119,7 @@ fn show(arguments: &Arguments) -> Result<(), Failure> {
         return last_failure::print(failure, arguments.json, &reader::audience());
     }
     let running = LastRun::of(&config).filter(|run| run.process() == Process::Unknown);
-    if let Some(run) = running.filter(|run| run.epoch.is_some() && !arguments.rows) {
+    if let Some(run) = running.filter(|_| !arguments.rows) {
         // The files do not describe a sink that runs a previous version.
         if mz_sink_supervisor::published(&run).facts.is_change_refused
             && let Some(Ok(sink)) = arguments
