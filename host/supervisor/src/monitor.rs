@@ -223,6 +223,7 @@ pub struct HealthPublisher {
 
 impl HealthPublisher {
     /// Publishes the health of `record`, unless it is unchanged.
+    #[doc(hidden)]
     pub fn publish(&mut self, record: &Record, recorder: &mut RunRecorder) {
         let mut evidence = Evidence::of(record);
         let health = evidence.health(&evidence.verdict(), &record.audience());
