@@ -57,6 +57,8 @@ impl<T: Target> Scenario<T> {
                 self.settle().await?;
             }
         }
+        // Until the delete's timestamp is complete, a worker finds the key in the view and owns it.
+        self.source.await_closed().await?;
         self.give_away(key).await?;
         self.settle().await?;
         if is_rejected {

@@ -210,12 +210,18 @@ impl Source {
     /// Applies the model to a live view, and compacts the history of all views beyond that.
     pub async fn publish_without_history(&mut self) -> Result<()> {
         self.update_input()?;
+        self.await_closed().await?;
+        self.control.compact(VIEW, u64::MAX)?;
+        Ok(self.control.compact(SECOND_VIEW, u64::MAX)?)
+    }
+
+    /// Waits until the timestamps of all writes so far are complete.
+    pub async fn await_closed(&self) -> Result<()> {
         let written = self.frontier()?;
         while self.frontier()? <= written {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        self.control.compact(VIEW, u64::MAX)?;
-        Ok(self.control.compact(SECOND_VIEW, u64::MAX)?)
+        Ok(())
     }
 
     fn fill(&self, table: &str, rows: Vec<Row>) -> Result<()> {
