@@ -106,8 +106,10 @@ impl Ledger {
                     && requests_before.is_some()
                     && requests() == requests_before;
                 if has_succeeded.get() != Some(&true) && !is_ignoring {
+                    // Read the progress first, so that it counts no row that stays unconfirmed.
+                    let progress = prepare.progress.delivery().unwrap_or_default();
                     let rows = position..prepare.acknowledged.first_unsettled();
-                    position = self.confirm_rows(write, prepare, &pulled, rows).await?;
+                    position = self.confirm_rows(write, progress, &pulled, rows).await?;
                 }
                 if is_last {
                     return Ok::<_, Error>(());
@@ -124,7 +126,7 @@ impl Ledger {
     async fn confirm_rows(
         &mut self,
         write: &Write,
-        prepare: &Prepare,
+        progress: (u64, u64),
         pulled: &PulledChunks,
         mut rows: std::ops::Range<u64>,
     ) -> Result<u64, Error> {
@@ -161,7 +163,6 @@ impl Ledger {
         }
         if !builders.is_empty() {
             self.begin_load();
-            let progress = prepare.progress.delivery().unwrap_or_default();
             self.store_progress(progress).await?;
         }
         Ok(rows.start)

@@ -201,7 +201,7 @@ async fn a_killed_webhook_repeats_only_what_was_in_flight() {
     let mut host = start(&fixture.world, "run");
     until(&mut host, async |_| {
         let status = ended(&fixture.world, "status").await;
-        status.output.contains("50 of 100")
+        status.output.contains("50 of 100 rows of an unfinished")
     })
     .await;
     host.kill_9().unwrap();
