@@ -280,7 +280,8 @@ async fn every_documented_state_reads_the_same_everywhere() {
         let lines = lines.map(|line| serde_json::from_str::<Value>(line).unwrap());
         case.check_json(&lines.collect());
         case.check_json(&shown.api);
-        assert_eq!(shown.probes[index], if case.is_ready { 200 } else { 503 });
+        let is_current = case.is_ready && case.health != "behind";
+        assert_eq!(shown.probes[index], if is_current { 200 } else { 503 });
         case.check_table(&shown.table);
         case.check_metrics(&shown.metrics);
         case.check_page(&shown.page[format!("acme/{}", case.name)]);
