@@ -253,15 +253,14 @@ async fn the_host_signs_the_requests_of_aws_clients() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components and their compilers"]
 async fn the_failures_of_fetch_become_errors_of_the_contract() {
-    let status = |code, retry_after_s| Fault::Status {
+    let status = |code| Fault::Status {
         code,
-        retry_after_s,
+        retry_after_s: None,
     };
     for (fault, granted_path, code, is_permanent) in [
-        (status(400, None), "", "http-400", true),
-        // The host would wait out a shorter delay itself.
-        (status(429, Some(600)), "", "http-429", false),
-        (status(503, None), "", "http-503", false),
+        (status(400), "", "http-400", true),
+        // The host would wait out a 429 itself.
+        (status(503), "", "http-503", false),
         (Fault::Cut, "", "maybe-sent", false),
         (Fault::Cut, "/other", "http-denied", true),
     ] {
