@@ -92,7 +92,7 @@ pub async fn small_world() -> anyhow::Result<(World, Table, String)> {
 /// When this is not the case.
 pub async fn refused(world: &World, config: &str, code: i32, says: &[&str]) {
     let host = world.host_with(config).expect("a process");
-    let ended = host.end(crate::PATIENCE).await.expect("an end");
+    let ended = host.end(SOON).await.expect("an end");
     // The faults are meant for the program, not for the request below.
     world.turbopuffer.clear_faults();
     ended.assert(code, says);
