@@ -14,6 +14,8 @@ spec:
     main:
       url: postgres://sink@db.example.com/app
       password_file: { secretKeyRef: { name: acme, key: app } }
+      # If the server's certificate is from a private CA:
+      # ca_file: { secretKeyRef: { name: acme, key: ca.crt } }
     state:
       url: postgres://acme@db.example.com/sink_state
       password_file: { secretKeyRef: { name: acme, key: state } }

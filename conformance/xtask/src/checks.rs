@@ -88,7 +88,7 @@ fn check_default_features() -> Result<()> {
             "these crates have more features with `--workspace`; enable them in a default member: {different:#?}"
         );
     }
-    let different = &crates(&["--workspace", "--edges=no-dev"])? - &all;
+    let different = &crates(&["--edges=no-dev"])? - &all;
     if !different.is_empty() {
         bail!(
             "these crates have more features in tests; enable them in the [dependencies] of conformance/suites/e2e: {different:#?}"

@@ -8,7 +8,8 @@ use anyhow::Result;
 use crate::share::Share;
 use crate::{cargo_test, conda, process, setup};
 
-const PACKAGES: [&str; 4] = [
+const PACKAGES: [&str; 5] = [
+    "kubernetes-node=1.34.3",
     "kubernetes-server=1.34.3",
     "kubernetes-client=1.34.3",
     "kubernetes-helm=4.2.0",

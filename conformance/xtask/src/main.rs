@@ -32,6 +32,7 @@ mod fuzz;
 mod guests;
 mod hostile;
 mod install;
+mod kubelet;
 mod kubernetes;
 mod linters;
 mod materialize;

@@ -191,6 +191,12 @@ const STEPS: &[Step] = &[
         is_quick: false,
     },
     Step {
+        name: "kubelet",
+        about: "the image and an upgrade of the chart in an isolated cluster, which needs root and cgroup v1",
+        run: |_| Ok(crate::kubelet::test()?.map_or(Ended::Passed, Ended::Skipped)),
+        is_quick: false,
+    },
+    Step {
         name: "slow",
         about: "end-to-end tests that each compile a large component",
         run: |options| passed(slow::test(&options.share())),
@@ -241,9 +247,10 @@ const STEPS: &[Step] = &[
 ];
 
 /// The steps that run only with `--full`, or if they are named.
-const FULL_ONLY: [&str; 6] = [
+const FULL_ONLY: [&str; 7] = [
     "embeddings",
     "install",
+    "kubelet",
     "protocols",
     "recipes",
     "valkey",

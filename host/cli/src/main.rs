@@ -12,6 +12,7 @@ mod allocator;
 mod commands;
 mod format;
 mod help;
+mod memory_guard;
 mod misplaced_url;
 mod output;
 mod progress;
@@ -179,6 +180,9 @@ fn main() -> ExitCode {
         return error.exit_code();
     }
     drop(command);
+    if let Command::Verify(_) | Command::Dlq(_) = arguments.command {
+        memory_guard::start();
+    }
     let result = match arguments.command {
         Command::Run(arguments) => {
             allocator::share_arena();

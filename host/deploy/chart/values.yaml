@@ -15,7 +15,8 @@ replicas: 2
 leaseDurationSeconds: 15
 
 # How long a pod keeps running its sinks after SIGTERM, until other pods have taken them over. It
-# should cover the start of a new pod, and of a new node if the cluster has to add one.
+# should cover the start of a new pod and the compilation of its sinks, and the start of a new node if
+# the cluster has to add one.
 drainSeconds: 120
 
 # The settings of serve.toml, for each pod.

@@ -31,6 +31,9 @@ fn tenant_definition() -> Value {
     // The program rewrites this setting before it parses a connection.
     spec["properties"]["postgres"]["additionalProperties"]["properties"]["password_file"] =
         json!({ "description": "The password, if it is not in the URL." });
+    let ca_file = json!({ "description": "The PEM certificates of the server's private CA." });
+    spec["properties"]["materialize"]["properties"]["ca_file"] = ca_file.clone();
+    spec["properties"]["postgres"]["additionalProperties"]["properties"]["ca_file"] = ca_file;
     use_secret_refs(&mut spec);
     let rule = &mut spec["properties"]["signing"]["additionalProperties"]["properties"];
     rule["identity"]["properties"]["token_file"] = json!({

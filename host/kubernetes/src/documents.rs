@@ -3,7 +3,7 @@
 //! | resource | differs from its file in |
 //! | --- | --- |
 //! | `Sink` | `state` instead of `enabled`, and `component.builtin` instead of `component.file` |
-//! | `SinkTenant` | `namespaces`; a `secretKeyRef` instead of each path; no `deploy_token`, `env`, `command` or `${VAR}`; shared stores are required |
+//! | `SinkTenant` | `namespaces`; a `secretKeyRef` instead of each path; `ca_file` instead of `sslrootcert`; no `deploy_token`, `env`, `command` or `${VAR}`; shared stores are required |
 //!
 //! Neither can therefore name a file or a variable of the pod, and only a `SinkTenant` a Secret. The
 //! exception is the `token_file` of a `SinkTenant`'s cloud identity, which is in [`TOKEN_DIRECTORIES`].
@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use mz_sink_config::tenants::{Documents, Serve};
 use mz_sink_runtime::{Builtin, deployment};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -146,9 +147,55 @@ pub fn tenant(
     }
     require_shared_stores(&mut spec)?;
     spec.insert("expand_env".into(), false.into());
-    let document = document(spec)?;
-    check_operator_settings(&document, root)?;
-    Ok(document)
+    // The mirror may not have the certificates yet, so the check reads the URLs without them.
+    let mut checked = spec.clone();
+    move_ca_files(&mut spec, |path| {
+        let path = utf8_percent_encode(path, NON_ALPHANUMERIC);
+        format!("sslrootcert={path}")
+    })?;
+    move_ca_files(&mut checked, |_| "sslmode=require".into())?;
+    check_operator_settings(&document(checked)?, root)?;
+    document(spec)
+}
+
+/// Replaces the `ca_file` of each connection by a parameter of its URL, which cannot name a Secret.
+fn move_ca_files(
+    spec: &mut Map<String, Value>,
+    parameter: impl Fn(&str) -> String,
+) -> Result<(), Rejection> {
+    let mut connections = Vec::new();
+    for (section, value) in spec {
+        match (section.as_str(), value) {
+            ("materialize", value) => connections.push((section.clone(), value)),
+            ("postgres", Value::Object(named)) => {
+                let named = named.iter_mut();
+                connections.extend(named.map(|(name, value)| (format!("postgres.{name}"), value)));
+            }
+            _ => {}
+        }
+    }
+    for (name, connection) in connections {
+        let ca_file = connection
+            .as_object_mut()
+            .and_then(|it| it.remove("ca_file"));
+        let Some(Value::String(path)) = ca_file else {
+            continue;
+        };
+        let field = format!("spec.{name}.ca_file");
+        let Some(Value::String(url)) = connection.get_mut("url") else {
+            let message = "needs url; set that, and keep the password in password_file";
+            return Err(invalid(&field, message));
+        };
+        if url.contains("sslrootcert=") {
+            return Err(invalid(
+                &field,
+                "conflicts with sslrootcert in url; keep one of them",
+            ));
+        }
+        let separator = if url.contains('?') { '&' } else { '?' };
+        *url = format!("{}{separator}{}", url.trim_end(), parameter(&path));
+    }
+    Ok(())
 }
 
 /// Finds the errors that would otherwise show only when a worker starts, and so stop running sinks.

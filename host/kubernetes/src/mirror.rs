@@ -4,7 +4,7 @@
 //! such as `dlq` and `verify`, find their sink in it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -15,25 +15,46 @@ use crate::assignment::{Assignment, sink_path, tenant_path};
 use crate::cluster::Secret;
 use crate::documents::SecretKey;
 
+const PREFIX: &str = "mz-wasm-sink-resources-";
+
+/// A file that is locked for as long as the mirror's process lives.
+const LOCK: &str = "lock";
+
 pub struct Mirror {
     directory: TempDir,
+    _lock: File,
     files: BTreeMap<PathBuf, Vec<u8>>,
     /// Kept for as long as they exist: after a rejected update, workers use the former ones.
     secret_keys: BTreeSet<SecretKey>,
 }
 
 impl Mirror {
-    /// Creates an empty directory, which is removed when the result is dropped.
-    pub fn create() -> io::Result<Self> {
+    /// Creates an empty directory in `parent`, which is removed when the result is dropped. Also
+    /// removes the directories of killed processes, because they contain Secrets.
+    pub fn create(parent: &Path) -> io::Result<Self> {
+        let entries = fs::read_dir(parent)?.flatten();
+        let mirrors =
+            entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX));
+        for path in mirrors
+            .map(|entry| entry.path())
+            .filter(|path| is_abandoned(path))
+        {
+            if let Err(error) = fs::remove_dir_all(&path) {
+                tracing::warn!("cannot remove {}: {error}", path.display());
+            }
+        }
         let directory = tempfile::Builder::new()
-            .prefix("mz-wasm-sink-resources-")
+            .prefix(PREFIX)
             .permissions(Permissions::from_mode(0o700))
-            .tempdir()?;
+            .tempdir_in(parent)?;
+        let lock = File::create(directory.path().join(LOCK))?;
+        lock.lock()?;
         for folder in ["tenants", "sinks"] {
             fs::create_dir(directory.path().join(folder))?;
         }
         Ok(Self {
             directory,
+            _lock: lock,
             files: BTreeMap::new(),
             secret_keys: BTreeSet::new(),
         })
@@ -95,6 +116,12 @@ impl Mirror {
     }
 }
 
+/// A mirror is locked before it gets its folders, so one with folders and a free lock has no process.
+fn is_abandoned(mirror: &Path) -> bool {
+    mirror.join("sinks").is_dir()
+        && File::open(mirror.join(LOCK)).is_ok_and(|lock| lock.try_lock().is_ok())
+}
+
 fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
     fs::create_dir_all(folder)?;
@@ -102,4 +129,23 @@ fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     file.write_all(content)?;
     file.persist(path)?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_mirror_of_a_killed_process_is_removed() -> io::Result<()> {
+        let parent = tempfile::tempdir()?;
+        let running = Mirror::create(parent.path())?;
+        let [killed, unknown] =
+            ["killed", "unknown"].map(|name| parent.path().join(PREFIX.to_owned() + name));
+        fs::create_dir_all(killed.join("sinks"))?;
+        fs::write(killed.join(LOCK), "")?;
+        fs::create_dir_all(unknown.join("sinks"))?;
+        let _next = Mirror::create(parent.path())?;
+        assert!(running.root().exists() && unknown.exists() && !killed.exists());
+        Ok(())
+    }
 }

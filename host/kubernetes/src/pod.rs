@@ -67,7 +67,7 @@ pub async fn serve_with_drain(
     if let Some(deployment) = &drain.deployment {
         check_name("Deployment", "--deployment", deployment)?;
     }
-    let mirror = Mirror::create().map_err(|error| {
+    let mirror = Mirror::create(&std::env::temp_dir()).map_err(|error| {
         let message = format!("cannot create a temporary directory: {error}");
         Failure::usage("config", message).advise("set TMPDIR")
     })?;

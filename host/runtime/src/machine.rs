@@ -1,20 +1,106 @@
 //! The machine's resource limits.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Returns how many bytes of memory the process may use: the machine's total, or the container's
 /// limit if that is lower. Returns `u64::MAX` if neither is known.
 pub fn memory() -> u64 {
-    let read = |path: &str| std::fs::read_to_string(Path::new(path)).ok();
-    let machine = read("/proc/meminfo").and_then(|text| total(&text));
-    let container = read("/sys/fs/cgroup/memory.max").and_then(|text| text.trim().parse().ok());
-    machine
-        .into_iter()
-        .chain(container)
-        .min()
-        .unwrap_or(u64::MAX)
+    let limit = MemoryCgroup::of_process().map(|cgroup| cgroup.limit);
+    limit.unwrap_or_else(machine_memory)
+}
+
+fn machine_memory() -> u64 {
+    let meminfo = fs::read_to_string("/proc/meminfo").ok();
+    meminfo.and_then(|text| total(&text)).unwrap_or(u64::MAX)
+}
+
+/// The names with which a cgroup version reports memory.
+#[derive(Debug)]
+struct CgroupLayout {
+    /// The controller's name in `/proc/self/cgroup`, which is also its folder.
+    controller: &'static str,
+    limit: &'static str,
+    usage: &'static str,
+    /// The entries of `memory.stat` for the page cache, which the kernel reclaims before it kills.
+    page_cache: [&'static str; 2],
+}
+
+const CGROUP_LAYOUTS: [CgroupLayout; 2] = [
+    CgroupLayout {
+        controller: "memory",
+        limit: "memory.limit_in_bytes",
+        usage: "memory.usage_in_bytes",
+        page_cache: ["total_active_file", "total_inactive_file"],
+    },
+    CgroupLayout {
+        controller: "",
+        limit: "memory.max",
+        usage: "memory.current",
+        page_cache: ["active_file", "inactive_file"],
+    },
+];
+
+/// A control group with a memory limit, such as a container. Internal.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct MemoryCgroup {
+    folder: PathBuf,
+    layout: &'static CgroupLayout,
+    limit: u64,
+}
+
+impl MemoryCgroup {
+    /// The process's cgroup, or the ancestor with the lowest limit, if that is below the machine's memory.
+    #[doc(hidden)]
+    pub fn of_process() -> Option<Self> {
+        let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
+        let lowest = Self::lowest(Path::new("/sys/fs/cgroup"), &memberships)?;
+        (lowest.limit < machine_memory()).then_some(lowest)
+    }
+
+    fn lowest(root: &Path, memberships: &str) -> Option<Self> {
+        let limited = CGROUP_LAYOUTS.iter().filter_map(|layout| {
+            let path = memberships.lines().find_map(|line| {
+                let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+                let mut controllers = controllers.split(',');
+                controllers
+                    .any(|name| name == layout.controller)
+                    .then_some(path)
+            })?;
+            // A container without a cgroup namespace finds its own cgroup at the root.
+            Some(Path::new(path).ancestors().filter_map(move |path| {
+                let folder = root.join(layout.controller).join(path);
+                let limit = read_number(&folder.join(layout.limit))?;
+                Some(Self {
+                    folder,
+                    layout,
+                    limit,
+                })
+            }))
+        });
+        limited.flatten().min_by_key(|cgroup| cgroup.limit)
+    }
+
+    /// How many more bytes its processes can allocate before the kernel kills one of them.
+    #[doc(hidden)]
+    pub fn available(&self) -> Option<u64> {
+        let usage = read_number(&self.folder.join(self.layout.usage))?;
+        let stat = fs::read_to_string(self.folder.join("memory.stat")).ok()?;
+        let entries = stat.lines().filter_map(|line| line.split_once(' '));
+        let page_cache = entries.filter(|(name, _)| self.layout.page_cache.contains(name));
+        let page_cache = page_cache.filter_map(|(_, bytes)| bytes.parse::<u64>().ok());
+        Some(
+            self.limit
+                .saturating_sub(usage.saturating_sub(page_cache.sum())),
+        )
+    }
+}
+
+fn read_number(path: &Path) -> Option<u64> {
+    fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 /// Raises the open-file limit to the hard limit. Many sinks need more than the usual 1024.
@@ -37,6 +123,43 @@ fn total(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_either_cgroup_version_applies() -> std::io::Result<()> {
+        let root = tempfile::tempdir()?;
+        for (file, content) in [
+            ("memory/memory.limit_in_bytes", "9000\n"),
+            ("memory/pod/memory.limit_in_bytes", "1000\n"),
+            ("memory/pod/memory.usage_in_bytes", "900\n"),
+            (
+                "memory/pod/memory.stat",
+                "active_file 1\ntotal_active_file 20\ntotal_inactive_file 30\n",
+            ),
+            ("memory/pod/a/memory.limit_in_bytes", "2000\n"),
+            ("unit/memory.max", "500\n"),
+            ("unit/memory.current", "400\n"),
+            (
+                "unit/memory.stat",
+                "anon 300\nactive_file 1\ninactive_file 2\n",
+            ),
+            ("unlimited/memory.max", "max\n"),
+        ] {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.with_file_name(""))?;
+            fs::write(path, content)?;
+        }
+        for (memberships, expected) in [
+            ("5:cpu:/b\n4:memory:/pod/a\n0::/", Some((1000, Some(150)))),
+            ("4:memory:/not/mounted", Some((9000, None))),
+            ("0::/unit", Some((500, Some(103)))),
+            ("0::/unlimited", None),
+        ] {
+            let found = MemoryCgroup::lowest(root.path(), memberships);
+            let found = found.map(|cgroup| (cgroup.limit, cgroup.available()));
+            assert_eq!(found, expected, "{memberships}");
+        }
+        Ok(())
+    }
 
     #[test]
     fn the_total_is_in_the_first_line() {

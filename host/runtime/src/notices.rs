@@ -395,7 +395,7 @@ fn object_changed(sink_id: &str, object: &str, change: &Change) {
         Change::SnapshotAsked => tracing::info!(
             %sink_id,
             %object,
-            "a new snapshot was requested; it replaces the rows in the target"
+            "a snapshot was interrupted, or a new snapshot was requested; it replaces the rows in the target"
         ),
         Change::Respelled => tracing::info!(
             %sink_id,

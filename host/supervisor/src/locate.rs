@@ -116,6 +116,12 @@ pub fn find(
     argument: Option<&ComponentPlace>,
     config: Option<&Path>,
 ) -> Result<LocatedSink, Failure> {
+    let is_bare = argument.is_none() && config.is_none();
+    if is_bare && !Path::new(CONFIG_FILE).exists() && !Launch::running().is_empty() {
+        let text = format!("no sink is named, and there is no {CONFIG_FILE} here");
+        return Err(Failure::usage("config", text)
+            .advise("name one of the running sinks, which `sinks` lists, or pass --config"));
+    }
     match argument.and_then(as_name).filter(|_| config.is_none()) {
         Some(name) if Builtin::named(name).is_none() => by_name(name, None),
         Some(name) if !Path::new(CONFIG_FILE).exists() && !candidates(name).is_empty() => {

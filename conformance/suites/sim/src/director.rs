@@ -9,6 +9,7 @@ use crate::launch;
 use crate::profile::{Blow, Fault, Kind};
 use crate::proof;
 use crate::state::Shared;
+use crate::takeover;
 use crate::trouble;
 use crate::worker::Worker;
 use crate::world::{Traffic, view_name};
@@ -126,9 +127,17 @@ impl Director {
         // The goal must lie after a leap of the last step.
         self.tick();
         let mut goal = self.be_calm();
+        let mut has_tried_takeover = false;
         loop {
             if !self.reaches(goal).await {
                 return;
+            }
+            if !std::mem::replace(&mut has_tried_takeover, true)
+                && let Some(successor) = takeover::check(&self.sim).await
+            {
+                self.places.push(Some(successor));
+                goal = self.sim.state().world.clock;
+                continue;
             }
             if !self.quiet {
                 self.verify([0; 3]).await;

@@ -10,8 +10,10 @@
 //!
 //! A seed determines everything that happens in a run. Each seed is run twice, and both runs must
 //! be the same. The rules that are checked are in `target/judge.rs` (contents of targets),
-//! `ending.rs` (how workers end), `sink.rs` (calls of the sink) and `director.rs` (a worker catches
-//! up). This crate must not use the system's clock, its random numbers, or anything else of it.
+//! `ending.rs` (how workers end), `sink.rs` (calls of the sink), `director.rs` (a worker catches
+//! up) and `takeover.rs` (a new worker takes over).
+//!
+//! This crate must not use the system's clock, its random numbers, or anything else of it.
 
 mod bites;
 mod budget;
@@ -34,6 +36,7 @@ mod sink_state;
 mod source;
 mod state;
 mod sweep;
+mod takeover;
 mod target;
 mod trace;
 mod trouble;

@@ -48,6 +48,8 @@ pub(crate) struct State {
     pub(crate) counts: Counts,
     /// Whether the calm phase has begun, in which there are no faults.
     pub(crate) calm: bool,
+    /// Whether no request is unusually slow, so that a time limit can apply.
+    pub(crate) is_network_steady: bool,
     /// Before this time, in milliseconds since the start, no dead letter can be stored.
     pub(crate) letters_full_until: u64,
     /// The first violated rule.
@@ -69,6 +71,7 @@ impl Sim {
                 points: 0,
                 requests: 0,
                 calm: false,
+                is_network_steady: false,
                 letters_full_until: 0,
                 violation: None,
                 world,

@@ -78,7 +78,7 @@ pub(crate) async fn send<T: Send + 'static>(
     };
     let there = match fate {
         Fate::Late => dice.within(3_100..=LATEST),
-        _ if dice.chance(50) => dice.within(20..=1_500),
+        _ if dice.chance(50) && !sim.state().is_network_steady => dice.within(20..=1_500),
         _ => dice.within(1..=20),
     };
     let back = dice.within(1..=20);

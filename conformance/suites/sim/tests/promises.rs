@@ -67,6 +67,7 @@ fn every_kind_of_trouble_does_happen() {
         "a snapshot lost during its write",
         "a resync",
         "a piece",
+        "a takeover from a busy worker",
         "a first snapshot continued",
         "a resync of some buckets",
         "a resync of all buckets",

@@ -51,6 +51,10 @@ enum What {
     Serve(serve::Options),
     /// Kill, freeze and scale the pods of the Helm chart, and restart their API server.
     Kubernetes(kubernetes::Options),
+    /// Upgrade the Helm chart under a real kubelet. `cargo xtask test --only kubelet` runs this
+    /// inside its cluster.
+    #[command(hide = true)]
+    Kubelet,
     /// Kill workers of the webhook sink, and lose answers of the endpoint.
     Webhook(webhook::Options),
     /// Kill workers and restart Materialize without history, for an event sink and a convergent one.
@@ -89,6 +93,7 @@ async fn main() -> ExitCode {
         What::Redis(options) => finish(redis::run(&options).await),
         What::Serve(options) => finish(serve::run(&options).await),
         What::Kubernetes(options) => finish(kubernetes::run(&options).await),
+        What::Kubelet => finish(kubernetes::kubelet::run().await),
         What::Webhook(options) => finish(webhook::run(&options).await),
         What::Resync(options) => finish(resync::run(&options).await),
         What::Lifecycle(options) => finish(lifecycle::run(&options).await),

@@ -70,6 +70,7 @@ spec:
             httpGet: { path: /livez, port: metrics, scheme: {{ $scheme }} }
             periodSeconds: 2
             failureThreshold: 150
+            terminationGracePeriodSeconds: 5
           readinessProbe:
             httpGet: { path: /livez, port: metrics, scheme: {{ $scheme }} }
             timeoutSeconds: 5
@@ -77,6 +78,8 @@ spec:
             httpGet: { path: /livez, port: metrics, scheme: {{ $scheme }} }
             timeoutSeconds: 5
             failureThreshold: 6
+            # A process that does not respond cannot hand over its sinks either.
+            terminationGracePeriodSeconds: 5
           {{- $resources := dict "requests" (dict "ephemeral-storage" .Values.scratchSize) }}
           {{- /* A request above the limit is invalid, and Kubernetes defaults it to the limit. */}}
           {{- if dig "limits" "ephemeral-storage" "" (.Values.resources | default dict) }}

@@ -127,9 +127,16 @@ impl Progress {
             Notice::ViewFailed { object } => {
                 self.record_warning("view-error", format!("{object} produced an error"));
             }
+            // The checkpoint does not record whether a command or a worker has marked the view.
+            Notice::ObjectChanged {
+                object,
+                change: Change::SnapshotAsked,
+            } => {
+                let message = format!("Found an interrupted or requested snapshot of {object}");
+                self.record_event("snapshot", message);
+            }
             Notice::ObjectChanged { object, change } => {
                 let action = match change {
-                    Change::SnapshotAsked => "Was asked for a new snapshot of",
                     Change::Added => "Added",
                     Change::Removed => "Removed",
                     Change::NewColumns { .. } => "Ignored new columns of",

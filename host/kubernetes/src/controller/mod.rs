@@ -1,5 +1,6 @@
 //! Turns the cluster's resources into this pod's assignment, and the supervisor's state into statuses.
 
+mod handover;
 mod observe;
 mod plan;
 
@@ -13,6 +14,7 @@ use mz_sink_runtime::Failure;
 use mz_sink_supervisor::STOP_WITHIN;
 use tokio::sync::{mpsc, watch};
 
+use self::handover::Handover;
 pub use self::observe::sink_status;
 use crate::api::{Change, WatchEvent};
 use crate::assignment::{AssignedSink, Assignment, Validation};
@@ -48,8 +50,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// A sink for which this pod has a role.
 struct LocalSink {
     role: Role,
-    /// When it got that role.
-    since: Instant,
+    handover: Handover,
     admission: Result<SinkName, Rejection>,
     /// The spec that `assigned` was made from.
     spec: Arc<str>,
@@ -102,6 +103,7 @@ pub struct Controller {
     polled: Instant,
     /// The last failure of a watch.
     watch_error: Option<String>,
+    drain_timeout: Duration,
 }
 
 impl Controller {
@@ -127,6 +129,7 @@ impl Controller {
             needs_plan: true,
             polled: Instant::now(),
             watch_error: None,
+            drain_timeout: DRAIN_WITHIN,
         }
     }
 
@@ -147,6 +150,7 @@ impl Controller {
         let is_ending = |io: &Channels| {
             *io.shutdown.borrow() || io.shutdown.has_changed().is_err() || io.stop.is_closed()
         };
+        self.drain_timeout = drain.timeout;
         let mut deadline = Instant::now() + join_within;
         while !self.cluster.members.is_current(Instant::now()) || !self.cluster.is_complete() {
             if is_ending(&io) {

@@ -7,6 +7,7 @@ use mz_sink_admin::health::Evidence;
 use mz_sink_admin::{Record, Status};
 use serde_json::{Value, json};
 
+use super::handover::Attempt;
 use super::{Controller, LocalSink, record};
 use crate::admission;
 use crate::api::Kind;
@@ -17,8 +18,8 @@ use crate::status::{
     FailedVersion, LeaseReference, SinkReport, SinkStatus, Urgency, VerificationStatus, WorkerState,
 };
 
-/// How long a new owner that cannot start a sink leaves it running on the previous one.
-const HANDOVER_WITHIN: Duration = Duration::from_secs(60);
+/// How long after an error a starting sink counts as failing. It must exceed the time between passes.
+const RECENT_ERROR: Duration = Duration::from_secs(5);
 
 /// How long a fenced owner waits before it takes the sink back, for its watches to catch up.
 const RECLAIM_AFTER: Duration = Duration::from_secs(1);
@@ -108,6 +109,7 @@ impl Controller {
             let mut worker = None;
             let dead_letters = record.as_ref().and_then(|record| record.dead_letters());
             let mut has_taken_over = name.is_none();
+            let mut is_overdue = false;
             if let Some((name, record)) = name.as_ref().zip(record) {
                 let status = Status::of(&record);
                 self.needs_plan |= local.role == Role::Owner && local.steer(sink, &record, &status);
@@ -115,6 +117,8 @@ impl Controller {
                 let has_failed_twice = status.state == "failed"
                     && matches!(sink.status.state.as_deref(), Some("failed" | "rejected"));
                 has_taken_over = has_failed_twice || needs_no_predecessor(&record, &status);
+                let (attempt, limit) = (attempt(&record, &status), self.drain_timeout);
+                is_overdue = local.handover.is_overdue(attempt, limit, Instant::now());
                 let clean = |message: &str| self.assignment.without_paths(name, message);
                 let content = desired.as_ref().ok().copied();
                 let previous = sink.status.last_verification.as_ref();
@@ -126,11 +130,7 @@ impl Controller {
             // Writing the status makes the previous pod release the sink and its history.
             let previous = sink.status.pod.as_deref().filter(|pod| *pod != self.pod);
             let is_handover = previous.is_some_and(|pod| self.cluster.members.contains(pod));
-            if is_handover
-                && !has_taken_over
-                && desired.is_ok()
-                && local.since.elapsed() < HANDOVER_WITHIN
-            {
+            if is_handover && !has_taken_over && desired.is_ok() && !is_overdue {
                 continue;
             }
             let report = SinkReport {
@@ -252,6 +252,15 @@ fn worker_state(
         started: rollout.started.map(|started| started.content),
         failed: failed.clone(),
         verification: None,
+    }
+}
+
+fn attempt(record: &Record, status: &Status) -> Attempt {
+    let error = record.progress.last_error();
+    Attempt {
+        is_failing: matches!(&*status.state, "failed" | "rejected")
+            || error.is_some_and(|error| error.ago < RECENT_ERROR),
+        has_claimed: status.epoch.is_some(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use mz_sink_admin::Fleet;
 use mz_sink_config::tenants::SinkName;
 
-use super::{Controller, LocalSink, TenantSummary, record};
+use super::{Controller, Handover, LocalSink, TenantSummary, record};
 use crate::assignment::{AssignedSink, AssignedTenant, Assignment};
 use crate::catalog::{Catalog, has_status_token};
 use crate::events::EventRecorder;
@@ -124,7 +124,7 @@ impl Controller {
             }
             let mut local = known.unwrap_or_else(|| LocalSink {
                 role,
-                since: Instant::now(),
+                handover: Handover::default(),
                 admission,
                 spec: sink.spec.clone(),
                 assigned: AssignedSink {
@@ -139,7 +139,7 @@ impl Controller {
                 failed: None,
             });
             if local.role != role {
-                (local.role, local.since) = (role, Instant::now());
+                (local.role, local.handover) = (role, Handover::default());
                 local.reclaimed_after = None;
                 local.events.forget_status();
             }

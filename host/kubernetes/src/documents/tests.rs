@@ -70,7 +70,7 @@ fn assign(mirror: &mut Mirror, of_tenant: Value, of_sink: Value) -> Assignment {
 
 #[test]
 fn the_mirror_is_a_configuration_directory_that_follows_its_secrets() {
-    let mut mirror = Mirror::create().unwrap();
+    let mut mirror = Mirror::create(&std::env::temp_dir()).unwrap();
     let settings = json!({ "sink": { "schema": "${HOME}" } });
     let assignment = assign(&mut mirror, json!({}), settings);
     assert!(assignment.validate().sinks[&name()].is_ok());
@@ -160,7 +160,7 @@ fn a_sink_cannot_leave_its_grants() {
         ),
         (json!({ "sink": { "a": deep } }), "nested too deep"),
     ] {
-        let mut mirror = Mirror::create().unwrap();
+        let mut mirror = Mirror::create(&std::env::temp_dir()).unwrap();
         let validation = assign(&mut mirror, json!({}), changes).validate();
         let rejection = validation.sinks[&name()].clone().unwrap_err();
         assert_eq!(rejection.reason, Reason::InvalidSpec);
@@ -187,11 +187,11 @@ fn an_identity_can_read_only_projected_tokens_and_only_a_tenant_has_one() {
     ] {
         let mut tenant = signing(file);
         tenant["grants"] = json!({ "http": ["https://a.test"] });
-        let mut mirror = Mirror::create().unwrap();
+        let mut mirror = Mirror::create(&std::env::temp_dir()).unwrap();
         let validation = assign(&mut mirror, tenant, json!({})).validate();
         assert_eq!(validation.sinks[&name()].is_ok(), is_allowed, "{file}");
     }
-    let mut mirror = Mirror::create().unwrap();
+    let mut mirror = Mirror::create(&std::env::temp_dir()).unwrap();
     let validation = assign(&mut mirror, json!({}), signing(projected)).validate();
     let message = validation.sinks[&name()].clone().unwrap_err().message;
     assert!(
@@ -280,7 +280,7 @@ fn a_tenant_needs_its_secrets_and_shared_stores() {
             "unknown field `path`",
         ),
     ] {
-        let mut mirror = Mirror::create().unwrap();
+        let mut mirror = Mirror::create(&std::env::temp_dir()).unwrap();
         let validation = assign(&mut mirror, changes, json!({})).validate();
         let rejection = &validation.tenants["acme"];
         assert_eq!(rejection.reason, reason, "{rejection:?}");
@@ -300,7 +300,12 @@ fn the_program_agrees_with_the_rules_of_the_crds() {
     for case in serde_saphyr::from_str::<Vec<Value>>(&cases).unwrap() {
         let of_tenant = case.get("tenant").unwrap_or(&generous).clone();
         let of_sink = case.get("sink").cloned().unwrap_or(json!({}));
-        let validation = assign(&mut Mirror::create().unwrap(), of_tenant, of_sink).validate();
+        let validation = assign(
+            &mut Mirror::create(&std::env::temp_dir()).unwrap(),
+            of_tenant,
+            of_sink,
+        )
+        .validate();
         let is_valid = validation.sinks[&name()].is_ok();
         assert_eq!(
             is_valid,
@@ -322,5 +327,33 @@ fn the_source_is_summarized() {
     ] {
         let spec = json!({ "source": section }).to_string();
         assert_eq!(source(&spec).as_deref(), expected);
+    }
+}
+
+#[test]
+fn a_private_ca_from_a_secret_becomes_the_sslrootcert_of_its_url() {
+    let convert = |state: Value| {
+        let spec = json!({
+            "materialize": { "url": "postgres://mz/db?sslmode=verify-ca", "ca_file": reference("acme") },
+            "postgres": { "state": state },
+            "checkpoint": { "store": "postgres:state" },
+        });
+        let (root, mut used) = (Path::new("/m"), BTreeSet::new());
+        tenant(&spec.to_string(), root, &secrets("pem"), &mut used)
+    };
+    let ca_file = reference("acme");
+    let document = convert(json!({ "url": "postgres://db/b", "ca_file": ca_file })).unwrap();
+    for url in ["postgres://mz/db?sslmode=verify-ca&", "postgres://db/b?"] {
+        let url = format!("{url}sslrootcert=%2Fm%2Fsecrets%2Facme%2Fpassword");
+        assert!(document.contains(&url), "{document}");
+    }
+    assert!(!document.contains("ca_file"), "{document}");
+    for (setting, value, expected) in [
+        ("url_secret", "state", "needs url"),
+        ("url", "postgres://db/b?sslrootcert=a", "conflicts"),
+    ] {
+        let rejection = convert(json!({ setting: value, "ca_file": ca_file })).unwrap_err();
+        let expected = format!("spec.postgres.state.ca_file: {expected}");
+        assert!(rejection.message.starts_with(&expected), "{rejection:?}");
     }
 }

@@ -91,6 +91,15 @@ impl CommitLog {
         last.map_or(0, |commit| commit.frontier)
     }
 
+    /// The longest time between two commits of a sink, of which the second came after `since`.
+    pub fn longest_gap(&self, since: Instant) -> Duration {
+        let all = lock(&self.commits);
+        let pairs = all.values().flat_map(|commits| commits.windows(2));
+        let pairs = pairs.filter(|pair| pair[1].seen > since);
+        let gaps = pairs.map(|pair| pair[1].seen - pair[0].seen);
+        gaps.max().unwrap_or_default()
+    }
+
     pub fn epochs(&self) -> Vec<Option<i64>> {
         let all = lock(&self.commits);
         all.values()

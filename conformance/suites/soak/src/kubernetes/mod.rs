@@ -2,6 +2,7 @@
 //! After each step, every table in PostgreSQL must equal its view.
 
 mod commits;
+pub mod kubelet;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
