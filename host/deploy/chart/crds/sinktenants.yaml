@@ -535,6 +535,27 @@ spec:
               materialize:
                 description: The connection to Materialize.
                 properties:
+                  ca_file:
+                    description: The PEM certificates of the server's private CA.
+                    properties:
+                      secretKeyRef:
+                        description: >-
+                          The Secret key that holds the content. The Secret must be in the pods'
+                          namespace.
+                        properties:
+                          key:
+                            type: string
+                          name:
+                            type: string
+                        required:
+                        - name
+                        - key
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                    required:
+                    - secretKeyRef
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   cluster:
                     description: "The cluster that runs the subscription. Default: the user's default cluster."
                     type: string
@@ -580,6 +601,27 @@ spec:
                 additionalProperties:
                   description: A PostgreSQL connection, under the name that the sink uses for it.
                   properties:
+                    ca_file:
+                      description: The PEM certificates of the server's private CA.
+                      properties:
+                        secretKeyRef:
+                          description: >-
+                            The Secret key that holds the content. The Secret must be in the pods'
+                            namespace.
+                          properties:
+                            key:
+                              type: string
+                            name:
+                              type: string
+                          required:
+                          - name
+                          - key
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                      required:
+                      - secretKeyRef
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
                     idle_timeout:
                       description: How long a transaction may be idle between statements.
                       pattern: >-
