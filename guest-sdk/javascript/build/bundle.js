@@ -1,4 +1,4 @@
-// Bundles the sink, its dependencies and the SDK into one module.
+// Bundles the sink, its dependencies and the SDK into one script: an async function for `src/engine.js`.
 
 import { readFile } from 'node:fs/promises';
 import { isBuiltin } from 'node:module';
@@ -18,6 +18,10 @@ const CONTRACT = /^materialize:sink\/([\w-]+)@/;
 const GLOBALS = 'mz-sink:globals';
 /** Nothing is written there: it names the code in the bundler's answer. */
 const OUTPUT = 'sink.js';
+/** The parameters of the script. */
+const [IMPORTS, LOADED] = ['mzSinkImports', 'mzSinkLoaded'];
+/** The namespace of the modules that stand for the contract's interfaces. */
+const HOST = 'mz-sink-host';
 
 const sdk = (path) => JSON.stringify(fileURLToPath(new URL(`../src/${path}`, import.meta.url)));
 
@@ -42,8 +46,7 @@ export async function bundle(project) {
       ${isDerived ? `checkGuess(sink, ${names});` : ''}
       return optionalExports(sink, call, ${names});
     };
-    export const sink = component(author.default, extend, valueTypes);
-    export const { maintenance, readBack, retirement } = sink;
+    const sink = component(author.default, extend, valueTypes);
   `;
   const valueTypes =
     isDerived || project.versions?.get('sink') === LATEST
@@ -55,24 +58,28 @@ export async function bundle(project) {
     ${author}
     ${valueTypes}
     import { component } from ${sdk('component.js')};
-    ${isDerived || exported.length > 0 ? withOptional : 'export const sink = component(author.default, undefined, valueTypes);'}
+    ${isDerived || exported.length > 0 ? withOptional : 'const sink = component(author.default, undefined, valueTypes);'}
+    ${LOADED}({ ...sink, sink });
   `;
   const { code, map, imports } = await compile(project, entry, {
     plugins: [globals(project, usage)],
+    banner: { js: `(async (${IMPORTS}, ${LOADED}) => { 'use strict';` },
+    footer: { js: '})' },
   });
   checkCapabilities(project, imports);
   const sourceMap = JSON.parse(map);
-  const paths = new Set(imports.map(({ path }) => path).filter((path) => CONTRACT.test(path)));
   return {
-    code: withLineTable(withoutProperties(code), sourceMap, project.folder),
+    code: `${withLineTable(withoutProperties(code), sourceMap, project.folder)}//# sourceURL=${OUTPUT}\n`,
     map: sourceMap,
     features: usage.features,
     warnings: localeWarnings(own),
-    wit: worldText({ ...project, exported }, [...paths]),
+    imports,
+    exported,
+    wit: worldText({ ...project, exported }, imports),
   };
 }
 
-async function compile(project, entry, { external = [], plugins = [] }) {
+async function compile(project, entry, { plugins = [], ...options }) {
   const { folder } = project;
   const nodeOnly = new NodeOnlyImports(isBuiltin);
   let result;
@@ -91,7 +98,9 @@ async function compile(project, entry, { external = [], plugins = [] }) {
       conditions: ['mz-sink-component', 'module'],
       logLevel: 'silent',
       absWorkingDir: folder,
-      external,
+      // A script is not a module.
+      supported: { 'import-meta': false },
+      ...options,
       plugins: [...plugins, contract(project), awsXml, nodeOnly.plugin()],
     });
   } catch (error) {
@@ -101,7 +110,9 @@ async function compile(project, entry, { external = [], plugins = [] }) {
   const [map, code] = [`${OUTPUT}.map`, OUTPUT].map(
     (name) => result.outputFiles.find(({ path }) => path.endsWith(name)).text,
   );
-  return { code, map, imports: result.metafile.outputs[OUTPUT].imports };
+  const used = Object.entries(result.metafile.outputs[OUTPUT].inputs).filter(([, input]) => input.bytesInOutput > 0);
+  const imports = used.flatMap(([path]) => (path.startsWith(`${HOST}:`) ? [path.slice(HOST.length + 1)] : []));
+  return { code, map, imports: imports.sort() };
 }
 
 /** Adapts the engine's global objects to the features that it keeps and the imports of the world. */
@@ -133,7 +144,7 @@ function globals({ capabilities, folder }, { features, hasEventLoop, usesTimers,
 }
 
 /**
- * Keeps the contract's interfaces as imports, in the versions that the world names, and removes
+ * Takes the contract's interfaces from the engine, in the versions that the world names, and removes
  * those that nothing uses.
  */
 function contract({ versions }) {
@@ -146,8 +157,11 @@ function contract({ versions }) {
     setup(build) {
       build.onResolve({ filter: CONTRACT }, ({ path }) => ({
         path: inWorld(path),
-        external: true,
+        namespace: HOST,
         sideEffects: false,
+      }));
+      build.onLoad({ filter: /.*/, namespace: HOST }, ({ path }) => ({
+        contents: `module.exports = ${IMPORTS}[${JSON.stringify(path)}];`,
       }));
     },
   };
@@ -164,7 +178,7 @@ const awsXml = {
 };
 
 function checkCapabilities({ capabilities }, imports) {
-  for (const { path } of imports) {
+  for (const path of imports) {
     const name = CONTRACT.exec(path)?.[1];
     if (name && name !== 'changes' && !capabilities.includes(name)) {
       throw new Refusal(

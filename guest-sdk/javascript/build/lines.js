@@ -9,7 +9,7 @@ import { LINES } from '../src/traceback.js';
 const SDK = fileURLToPath(new URL('../src/', import.meta.url));
 
 /**
- * Appends the table, so that all lines stay where they are.
+ * Puts the table at the start of the first line, so that all lines stay where they are.
  *
  * @param {string} code
  * @param {import('node:module').SourceMapPayload} payload
@@ -34,5 +34,5 @@ export function withLineTable(code, payload, folder) {
   }
   runs.push([lines.length + 1, -1, 0]);
   const table = JSON.stringify(JSON.stringify({ files, runs }));
-  return `${code}\nglobalThis[Symbol.for('${LINES}')] = ${table};\n`;
+  return `globalThis[Symbol.for('${LINES}')] = ${table}; ${code}`;
 }

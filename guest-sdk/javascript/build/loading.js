@@ -1,26 +1,77 @@
-// The sink is loaded while its component is built. What is thrown then comes as a text of the tool,
-// with places in the bundle.
+// Loads the script once in its engine, so that the build reports what it throws. Only the engine runs
+// the author's code, and it reaches nothing outside its own memory.
 
 import { SourceMap } from 'node:module';
 import { relative, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
+import { Refusal } from './refusal.js';
+
 const SDK = fileURLToPath(new URL('..', import.meta.url));
 
-/** What was thrown and where, or undefined when the tool says something else. */
-export function loadingError(message, map, folder) {
-  const called = /unknown imported function: '(?:materialize:sink\/)?([\w:/-]+)@/.exec(message)?.[1];
-  if (called) {
-    return `the sink uses ${called} while it is loading, but there is no host yet: use it in \`open\` or later`;
+/** The id of the sections of a component that hold its core modules. */
+const CORE_MODULE = 1;
+
+/** The engine calls these itself. Their results can be zero. */
+const HARMLESS = /^(wasi_snapshot_preview1|wasi:clocks\/|wasi:io\/poll|wasi:random\/)/;
+
+/** Throws a `Refusal` unless the sink loads and describes itself. */
+export async function checkLoading(engine, { code, map }, folder) {
+  const module = await WebAssembly.compile(largestModule(engine));
+  const imports = {};
+  for (const { module: from, name } of WebAssembly.Module.imports(module)) {
+    (imports[from] ??= {})[name] = HARMLESS.test(from) ? zero(from, name) : unavailable(from);
   }
-  if (message.includes('does not export a "sink" interface')) {
-    return 'an `await` at the top level never resolves: move it into `open`';
+  const bytes = (start, length) => Buffer.from(exports.memory.buffer, start, length);
+  imports['materialize:script/source@0.1.0'] = {
+    read(result) {
+      const script = Buffer.from(code);
+      const start = exports.cabi_realloc(0, 0, 1, script.length);
+      script.copy(bytes(start, script.length));
+      new Uint32Array(exports.memory.buffer, result, 2).set([start, script.length]);
+    },
+    fail(start, length) {
+      throw new Refusal(loadingError(String(bytes(start, length)), map, folder));
+    },
+  };
+  const { exports } = await WebAssembly.instantiate(module, imports);
+  try {
+    exports[Object.keys(exports).find((name) => /^materialize:sink\/sink@.*#describe$/.test(name))]();
+  } catch (error) {
+    if (error instanceof Refusal) throw error;
+    throw new Refusal(
+      `the sink crashed while it was loading (${error.message}), or an \`await\` at the top level never resolves: move it into \`open\``,
+    );
   }
-  const thrown =
-    /^Exception while evaluating top-level script\n(?:sink\.js:\d+:\d+ |uncaught exception: )?(.*)/m;
-  const reason = thrown.exec(message)?.[1];
-  if (reason === undefined) return undefined;
-  return `${placeOf(message, new SourceMap(map), folder)}the sink threw while it was loading: ${reason}`;
+}
+
+/** JavaScript must return a BigInt for a result of 64 bits. */
+const zero = (from, name) => () => (from.startsWith('wasi:') && /^(now|resolution|.*u64)$/.test(name) ? 0n : 0);
+
+const unavailable = (from) => () => {
+  const name = from.replace(/^materialize:sink\/|@.*/g, '');
+  throw new Refusal(`the sink uses ${name} while it is loading, but there is no host yet: use it in \`open\` or later`);
+};
+
+/** The interpreter. The component's other modules only adapt its calls. */
+function largestModule(component) {
+  let largest = component.subarray(0, 0);
+  for (let at = 8; at < component.length; ) {
+    const id = component[at++];
+    let size = 0;
+    for (let shift = 0, byte = 0x80; byte & 0x80; shift += 7) {
+      byte = component[at++];
+      size |= (byte & 0x7f) << shift;
+    }
+    if (id === CORE_MODULE && size > largest.length) largest = component.subarray(at, at + size);
+    at += size;
+  }
+  return largest;
+}
+
+/** What was thrown and where. `reason` has the stack trace after its first line. */
+export function loadingError(reason, map, folder) {
+  return `${placeOf(reason, new SourceMap(map), folder)}the sink threw while it was loading: ${reason.split('\n')[0]}`;
 }
 
 /** The innermost line of the author's own code, if there is one. */

@@ -1,6 +1,7 @@
 #!/usr/bin/env node
 // Makes a component of the project in a folder: `mz-sink-build [--out FILE] [FOLDER]`.
 
+import { readFile, rename, writeFile } from 'node:fs/promises';
 import { parseArgs } from 'node:util';
 import { resolve } from 'node:path';
 
@@ -9,8 +10,8 @@ import { Refusal } from './refusal.js';
 import { readProject } from './project.js';
 import { checkTypes } from './types.js';
 import { bundle } from './bundle.js';
-import { buildCache } from './cache.js';
-import { componentize } from './componentize.js';
+import { attach, engineFor } from './engine.js';
+import { checkLoading } from './loading.js';
 
 const USAGE = 'usage: mz-sink-build [--out FILE] [FOLDER]';
 
@@ -28,17 +29,24 @@ async function main() {
   await checkTypes(project);
   const bundled = await bundle(project);
   for (const warning of bundled.warnings) console.error(`warning: ${warning}`);
-  const cache = await buildCache(project, bundled, out);
-  if (await cache.isCurrent()) return;
   try {
-    await componentize(project, bundled, out);
+    await write(project, bundled, out);
   } catch (error) {
     const defined = error.message.split(DEFINED_EXPORTS)[1];
     if (defined === undefined) throw error;
     const exported = defined.split(']')[0].match(/[\w-]+/g) ?? [];
-    await componentize(project, await bundle({ ...project, exported }), out);
+    await write(project, await bundle({ ...project, exported }), out);
   }
-  await cache.record();
+}
+
+async function write(project, bundled, out) {
+  const engine = await engineFor(project, bundled);
+  const component = attach(engine, bundled.code);
+  if (await readFile(out).then((built) => built.equals(component), () => false)) return;
+  await checkLoading(engine, bundled, project.folder);
+  // An interrupted build must not leave an incomplete component.
+  await writeFile(`${out}.partial`, component);
+  await rename(`${out}.partial`, out);
 }
 
 try {

@@ -1,12 +1,12 @@
 // Reads the parts of a project from its folder.
 
-import { readFile, readdir } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { OPTIONAL } from '../src/optional.js';
 import { Refusal } from './refusal.js';
-import { guessExports } from './world.js';
+import { contractFolder, filesIn, guessExports } from './world.js';
 
 /** The interfaces of the contract that a world may import, apart from the one for the rows. */
 const CAPABILITIES = ['http', 'log', 'clock', 'random', 'postgres', 'redis'];
@@ -35,17 +35,9 @@ export async function readProject(folder) {
 /** A world may rely on the SDK's copy of the contract, which was 0.1.2 in an earlier release. */
 async function worldFile(folder) {
   const text = await read(folder, 'wit/world.wit');
-  if (existsSync(await contractFolder(join(folder, 'wit/deps'), '0.1.2'))) return text;
+  const files = await filesIn(join(folder, 'wit'), '.');
+  if (existsSync(join(folder, 'wit', contractFolder(files, '0.1.2')))) return text;
   return text.replace(/(materialize:sink\/[\w-]+)@0\.1\.2\b/g, `$1@${CONTRACTS.at(-1)}`);
-}
-
-/** Where a version of the contract belongs: a package may be defined only once. */
-export async function contractFolder(deps, version) {
-  for (const name of existsSync(deps) ? await readdir(deps) : []) {
-    const text = await readFile(join(deps, name, 'host.wit'), 'utf8').catch(() => '');
-    if (text.includes(`package materialize:sink@${version};`)) return join(deps, name);
-  }
-  return join(deps, `materialize-sink-${version}`);
 }
 
 /** The code may use every capability, and the component imports those that it does use. */

@@ -1,5 +1,9 @@
 // The world of a component: the project's own, or one derived from its code.
 
+import { readFile, readdir, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+
 import { OPTIONAL } from '../src/optional.js';
 
 /** The version of the contract in the SDK's `wit` folder. */
@@ -49,4 +53,64 @@ export function worldText({ text, exported }, imports) {
     .replace(/\/\/.*$/gm, '')
     .replace(/\bimport\s+materialize:sink\/http@[^;]*;/, '')
     .replace(/\bworld\s+[\w-]+\s*\{/, `$& import ${http};`);
+}
+
+/** The package with which an engine gets its script from the host. */
+const SCRIPT_PACKAGE = `package materialize:script@0.1.0;
+
+interface source {
+    read: func() -> list<u8>;
+    fail: func(reason: string);
+}
+`;
+
+/**
+ * The WIT files of an engine by their paths: the project's, the world, and the packages that it needs.
+ *
+ * @param {{ folder: string, isDerived?: boolean }} project
+ * @param {string} world
+ * @returns {Promise<Record<string, string>>}
+ */
+export async function witFiles({ folder, isDerived }, world) {
+  const own = isDerived ? {} : await filesIn(join(folder, 'wit'), '.');
+  const contract = await filesIn(fileURLToPath(new URL('../wit', import.meta.url)), contractFolder(own, CONTRACT));
+  const start = /^(?:(?!\/\/).)*?\bworld\s+[\w-]+\s*\{/m;
+  return {
+    ...own,
+    ...contract,
+    'deps/materialize-script/source.wit': SCRIPT_PACKAGE,
+    'world.wit': world.replace(start, '$& import materialize:script/source@0.1.0;'),
+  };
+}
+
+/**
+ * Where a version of the contract belongs among `files`: a package may be defined only once.
+ *
+ * @param {Record<string, string>} files
+ * @param {string} version
+ * @returns {string}
+ */
+export function contractFolder(files, version) {
+  const isContract = (/** @type {string} */ path) =>
+    path.endsWith('/host.wit') && files[path].includes(`package materialize:sink@${version};`);
+  const found = Object.keys(files).find(isContract);
+  return found?.slice(0, -'/host.wit'.length) ?? `deps/materialize-sink-${version}`;
+}
+
+/**
+ * The WIT files below a folder, with `prefix` before their paths. Symbolic links are followed.
+ *
+ * @param {string} folder
+ * @param {string} prefix
+ * @returns {Promise<Record<string, string>>}
+ */
+export async function filesIn(folder, prefix) {
+  /** @type {Record<string, string>} */
+  const files = {};
+  for (const name of (await readdir(folder)).sort()) {
+    const [path, key] = [join(folder, name), join(prefix, name)];
+    if (name.endsWith('.wit')) files[key] = await readFile(path, 'utf8');
+    else if ((await stat(path)).isDirectory()) Object.assign(files, await filesIn(path, key));
+  }
+  return files;
 }

@@ -26,7 +26,7 @@ export function component(author, extend, valueTypes) {
       throw new TypeError(`the default export has no method ${method}: it must be a sink`);
     }
   }
-  // This runs while the component is built, so a wrong description is reported by the build.
+  // The build also runs this, so a wrong description is reported by the build.
   const description = checked(sink.describe());
   if (!valueTypes && JSON.parse(description.configSchema)?.['mz:typed-values']) {
     throw new TypeError(

@@ -1,4 +1,4 @@
-// Whether there is a host. Modules are loaded while the component is built, when there is none.
+// Whether the sink has been called. Its modules load before that, and also in the build, without a host.
 
 let isRunning = false;
 

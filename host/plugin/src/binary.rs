@@ -4,12 +4,14 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::error::LoadError;
+use crate::script;
 use crate::structure::{self, ComponentLimits, Refusal, Structure};
 use crate::text::clean;
 
-/// A component as it is in its file.
+/// A component as it is in its file, until its script is detached.
 pub(crate) struct Binary {
     path: PathBuf,
     pub(crate) bytes: Vec<u8>,
@@ -83,6 +85,19 @@ impl Binary {
                 path: self.path.clone(),
             },
         })
+    }
+
+    /// Removes the script from an engine, so that [`Self::bytes`] and [`Self::digest`] are those of
+    /// the code to compile.
+    pub(crate) fn detach_script(&mut self) -> Result<Arc<[u8]>, LoadError> {
+        let script = script::detach(&mut self.bytes).ok_or_else(|| {
+            self.invalid(&format!(
+                "it needs its script in one custom section `{}`; build it again, and do not strip it",
+                script::SECTION
+            ))
+        })?;
+        self.digest = digest(&self.bytes);
+        Ok(script)
     }
 
     /// Recognises frequent mistakes.

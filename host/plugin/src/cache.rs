@@ -1,7 +1,7 @@
 //! Compiled components on disk, so that a restart does not compile again.
 //!
 //! ```text
-//!   <digest of the component>-<compiler and settings>.cwasm = an artifact with its seal
+//!   <digest of the compiled bytes>-<compiler and settings>.cwasm = an artifact with its seal
 //! ```
 //!
 //! An artifact is machine code. It is run only from a directory and a file that nobody else can

@@ -22,6 +22,7 @@ use crate::error::LoadError;
 use crate::host::Account;
 use crate::limits::{Exceeded, Limit, Limits};
 use crate::loaded::Linked;
+use crate::script;
 use crate::state::State;
 use crate::structure::Structure;
 use crate::text::{clean, shown};
@@ -35,6 +36,8 @@ const DESCRIPTION: usize = 1 << 20;
 const DESCRIBE_MEMORY: usize = 256 << 20;
 const DESCRIBE_CPU: Duration = Duration::from_secs(3);
 const DESCRIBE_TIME: Duration = Duration::from_secs(60);
+/// The CPU time for an engine, which also runs its script's top-level code.
+const DESCRIBE_SCRIPT_CPU: Duration = Duration::from_secs(15);
 
 /// The smallest component for the baseline compiler, in bytes. Optimising a smaller one takes only a
 /// few seconds, which its faster code makes up for.
@@ -45,6 +48,7 @@ const BASELINE_SIZE: usize = 2 << 20;
 pub struct SinkComponent {
     engine: Engine,
     pre: Arc<Linked>,
+    script: Option<Arc<[u8]>>,
     sink: sink::GuestIndices,
     /// Interfaces that a sink may leave out.
     maintenance: Option<maintenance::GuestIndices>,
@@ -134,12 +138,20 @@ impl SinkComponent {
         )
     }
 
-    fn link(engine: &Engine, path: &Path, binary: Binary) -> Result<Self, LoadError> {
-        let structure = binary.structure(&engine.limits)?;
+    fn link(engine: &Engine, path: &Path, mut binary: Binary) -> Result<Self, LoadError> {
+        let mut structure = binary.structure(&engine.limits)?;
+        // Reading its own script is no permission, so the import is not shown.
+        let imports = &mut structure.imports;
+        let is_engine = imports
+            .extract_if(.., |name| name == script::INTERFACE)
+            .count()
+            > 0;
         let wit_version = contract::check(path, &structure, engine.capabilities)?;
+        let (digest, size) = (binary.digest.clone(), binary.bytes.len() as u64);
+        let script = is_engine.then(|| binary.detach_script()).transpose()?;
         let shape = |e: wasmtime::Error| LoadError::Shape(clean(&format!("{e:#}"), 1024));
         let link = || {
-            let component = compiled(engine, &binary)?;
+            let component = compiled(engine, &binary, is_engine)?;
             let pre =
                 linker(engine, &component).and_then(|linker| linker.instantiate_pre(&component));
             pre.map_err(shape)
@@ -158,13 +170,14 @@ impl SinkComponent {
         Ok(Self {
             engine: engine.clone(),
             pre,
+            script,
             sink,
             maintenance: maintenance.transpose().map_err(shape)?,
             read_back: read_back.transpose().map_err(shape)?,
             retirement: retirement.transpose().map_err(shape)?,
             diagnostics: diagnostics.transpose().map_err(shape)?,
-            size: binary.bytes.len() as u64,
-            digest: binary.digest,
+            size,
+            digest,
             imports,
             exports,
             wit_version,
@@ -202,9 +215,15 @@ impl SinkComponent {
     /// # Errors
     /// [`LoadError::Describe`] when it fails, loops, says too much or takes too much memory.
     pub async fn inspect(&self) -> Result<Inspection, LoadError> {
+        let cpu_timeout = if self.script.is_some() {
+            DESCRIBE_SCRIPT_CPU
+        } else {
+            DESCRIBE_CPU
+        };
+        let not_described = |error| not_described(error, cpu_timeout);
         let limits = Limits {
             memory: DESCRIBE_MEMORY,
-            cpu_timeout: DESCRIBE_CPU,
+            cpu_timeout,
             idle_timeout: DESCRIBE_TIME,
             call_timeout: DESCRIBE_TIME,
             ..Limits::default()
@@ -235,7 +254,8 @@ impl SinkComponent {
     }
 
     /// A new instance in a store of its own.
-    pub(crate) async fn instantiate(&self, state: State) -> wasmtime::Result<Instance> {
+    pub(crate) async fn instantiate(&self, mut state: State) -> wasmtime::Result<Instance> {
+        state.script.clone_from(&self.script);
         let (brought_along, handles) = (state.brought_along(), state.most_handles());
         let mut store = Store::new(self.pre.engine(), state);
         store.data_mut().growth.set_component(self.engine.limits);
@@ -282,14 +302,14 @@ impl std::fmt::Debug for SinkComponent {
 
 /// Why a component did not describe itself. The limits for this are fixed, so the text names no
 /// setting.
-fn not_described(error: wasmtime::Error) -> LoadError {
+fn not_described(error: wasmtime::Error, cpu_timeout: Duration) -> LoadError {
     let exceeded = error.downcast_ref::<Exceeded>();
     LoadError::Describe(match exceeded.map(|exceeded| exceeded.limit) {
         Some(Limit::Memory) => {
             let mib = DESCRIBE_MEMORY >> 20;
             format!("it needs more than {mib} MiB of memory")
         }
-        Some(Limit::Cpu) => format!("it uses more than {DESCRIBE_CPU:?} of CPU time"),
+        Some(Limit::Cpu) => format!("it uses more than {cpu_timeout:?} of CPU time"),
         Some(Limit::Idle | Limit::Call) => format!("it takes more than {DESCRIBE_TIME:?}"),
         _ => match shown(error.root_cause(), 1024) {
             // The runtime has no error type for this.
@@ -302,21 +322,25 @@ fn not_described(error: wasmtime::Error) -> LoadError {
 }
 
 /// The compiled form of a component: from the cache, or made now and kept.
-fn compiled(engine: &Engine, binary: &Binary) -> Result<Component, LoadError> {
+fn compiled(engine: &Engine, binary: &Binary, is_engine: bool) -> Result<Component, LoadError> {
     let cached = |wasm| {
         engine
             .cache
             .as_ref()?
             .get(wasm, &Origin::new(wasm, &binary.digest))
     };
-    let baseline = engine
-        .baseline
-        .as_ref()
-        .filter(|_| binary.bytes.len() >= BASELINE_SIZE);
-    if let Some(component) = cached(&engine.wasm).or_else(|| cached(baseline?)) {
+    // An edit does not change a script's engine, so optimising it pays off.
+    let is_rebuilt_often = !is_engine && binary.bytes.len() >= BASELINE_SIZE;
+    let baseline = engine.baseline.as_ref().filter(|_| is_rebuilt_often);
+    let lookup = || cached(&engine.wasm).or_else(|| cached(baseline?));
+    if let Some(component) = lookup() {
         return Ok(component);
     }
     let compiler = engine.compiler.as_ref().ok_or(LoadError::NotCompiled)?;
+    let _compilation = engine.compilations.begin(&binary.digest);
+    if let Some(component) = lookup() {
+        return Ok(component);
+    }
     tracing::info!(digest = binary.digest, "compiling the component");
     let compile = |wasm, strategy| {
         let origin = Origin::new(wasm, &binary.digest);
@@ -348,6 +372,7 @@ fn linker(engine: &Engine, component: &Component) -> wasmtime::Result<Linker<Sta
     offered::clock::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     offered::random::add_to_linker::<_, Own>(&mut linker, |state| state)?;
     crate::wasi::add_to_linker(&mut linker)?;
+    script::add_to_linker(&mut linker)?;
     for capability in engine.capabilities.0 {
         (capability.add_to_linker)(&mut linker)?;
     }

@@ -1,6 +1,7 @@
 //! The compiler and the clock that keeps guests from running for ever.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use wasmtime::Strategy;
@@ -8,7 +9,7 @@ use wasmtime::Strategy;
 use crate::cache::Cache;
 use crate::compile::Compiler;
 use crate::error::LoadError;
-use crate::loaded::LoadedComponents;
+use crate::loaded::{Compilations, LoadedComponents};
 use crate::registry::CapabilityRegistry;
 use crate::runtime;
 use crate::structure::ComponentLimits;
@@ -53,11 +54,12 @@ impl Default for EngineOptions {
 #[derive(Clone)]
 pub struct Engine {
     pub(crate) wasm: wasmtime::Engine,
-    /// Winch, for large components that are not in the cache as optimised code.
+    /// Winch, for large components without a script that are not in the cache as optimised code.
     pub(crate) baseline: Option<wasmtime::Engine>,
     pub(crate) cache: Option<Cache>,
     /// `None` only takes components from the cache.
     pub(crate) compiler: Option<Compiler>,
+    pub(crate) compilations: Arc<Compilations>,
     pub(crate) limits: ComponentLimits,
     pub(crate) capabilities: CapabilityRegistry,
     /// `None` unless the engine is for many sinks.
@@ -82,6 +84,7 @@ impl Engine {
             baseline: None,
             cache,
             compiler: Some(options.compiler),
+            compilations: Arc::default(),
             limits: options.limits,
             capabilities: CapabilityRegistry(&[]),
             loaded: options.pool.map(|_| LoadedComponents::default()),

@@ -36,6 +36,7 @@ mod loaded;
 mod log;
 mod registry;
 mod runtime;
+mod script;
 mod sink;
 mod state;
 mod structure;

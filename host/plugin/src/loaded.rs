@@ -1,7 +1,7 @@
 //! Shares the machine code and linked imports of a component between the sinks that run it.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 
 use wasmtime::component::InstancePre;
 
@@ -44,5 +44,34 @@ impl LoadedComponents {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Key, Weak<Linked>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The digests that are being compiled, so that sinks with the same code wait for one compiler.
+#[derive(Default)]
+pub(crate) struct Compilations {
+    running: Mutex<HashSet<String>>,
+    ended: Condvar,
+}
+
+/// Ends a compilation when it is dropped.
+pub(crate) struct Compilation<'a>(&'a Compilations, &'a str);
+
+impl Compilations {
+    /// Blocks while another thread compiles the same code.
+    pub(crate) fn begin<'a>(&'a self, digest: &'a str) -> Compilation<'a> {
+        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_taken = |running: &mut HashSet<String>| !running.insert(digest.to_owned());
+        drop(self.ended.wait_while(running, is_taken));
+        Compilation(self, digest)
+    }
+}
+
+impl Drop for Compilation<'_> {
+    fn drop(&mut self) {
+        let Self(all, digest) = self;
+        let mut running = all.running.lock().unwrap_or_else(PoisonError::into_inner);
+        running.remove(*digest);
+        all.ended.notify_all();
     }
 }

@@ -450,6 +450,7 @@ fn stopped(error: wasmtime::Error) -> SinkError {
     }
     match error.downcast_ref::<Stop>() {
         Some(stop @ Stop::Contract(_)) => SinkError::Trapped(host_failure("contract", stop)),
+        Some(stop @ Stop::Script(_)) => SinkError::Trapped(host_failure("trap", stop)),
         Some(stop @ Stop::NotKept(_)) => SinkError::Limit(host_failure("dead-letter", stop)),
         None => of_engine(error.root_cause()),
     }

@@ -46,11 +46,15 @@ pub(crate) enum Stop {
     /// A rejected row could not be kept, so it would be lost.
     #[error("{0}")]
     NotKept(String),
+    #[error("the script failed while it was loading: {0}")]
+    Script(String),
 }
 
 /// The host's side of one instance.
 pub(crate) struct State {
     pub(crate) host: HostState,
+    /// The script of the instance's component, if that is an engine.
+    pub(crate) script: Option<Arc<[u8]>>,
     wasi: Option<Box<WasiContext>>,
     clocks: Arc<Clocks>,
     capabilities: CapabilityStates,
@@ -82,6 +86,7 @@ impl State {
                 account.processor.clone(),
             )),
             capabilities: CapabilityStates::new(capabilities),
+            script: None,
             wasi: None,
             views: Vec::new(),
             batch: None,

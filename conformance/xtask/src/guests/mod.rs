@@ -16,6 +16,9 @@ pub use rust::build;
 /// A sink may import only from this package. The host offers nothing else.
 const PACKAGE: &str = "materialize:sink/";
 
+/// The package with which an engine reads its script.
+const SCRIPT: &str = "materialize:script/";
+
 /// Names of the components.
 pub fn names() -> Vec<&'static str> {
     rust::names().chain(scripts::names()).collect()
@@ -80,7 +83,11 @@ fn world(bytes: &[u8]) -> Result<(Vec<String>, Vec<String>)> {
 
 fn check_world(bytes: &[u8]) -> Result<()> {
     let (imports, exports) = world(bytes)?;
-    let is_offered = |name: &&String| name.starts_with(PACKAGE) || name.starts_with("wasi:");
+    let is_offered = |name: &&String| {
+        [PACKAGE, SCRIPT, "wasi:"]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+    };
     if let Some(foreign) = imports.iter().find(|name| !is_offered(name)) {
         bail!("it imports {foreign}: a sink may import only {PACKAGE}* and WASI");
     }
@@ -95,6 +102,7 @@ fn report(component: &Path) -> Result<()> {
     let (imports, _) = world(&bytes)?;
     let mut imports: Vec<&str> = imports
         .iter()
+        .filter(|name| !name.starts_with(SCRIPT))
         .map(|name| name.strip_prefix(PACKAGE).unwrap_or("WASI"))
         .collect();
     imports.dedup();

@@ -5,11 +5,9 @@ from __future__ import annotations
 import argparse
 import importlib
 import importlib.util
-import os
+import json
 import re
-import subprocess
 import sys
-import tempfile
 import tomllib
 import traceback
 from dataclasses import dataclass
@@ -17,7 +15,11 @@ from pathlib import Path
 
 from mz_sink import host
 from mz_sink.calls import OPTIONAL_EXPORTS, Calls
+from mz_sink.compat import missing
 from mz_sink.dependencies import HTTP_CLIENTS, Dependencies
+from mz_sink.engine import ARCHIVE, BuildError, Engine, attach, zipped
+from mz_sink.loading import SDK, LoadRecord, top_modules
+from mz_sink.runtime import MANIFEST
 from mz_sink.world import CONTRACTS, Refusal, World, import_line
 
 APP = """\
@@ -27,21 +29,24 @@ imports.connect({capabilities!r})
 runtime.prepare({own_modules!r})
 if "http" in {capabilities!r}:
     transports.install()
-{sdk_imports}
 
-from mz_sink.component import component
-from {module} import {name} as author
-
-globals().update(component(author))
+from mz_sink.component import lazy_component
+{loader}
+globals().update(lazy_component(load))
 runtime.probe({required_imports!r})
 runtime.seal(os.path.join(os.path.dirname(__file__), {archive!r}))
 """
-ARCHIVE = "mz_sink_bundle.zip"
-
-
-TOOL = "import sys, componentize_py; sys.exit(componentize_py.script())"
-"""The program `componentize-py`. Its file names the folder that it was installed in, and would not
-start after the project was moved."""
+LOAD_SCRIPT = """\
+from wit_world.imports import source
+runtime.preload({modules!r})
+load = lambda: runtime.load_script(source)
+"""
+LOAD_NOW = """\
+calls = runtime.load({module!r}, {name!r})
+load = lambda: calls
+"""
+COMMON_MODULES = ("base64", "csv", "hashlib", "hmac", "logging", "urllib.parse", "uuid")
+"""Every engine imports these, because an instance would take long to compile them."""
 
 
 @dataclass(frozen=True)
@@ -64,7 +69,8 @@ def main() -> None:
     try:
         project = read_project(arguments.folder.resolve())
         out = (arguments.out or Path(f"{project.name}.wasm")).resolve()
-        componentize(project, check(project), out)
+        record = LoadRecord(project.folder)
+        componentize(project, check(project, record), out, record)
     except Refusal as refusal:
         sys.exit(f"error: {refusal}")
 
@@ -96,16 +102,17 @@ def _names(settings: dict[str, object], key: str) -> tuple[str, ...]:
     return tuple(names)
 
 
-def check(project: Project) -> Calls:
+def check(project: Project, record: LoadRecord | None = None) -> Calls:
     """Loads the sink in this process first, because mistakes have clear error texts here."""
     sys.path.insert(0, str(project.folder))
     try:
-        module = importlib.import_module(project.module)
-        if not hasattr(module, project.sink):
-            raise Refusal(
-                f"{project.module} has no {project.sink}, which pyproject.toml names as the sink"
-            )
-        calls = Calls(getattr(module, project.sink))
+        with (record or LoadRecord(project.folder)).recording():
+            module = importlib.import_module(project.module)
+            if not hasattr(module, project.sink):
+                raise Refusal(
+                    f"{project.module} has no {project.sink}, which pyproject.toml names as the sink"
+                )
+            calls = Calls(getattr(module, project.sink))
     except (Refusal, KeyboardInterrupt):
         raise
     # A module that calls `sys.exit` would end the build without a word.
@@ -129,13 +136,13 @@ def _check_world(world: World, calls: Calls) -> None:
             "wit/world.wit"
         )
     for name in OPTIONAL_EXPORTS:
-        missing = calls.missing(name)
-        if missing and name in world.exports:
+        absent = calls.missing(name)
+        if absent and name in world.exports:
             raise Refusal(
-                f"wit/world.wit exports {name}, but the sink has no method {missing[0]}: add the "
+                f"wit/world.wit exports {name}, but the sink has no method {absent[0]}: add the "
                 "method, or remove the export"
             )
-        if not missing and name not in world.exports:
+        if not absent and name not in world.exports:
             _warn(
                 f"the host will not use the sink's {name}: add "
                 f"`export materialize:sink/{name}@{world.export_version};` to wit/world.wit"
@@ -182,56 +189,79 @@ def _reason(error: BaseException) -> str:
     return reason
 
 
-def componentize(project: Project, calls: Calls, out: Path) -> None:
+def componentize(
+    project: Project, calls: Calls, out: Path, record: LoadRecord | None = None
+) -> None:
+    """Without a `record` of how the sink loads, it becomes part of its engine."""
     if importlib.util.find_spec("componentize_py") is None:
         raise Refusal("componentize-py is missing: run `pip install componentize-py==0.25.1`")
-    environment = dict(os.environ, RUST_BACKTRACE="0")
-    if sys.prefix != sys.base_prefix:
-        # Packages come from the environment that runs this program, whether it is activated or not.
-        environment["VIRTUAL_ENV"] = sys.prefix
-    dependencies = Dependencies(project.folder, [project.module, *project.include])
+    imported = record.imports if record else ()
+    dependencies = Dependencies(project.folder, [project.module, *project.include, *imported])
     world = _world(project, calls, dependencies)
-    partial = out.with_suffix(".partial")
-    with tempfile.TemporaryDirectory(prefix="mz-sink-build-") as work:
-        wit = (project.folder if project.world else Path(work)) / "wit"
-        if not project.world:
-            world.write(wit)
-        dependencies.write(Path(work) / ARCHIVE)
-        app = APP.format(
-            module=project.module,
-            name=project.sink,
-            capabilities=world.capabilities,
-            own_modules=[package.name for package in dependencies.own],
-            # Projects of earlier releases have their own world, and must keep building.
-            required_imports=[] if project.world else dependencies.required_imports,
-            archive=ARCHIVE,
-            # The archive does not have the SDK, and a function may import these later.
-            sdk_imports="\n".join(
-                f"import mz_sink.{name}"
-                for name in _sdk_imports(dependencies)
-                if name in world.capabilities
-            ),
-        )
-        (Path(work) / "mz_sink_app.py").write_text(app)
-        command = [sys.executable, "-P", "-c", TOOL, "--quiet"]
-        command += ["--wit-path", str(wit), "--world", world.name, "componentize"]
-        # The SDK may be outside the environment's packages, for example in an editable install.
-        for path in (work, project.folder, Path(host.__file__).parents[1]):
-            command += ["--python-path", str(path)]
-        command += ["--output", str(partial), "mz_sink_app"]
-        done = subprocess.run(command, env=environment, capture_output=True, text=True)
-        if done.returncode != 0:
-            partial.unlink(missing_ok=True)
-            # The tool tells everything as a failed assertion, with a traceback of its own before it.
-            reason = done.stderr.rpartition("AssertionError: ")[2]
-            reason = reason.partition("\n\nCaused by:")[0].strip()
-            raise Refusal(
-                dependencies.explain(reason) or f"the component cannot be built:\n{reason}"
-            )
+    component = record and _with_script(project, world, dependencies, record)
+    component = component or _preloaded(project, world, dependencies)
     for warning in dependencies.warnings():
         _warn(warning)
     # An interrupted build must not leave an incomplete component.
+    partial = out.with_suffix(".partial")
+    partial.write_bytes(component)
     partial.replace(out)
+
+
+def _with_script(
+    project: Project, world: World, dependencies: Dependencies, record: LoadRecord
+) -> bytes | None:
+    """The component as a cached engine and a script, if the sink can be loaded in each instance."""
+    files = dependencies.files(dependencies.own) | record.files()
+    # The engine's error names the module that needs one of these.
+    if missing.MODULES & dependencies.unconditional_imports:
+        return None
+    obstacle = record.obstacle(files)
+    if not obstacle:
+        modules = [*COMMON_MODULES, *(f"mz_sink.{name}" for name in world.capabilities)]
+        modules += ["urllib.request"] if "http" in world.capabilities else []
+        app = APP.format(
+            capabilities=world.capabilities,
+            own_modules=[],
+            loader=LOAD_SCRIPT.format(modules=[*modules, *record.libraries(files)]),
+            required_imports=dependencies.required_imports,
+            archive=ARCHIVE,
+        )
+        wit = world.files(project.world and project.folder / "wit", has_script=True)
+        archive = dependencies.files(dependencies.installed.values()) | _sdk_files()
+        manifest = {"sink": [project.module, project.sink], "modules": top_modules(files)}
+        try:
+            engine = Engine(app, world.name, wit, archive).cached(
+                {*record.modules} - {*files.values()}
+            )
+            return attach(engine, zipped({**files, MANIFEST: json.dumps(manifest).encode()}))
+        except BuildError:
+            obstacle = "imports a library that does not load on its own"
+    _warn(f"every edit builds the engine again, because the sink's top-level code {obstacle}")
+    return None
+
+
+def _preloaded(project: Project, world: World, dependencies: Dependencies) -> bytes:
+    """The component as an engine that has loaded the sink."""
+    app = APP.format(
+        capabilities=world.capabilities,
+        own_modules=[package.name for package in dependencies.own],
+        loader=LOAD_NOW.format(module=project.module, name=project.sink),
+        # Projects of earlier releases have their own world, and must keep building.
+        required_imports=[] if project.world else dependencies.required_imports,
+        archive=ARCHIVE,
+    )
+    wit = world.files(project.world and project.folder / "wit", has_script=False)
+    archive = dependencies.files(dependencies.packages) | _sdk_files()
+    try:
+        return Engine(app, world.name, wit, archive).build(project.folder)
+    except BuildError as error:
+        reason = dependencies.explain(str(error))
+        raise Refusal(reason or f"the component cannot be built:\n{error}") from None
+
+
+def _sdk_files() -> dict[str, Path]:
+    return {path.relative_to(SDK.parent).as_posix(): path for path in SDK.rglob("*.py")}
 
 
 if __name__ == "__main__":

@@ -38,7 +38,7 @@ UNUSABLE = frozenset(
 """Parts of the standard library that need a terminal or a display, or that no program imports."""
 
 
-def load(path: str) -> None:
+def load(path: str) -> files.Archive:
     """Adds the standard library to the archive at `path`, and imports from it from now on."""
     # Reading an archive needs this codec, so it cannot come from the archive.
     b"_".decode("cp437")
@@ -57,6 +57,7 @@ def load(path: str) -> None:
         if isinstance(spec, ModuleSpec) and spec.has_location:
             spec.loader = importer
     sys.meta_path[sys.meta_path.index(PathFinder)] = importer
+    return bundled
 
 
 def _standard_modules(root: str) -> Iterator[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from functools import cache
 from itertools import zip_longest
 from typing import Any, TypeVar
 
@@ -26,10 +27,16 @@ def component(author: type[Sink]) -> dict[str, type]:
     """Makes the exports from an author's class, by the names that componentize-py looks for. It
     uses only those that the world exports."""
     calls = Calls(author)
+    return lazy_component(lambda: calls)
+
+
+def lazy_component(load: Callable[[], Calls]) -> dict[str, type]:
+    """As `component`, but loads the sink at the first call of an instance."""
+    calls = cache(load)
 
     class Component(exports.Sink):  # type: ignore[misc]
         def describe(self) -> contract.Description:
-            described = calls.description
+            described = calls().description
             return contract.Description(
                 name=described.name,
                 version=described.version,
@@ -40,33 +47,34 @@ def component(author: type[Sink]) -> dict[str, type]:
             )
 
         def open(self, context: contract.Context) -> str | None:
+            calls()
             runtime.begin()
-            return _told(lambda: calls.open(_context(context)))
+            return _told(lambda: calls().open(_context(context)))
 
         def checkpoint(self) -> str | None:
-            return _told(calls.checkpoint)
+            return _told(calls().checkpoint)
 
         def write(self, batch: Any, expected: str | None, next: str) -> None:
             with batch:
-                _told(lambda: calls.write(HostBatch(batch), expected, next))
+                _told(lambda: calls().write(HostBatch(batch), expected, next))
 
         def close(self) -> None:
-            calls.close()
+            calls().close()
 
     class Maintenance:
         def run(self, committed: int) -> None:
-            _told(lambda: calls.maintain(committed))
+            _told(lambda: calls().maintain(committed))
 
     class ReadBack:
         def rows(self, view: int, after: bytes | None, max: int) -> Any:
-            return exports.read_back.Page(*_told(lambda: calls.rows(view, after, max)))
+            return exports.read_back.Page(*_told(lambda: calls().rows(view, after, max)))
 
     class Retirement:
         def belongings(self) -> list[str]:
-            return _told(calls.belongings)
+            return _told(calls().belongings)
 
         def retire(self, expected: str, keep_data: bool) -> None:
-            _told(lambda: calls.retire(expected, keep_data))
+            _told(lambda: calls().retire(expected, keep_data))
 
     return {
         "Sink": Component,

@@ -9,7 +9,6 @@ import ast
 import re
 import sys
 import warnings
-import zipfile
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -172,30 +171,35 @@ class Dependencies:
         return set().union(*(package.imports for package in self.packages))
 
     @cached_property
-    def required_imports(self) -> list[str]:
-        """The installed modules that the project imports unconditionally, also in functions."""
+    def unconditional_imports(self) -> set[str]:
+        """The modules that the project imports unconditionally, also in functions."""
         paths = [path for own in self.own for path in own.files.values() if path.suffix == ".py"]
-        provided = {module for each in self.installed.values() for module in each.top_modules}
-        provided -= {own.name for own in self.own}
         # Other files of a project's package, such as its tests, may never be imported.
         loaded = {getattr(module, "__file__", None) for module in list(sys.modules.values())}
-        found = {name for path in paths if str(path) in loaded for name in _required_imports(path)}
-        return sorted(name for name in found if _top(name) in provided)
+        return {name for path in paths if str(path) in loaded for name in _required_imports(path)}
+
+    @property
+    def required_imports(self) -> list[str]:
+        """The installed modules among the unconditional imports."""
+        provided = {module for each in self.installed.values() for module in each.top_modules}
+        provided -= {own.name for own in self.own}
+        return sorted(name for name in self.unconditional_imports if _top(name) in provided)
 
     def has(self, module: str) -> bool:
         """Whether the archive has this top-level package."""
         return any(f"{module}/__init__.py" in package.files for package in self.packages)
 
-    def write(self, path: Path) -> None:
-        """Writes the archive that `mz_sink.bundle` loads."""
-        # As on the import path, a module of the project hides an installed one.
-        files = {name: file for each in self.packages[::-1] for name, file in each.files.items()}
+    def files(self, packages: Iterable[Package]) -> dict[str, Path]:
+        """The files of these packages that a sink can use, by their paths in an archive."""
+        # As on the import path, an earlier package hides a later one.
+        files = {name: file for each in [*packages][::-1] for name, file in each.files.items()}
         unused = self._unused_aws_services(files)
-        with zipfile.ZipFile(path, "w") as archive:
-            for name, file in sorted(files.items()):
-                model = AWS_MODELS.match(name)
-                if not UNUSED_FILES.search(name) and not (model and model[1] in unused):
-                    archive.writestr(zipfile.ZipInfo(name), file.read_bytes(), zipfile.ZIP_DEFLATED)
+        return {
+            name: file
+            for name, file in files.items()
+            if not UNUSED_FILES.search(name)
+            and not ((model := AWS_MODELS.match(name)) and model[1] in unused)
+        }
 
     def _unused_aws_services(self, files: Iterable[str]) -> set[str]:
         """The models of all services take 20 MB. If the source names some, the rest are unused."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +15,14 @@ CONTRACTS = ("0.1.0", "0.1.1", "0.1.2", "0.1.3")
 ADDED_IN = {"redis": "0.1.1"}
 """The first version of each interface that the oldest one does not have."""
 LATEST_WIT = Path(__file__).with_name("wit")
+SCRIPT_PACKAGE = b"""package materialize:script@0.1.0;
+
+interface source {
+    read: func() -> list<u8>;
+    fail: func(reason: string);
+}
+"""
+"""The package with which an engine gets its script from the host."""
 
 
 class Refusal(Exception):
@@ -63,13 +70,32 @@ class World:
         optional = tuple(name for name in OPTIONAL_EXPORTS if name in exports)
         return cls(world[1], capabilities, optional, exports.get("sink", CONTRACTS[0]))
 
-    def write(self, folder: Path) -> None:
-        """Writes a derived world as a WIT package, with the contract as its dependency."""
-        shutil.copytree(LATEST_WIT, folder / "deps/materialize-sink")
-        items = [f"import materialize:sink/{name}" for name in self.capabilities]
-        items += [f"export materialize:sink/{name}" for name in ("sink", *self.exports)]
-        body = "".join(f"    {item}@{self.export_version};\n" for item in items)
-        (folder / "world.wit").write_text(f"package local:sink;\nworld {self.name} {{\n{body}}}\n")
+    def files(self, own: Path | None, *, has_script: bool) -> dict[str, bytes]:
+        """The WIT package of the component: the project's folder `own`, or else the derived world."""
+        if own:
+            files = _wit_files(own, "")
+        else:
+            items = [f"import materialize:sink/{name}" for name in self.capabilities]
+            items += [f"export materialize:sink/{name}" for name in ("sink", *self.exports)]
+            body = "".join(f"    {item}@{self.export_version};\n" for item in items)
+            files = _wit_files(LATEST_WIT, "deps/materialize-sink/")
+            files["world.wit"] = f"package local:sink;\nworld {self.name} {{\n{body}}}\n".encode()
+        if has_script:
+            start = rb"(?m)^(?:(?!//).)*?\bworld\s+[\w-]+\s*\{"
+            with_script = rb"\g<0> import materialize:script/source@0.1.0;"
+            files["world.wit"] = re.sub(start, with_script, files["world.wit"], count=1)
+            files["deps/materialize-script/source.wit"] = SCRIPT_PACKAGE
+        return files
+
+
+def _wit_files(folder: Path, prefix: str) -> dict[str, bytes]:
+    files = {}
+    for path in folder.iterdir():
+        if path.is_dir():
+            files |= _wit_files(path, f"{prefix}{path.name}/")
+        elif path.suffix in (".wit", ".wasm"):
+            files[prefix + path.name] = path.read_bytes()
+    return files
 
 
 def import_line(capability: str) -> str:

@@ -13,6 +13,7 @@ mod pool;
 mod postgres;
 mod probe;
 mod requests;
+mod scripts;
 mod signing;
 mod structure;
 mod support;

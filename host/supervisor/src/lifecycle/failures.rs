@@ -12,7 +12,7 @@ use crate::monitor;
 /// The longest time that a standby waits for a commit of the other process.
 const LONGEST_STANDBY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A sink stays stopped after this many consecutive permanent failures.
+/// After this many consecutive failures of any kind, a permanent one keeps the sink stopped.
 const PERMANENT_FAILURES: u32 = 5;
 
 impl SinkSupervisor {

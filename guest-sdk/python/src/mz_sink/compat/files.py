@@ -15,7 +15,7 @@ import stat
 import tokenize
 import zipfile
 from collections.abc import Callable, Iterator
-from functools import cached_property, wraps
+from functools import wraps
 from typing import IO, Any, Self
 
 ROOT = "/0"
@@ -24,31 +24,29 @@ MOUNT_POINTS = re.compile(r"/(?:\d+|python)(?:/|$)")
 
 
 class Archive:
-    """A ZIP archive in memory. Its index is read on first use, because most sinks never need it."""
+    """The files of ZIP archives in memory."""
 
     def __init__(self, data: bytes) -> None:
-        self._data = data
-
-    @cached_property
-    def _zip(self) -> zipfile.ZipFile:
-        return zipfile.ZipFile(io.BytesIO(self._data))
-
-    @cached_property
-    def directories(self) -> dict[str, set[str]]:
+        self._zips: dict[str, zipfile.ZipFile] = {}
+        self.directories: dict[str, set[str]] = {}
         """The names in each directory. The root is the empty string."""
-        directories: dict[str, set[str]] = {}
-        for path in self._zip.namelist():
+        self.add(data)
+
+    def add(self, data: bytes) -> None:
+        """Adds the files of another archive, which hide those with the same paths."""
+        archive = zipfile.ZipFile(io.BytesIO(data))
+        for path in archive.namelist():
+            self._zips[path] = archive
             while path:
                 path, _, name = path.rpartition("/")
-                directories.setdefault(path, set()).add(name)
-        return directories
+                self.directories.setdefault(path, set()).add(name)
 
     def is_file(self, name: str) -> bool:
-        return name in self._zip.NameToInfo
+        return name in self._zips
 
     def read(self, name: str) -> bytes:
         self._require_file(name)
-        return self._zip.read(name)
+        return self._zips[name].read(name)
 
     def open(
         self,
@@ -69,7 +67,7 @@ class Archive:
         mode, size = stat.S_IFDIR | 0o555, 0
         if name not in self.directories:
             self._require_file(name)
-            mode, size = stat.S_IFREG | 0o444, self._zip.getinfo(name).file_size
+            mode, size = stat.S_IFREG | 0o444, self._zips[name].getinfo(name).file_size
         return os.stat_result((mode, hash(name), 0, 1, 0, 0, size, 0, 0, 0))
 
     def access(self, name: str, mode: int, **_: Any) -> bool:
