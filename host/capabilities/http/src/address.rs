@@ -1,4 +1,4 @@
-//! Decides to which addresses the *name* of a granted server may lead.
+//! Decides which addresses the *name* of a granted server may resolve to.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -7,13 +7,13 @@ use ipnet::{IpNet, Ipv6Net};
 use super::config_error::PolicyError;
 use super::special;
 
-/// The prefix by which networks with IPv6 alone reach IPv4 addresses: RFC 6052, section 2.1.
+/// The well-known NAT64 prefix, through which IPv6-only networks reach IPv4: RFC 6052, section 2.1.
 const NAT64: Ipv6Net = Ipv6Net::new_assert(Ipv6Addr::new(0x64, 0xff9b, 0, 0, 0, 0, 0, 0), 96);
 
 /// The lengths that such a prefix can have: RFC 6052, section 2.2.
 const NAT64_LENGTHS: [u8; 6] = [32, 40, 48, 56, 64, 96];
 
-/// What an operator says about addresses. By default, only public ones are allowed.
+/// The operator's rules for resolved addresses. By default, only public addresses are allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressRules {
     /// Ranges that are allowed although they are not public.
@@ -62,21 +62,21 @@ impl AddressRules {
         }
     }
 
-    /// The rules with the ranges of others, too.
+    /// Adds the private ranges of `others`, and adopts its NAT64 prefixes.
     pub(super) fn extend(&mut self, others: Self) {
         self.private.extend(others.private);
         self.nat64 = others.nat64;
     }
 
-    /// Whether a name may lead to this address.
+    /// Whether a name may resolve to this address.
     pub fn allow(&self, address: IpAddr) -> bool {
         self.refusal(address, &own_addresses()).is_none()
     }
 
-    /// What the address is instead of a public one; `None` if it is allowed. `own` are the addresses
-    /// of this machine, where a firewall may not protect what listens.
+    /// Why `address` is refused, such as "loopback"; `None` if it is allowed. `own` are the
+    /// addresses of this machine, whose listeners a firewall may not protect.
     pub(super) fn refusal(&self, address: IpAddr, own: &[IpAddr]) -> Option<&'static str> {
-        // A translator sends the packets to the IPv4 address, so that one counts.
+        // A NAT64 gateway forwards to the embedded IPv4 address, so check that address.
         let meant = self.behind_nat64(address).unwrap_or(address);
         let is_granted = |range: &IpNet| range.contains(&address) || range.contains(&meant);
         if self.private.iter().any(is_granted) {
@@ -88,7 +88,7 @@ impl AddressRules {
         special::purpose(meant)
     }
 
-    /// The IPv4 address to which a translator sends what is for this address.
+    /// The IPv4 address that is embedded in `address`, if that has a NAT64 prefix.
     fn behind_nat64(&self, address: IpAddr) -> Option<IpAddr> {
         let IpAddr::V6(address) = address else {
             return None;

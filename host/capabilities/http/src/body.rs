@@ -1,11 +1,11 @@
-//! Receives the body of a response, and takes the secrets out of it.
+//! Receives and decodes the body of a response, and masks the secrets in it.
 //!
 //! ```text
 //!   the server's bytes ──> decoded, up to a limit ──> without secrets, for the guest
 //! ```
 //!
-//! The host says in which encoding it takes answers, because it must be able to read them. A server
-//! may use another one all the same. If it may know a secret, such a response is refused.
+//! The host sets `accept-encoding`, because it must decode a response to mask it. A response in an
+//! unknown encoding is refused if the server may know a secret.
 
 use std::io::{self, Write};
 
@@ -16,13 +16,13 @@ use super::mask::Mask;
 use mz_sink_sandbox::budget::{Budget, Held, Permit};
 use mz_sink_sandbox::{Exceeded, Limit};
 
-/// What the host asks for.
+/// The `accept-encoding` that the host sends.
 pub(super) const ACCEPTED: &str = "gzip";
 
 /// About how many bytes a decoder takes.
 const DECODER: usize = 80 << 10;
 
-/// Bytes that are searched for secrets at once. Then others get their turn.
+/// How many bytes are searched for secrets before yielding to other tasks.
 const STEP: usize = 64 << 10;
 
 /// A body that is being received.
@@ -32,7 +32,7 @@ pub(super) struct Body<'a> {
     /// Bytes as the server has sent them.
     received: u64,
     allowed: u64,
-    /// For the decoder.
+    /// Accounts for the decoder's memory.
     _permit: Permit,
 }
 
@@ -45,8 +45,8 @@ enum Way<'a> {
 }
 
 impl<'a> Body<'a> {
-    /// An empty body of at most so many bytes. `encoding` is what the server says about all of it;
-    /// empty if it is not encoded. If the server `may_know` secrets, the host must be able to read it.
+    /// Starts a body of at most `allowed` bytes. `encoding` is the response's `content-encoding`,
+    /// or empty. If the server `may_know` secrets, the encoding must be one that the host decodes.
     ///
     /// # Errors
     /// When the budget has nothing left for a decoder.
@@ -84,14 +84,14 @@ impl<'a> Body<'a> {
         })
     }
 
-    /// Appends what the server has sent, or only the beginning of it if that is much when it is decoded.
-    /// Returns how many bytes it has taken.
+    /// Appends `part`, or only a prefix of it if it decodes to a lot of data. Returns how many
+    /// bytes were consumed.
     ///
     /// # Errors
     /// When it is too much, or cannot be decoded.
     pub(super) fn add(&mut self, part: &[u8]) -> Result<usize, HttpError> {
         let usage = self.budget.usage();
-        // A part may decode to nothing.
+        // Limit the encoded size too, because any amount of input can decode to nothing.
         let received = self.received.saturating_add(part.len() as u64);
         usage.check(Limit::HttpResponse, received, self.allowed)?;
         let taken = match &mut self.way {
@@ -120,7 +120,7 @@ impl<'a> Body<'a> {
     /// When its end is missing, or it is too much.
     pub(super) fn finish(self) -> Result<(Held<Vec<u8>>, bool), HttpError> {
         let (decoded, is_decoded) = match self.way {
-            // An answer to HEAD says how its body would be encoded.
+            // A response to HEAD has a `content-encoding`, but no body to decode.
             _ if self.received == 0 => return Ok((Held::empty(self.budget), false)),
             Way::Plain(decoded) => (decoded, false),
             Way::Gzip(decoder) => (decoder.finish().map_err(failure)?, true),
@@ -131,7 +131,7 @@ impl<'a> Body<'a> {
     }
 }
 
-/// The error of a decoder, or of what it writes to.
+/// Converts a decoder's error, which may wrap a limit that [`Decoded`] has exceeded.
 fn failure(error: io::Error) -> HttpError {
     match error.downcast::<Exceeded>() {
         Ok(exceeded) => exceeded.into(),
@@ -161,8 +161,8 @@ impl Write for Decoded<'_> {
     }
 }
 
-/// Takes the secrets out of a whole body of at most so many bytes. Says whether there were any. A body
-/// without them is not copied.
+/// Masks the secrets in a complete body, which may grow to `allowed` bytes. Also returns whether
+/// any were found. A body without secrets is not copied.
 ///
 /// # Errors
 /// When it is too much with the names instead of them.

@@ -29,7 +29,7 @@ use mz_sink_sandbox::{Hazard, OpenRequest, Reporter, RequestOutcome, ResponseHea
 #[error("the HTTP client cannot be set up: {0}")]
 pub struct HttpSetupError(String);
 
-/// Sends what is granted. Clones share connections and limits.
+/// Sends the HTTP requests that the grants allow. Clones share connections and limits.
 #[derive(Clone)]
 pub struct HttpClient {
     pub(super) shared: Arc<Shared>,

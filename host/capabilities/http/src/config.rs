@@ -160,7 +160,7 @@ impl KeyStore for ConfigKeyStore {
     }
 
     fn read(&self) -> (Option<Keys>, Vec<String>) {
-        // Commands may take long, and others look at the files meanwhile.
+        // Clone instead of holding the lock: commands can be slow, and `may_have_changed` needs it.
         let last = self.last().clone();
         let new = match SecretSnapshot::new(&self.config, self.proxy.as_ref(), Some(&last)) {
             Ok(new) => new,
@@ -175,7 +175,7 @@ impl KeyStore for ConfigKeyStore {
 }
 
 impl SecretSnapshot {
-    /// Reads everything. What cannot be read or used stays as it was in the `last` reading.
+    /// Reads all secrets. A secret that is unreadable or invalid keeps its value from `last`.
     ///
     /// # Errors
     /// What is wrong, if there is no last reading.
@@ -184,7 +184,7 @@ impl SecretSnapshot {
         proxy: Option<&EgressProxy>,
         last: Option<&Self>,
     ) -> Result<Self, ConfigError> {
-        // If a file changes after this, it is read again.
+        // Record the file versions first, so that a change during the read triggers another read.
         let files = config.secret_files();
         let mut texts = BTreeMap::new();
         let mut errors = BTreeSet::new();
@@ -211,7 +211,7 @@ impl SecretSnapshot {
         let identities = identities.map(|(index, ((name, rule), key))| {
             let before = last.and_then(|last| last.identities.get(index));
             let new = match before {
-                // This keeps its cached token.
+                // Reuse the rule if its key is unchanged, to keep its cached token.
                 Some(before) if before.0 == key => Ok(before.clone()),
                 _ => identity::rule(config, (name, rule), key.as_deref(), proxy)
                     .map(|rule| (key, rule)),

@@ -12,7 +12,7 @@ use super::secrets::{Secret, Secrets};
 use super::signing::{SigningRule, SigningRules};
 use super::url_prefix::UrlPrefixes;
 
-/// How many values of a secret are looked for in responses: the one of now, and those before it.
+/// How many values of a secret are masked in responses: the current one and its predecessors.
 const VALUES: usize = 16;
 
 /// The secrets and signing rules of a sink.
@@ -20,9 +20,9 @@ const VALUES: usize = 16;
 pub(super) struct Credentials {
     secrets: Secrets,
     signing: SigningRules,
-    /// All that servers may know, the newest first.
+    /// All current and former values that servers may know, newest first.
     values: Vec<Value>,
-    /// The same for each server.
+    /// For each server, the mask of the values that it may know.
     masks: HashMap<Origin, Mask>,
     nothing: Mask,
     /// Increases when secrets or rules change, but not when an identity issues a token.
@@ -32,9 +32,9 @@ pub(super) struct Credentials {
 /// A value that a secret or a signing rule has or had.
 #[derive(Clone, PartialEq, Eq)]
 struct Value {
-    /// What the guest gets instead.
+    /// The placeholder that replaces the value in responses.
     instead: String,
-    /// The texts that must not come back.
+    /// The strings to mask in responses.
     texts: Vec<String>,
     hosts: UrlPrefixes,
 }
@@ -67,7 +67,8 @@ pub(super) enum RequestedCredential<'a> {
 }
 
 impl Credentials {
-    /// What can be used at these servers. They may still know what was used `before`.
+    /// Builds the credentials for `servers`. The values from `before` stay masked, because the
+    /// servers may still know them.
     ///
     /// # Errors
     /// Returns an error if there are too many secrets to mask.
@@ -136,7 +137,7 @@ impl Credentials {
         })
     }
 
-    /// What a header for the server at `url` asks for; `None` if it has no placeholder.
+    /// The credential that the placeholder in a header for `url` requests; `None` if it has none.
     ///
     /// # Errors
     /// [`HttpError::Denied`] if the operator has not allowed exactly this.
@@ -174,8 +175,8 @@ impl Credentials {
         self.signing.0.iter().find(|rule| rule.name() == name)
     }
 
-    /// Finds those that the server at `url` may know. The others are left alone: a guest that gets
-    /// them masked in responses of a server of its own could find out there whether a guess is right.
+    /// The mask of the secrets that the server at `url` may know. Other secrets are not masked, or
+    /// a guest could test guesses by having a server of its own echo them.
     pub(super) fn mask(&self, url: &Url) -> &Mask {
         self.masks.get(&url.origin()).unwrap_or(&self.nothing)
     }

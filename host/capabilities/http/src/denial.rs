@@ -1,4 +1,4 @@
-//! What was not granted: a code for the guest, and the rest for the operator.
+//! Denied requests. The guest gets only a code, and the operator gets the details.
 
 use mz_sink_core::redact::without_tokens;
 
@@ -7,19 +7,19 @@ use mz_sink_core::redact::without_tokens;
 pub enum Denied {
     /// The server or the path is not granted.
     Place,
-    /// The name of a granted server leads to an address that is not allowed.
+    /// The name of a granted server resolves to an address that is not allowed.
     Address,
     /// The method is not granted there.
     Method,
     /// A header is not granted there.
     Header,
-    /// A secret may not go there like this.
+    /// The secret may not be sent to this URL, or not in this form.
     Secret,
-    /// The host does not sign this.
+    /// No signing rule allows the requested signature.
     Signature,
 }
 
-/// It names no part of the configuration.
+/// Reveals nothing of the configuration, because the guest sees this string.
 impl std::fmt::Display for Denied {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
@@ -36,10 +36,10 @@ impl std::fmt::Display for Denied {
 /// A request was denied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
-    /// This alone may reach the guest.
+    /// The only part of the denial that the guest may see.
     pub code: Denied,
     /// For the operator: what was denied, and the line of the configuration that would allow it.
-    /// There is nothing of the path and the body, because both may have values of rows.
+    /// Omits the path and the body, because both may contain row values.
     pub text: String,
 }
 
@@ -48,8 +48,7 @@ impl Denial {
         Self { code, text }
     }
 
-    /// A denial that an entry of `grants.http` can allow: the one for `url` with these `values` of a
-    /// `setting`.
+    /// A denial that advises setting `setting` to `values` in the `grants.http` entry for `url`.
     pub(super) fn of_grant<'a>(
         code: Denied,
         what: &str,
@@ -59,7 +58,7 @@ impl Denial {
     ) -> Self {
         let values = values.map(|value| format!("{value:?}"));
         let values = values.collect::<Vec<_>>().join(", ");
-        // A tenant can read the log, and the grant is the operator's.
+        // Redact tokens in the operator's URL, because a tenant can read the log.
         let url = without_tokens(url);
         let text = format!(
             "{what}; to allow it, change its entry to \

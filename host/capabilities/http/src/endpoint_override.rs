@@ -36,7 +36,7 @@ impl EndpointOverride {
     pub(super) fn url(&self, url: &Url) -> Option<Url> {
         let path = self.prefix.rest(url)?;
         let mut other = self.server.clone();
-        // A server with a path of its own stands for a single endpoint.
+        // A replacement URL with a path is a single endpoint, so its path is kept.
         if other.path() == "/" {
             other.set_path(path);
         }

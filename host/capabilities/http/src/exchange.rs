@@ -41,7 +41,7 @@ pub(super) struct Shared {
     pub(super) limiter: RateLimiter,
     pub(super) of_grants: Vec<RateLimiter>,
     pub(super) slots: Semaphore,
-    /// The sink itself may run on threads that are busy with other sinks.
+    /// The runtime for requests. The sink's own threads may be busy with other sinks.
     pub(super) runtime: Option<Handle>,
 }
 
@@ -78,7 +78,8 @@ impl Shared {
             }
             Ok(Ok(false)) if !self.keyring.is_stale() => Ok(response),
             Ok(Err(error)) => Err(error),
-            // A sink takes the refusal as final, but the source of the secret may recover.
+            // Return a retryable error: a sink treats the status as final, but the secret's source
+            // may recover.
             _ => Err(HttpError::NotSent(format!(
                 "the server responded with {}, and the secrets cannot be reloaded; check their \
                  files and commands",
@@ -157,7 +158,7 @@ impl Shared {
         if let Some(rule) = &ready.signing {
             rule.sign(&ready.method, url, &mut headers, body, SystemTime::now())?;
         }
-        // A part of something compressed cannot be decoded.
+        // A byte range of a compressed body cannot be decoded.
         let encoding = match headers.contains_key(RANGE) {
             true => "identity",
             false => body::ACCEPTED,
@@ -259,7 +260,7 @@ impl Shared {
         if is_decoded {
             headers.remove(CONTENT_ENCODING);
         }
-        // From the length before, a guest could learn that of a secret.
+        // The original length is now wrong, and would reveal the length of a masked secret.
         if is_decoded || is_masked {
             headers.remove(CONTENT_LENGTH);
         }
@@ -276,7 +277,7 @@ impl Shared {
         })
     }
 
-    /// What went wrong, without the path and without secrets.
+    /// Converts a transport error. The message contains neither the path nor secrets.
     fn failure(&self, error: reqwest::Error, url: &Url) -> HttpError {
         let not_sent = error.is_connect() || error.is_builder();
         let mut text = describe(error.with_url(url.clone()));
@@ -339,7 +340,7 @@ pub(super) fn describe(error: reqwest::Error) -> String {
     text
 }
 
-/// The encoding of a whole body; of several, all of them.
+/// All `content-encoding` headers, joined with commas.
 fn encoding(headers: &HeaderMap) -> String {
     let encodings = headers.get_all(CONTENT_ENCODING).iter();
     let encodings = encodings.map(|encoding| String::from_utf8_lossy(encoding.as_bytes()));

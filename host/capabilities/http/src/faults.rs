@@ -1,4 +1,4 @@
-//! Sends a request as an interposer wants it.
+//! Injects an interposer's faults into requests.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use mz_sink_sandbox::interpose::{CallOutcome, FaultAction, Interposer, Pause};
 const RESET: &str = "connection reset by peer";
 
 impl PendingRequest {
-    /// Sends it, or does not.
+    /// Sends, drops, delays or duplicates the request, as `action` says.
     pub(super) async fn through(
         mut self,
         interposer: Arc<dyn Interposer>,

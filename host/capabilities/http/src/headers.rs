@@ -12,9 +12,9 @@ use std::borrow::Cow;
 use http::HeaderName;
 use http::header::RANGE;
 
-/// Servers and the proxies before them act on these headers. Besides, there are all that begin with
-/// [`OF_HOST_BEGIN`] or have one of [`OF_HOST_PARTS`] in their names. The host takes answers in the encodings that it can search for
-/// secrets.
+/// Headers that only the host may set, because servers and proxies act on them. So are those that
+/// begin with [`OF_HOST_BEGIN`] or contain one of [`OF_HOST_PARTS`]. `accept-encoding` is here
+/// because the host must decode responses to mask secrets.
 const OF_HOST: [&str; 19] = [
     "accept-encoding",
     "connection",
@@ -37,7 +37,7 @@ const OF_HOST: [&str; 19] = [
     "x-rewrite-url",
 ];
 
-// By these, a proxy tells a server who has sent a request, and what it was before.
+// Proxies use these headers to tell a server about the original client and request.
 
 const OF_HOST_BEGIN: [&str; 3] = ["proxy-", "x-envoy-", "x-ssl-"];
 
@@ -85,7 +85,7 @@ const USUAL: [&str; 26] = [
 
 /// Whether only the host may set this header.
 pub(super) fn is_of_host(name: &HeaderName) -> bool {
-    // Many servers make no difference between the two signs.
+    // Many servers treat `_` and `-` in header names alike.
     let name = match name.as_str().contains('_') {
         true => Cow::Owned(name.as_str().replace('_', "-")),
         false => Cow::Borrowed(name.as_str()),
@@ -100,7 +100,7 @@ pub(super) fn is_usual(name: &HeaderName) -> bool {
     USUAL.contains(&name.as_str())
 }
 
-/// A name of the configuration, for a header in which the host puts something.
+/// Parses a header name from the configuration, and rejects those that only the host may set.
 ///
 /// # Errors
 /// What is wrong with it.
@@ -116,7 +116,7 @@ pub(super) fn configured(name: &str) -> Result<HeaderName, String> {
     Ok(header)
 }
 
-/// Headers that an operator grants: one, or all that begin with a text.
+/// Headers that an operator grants: one name, or all names with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Pattern {
     One(HeaderName),
@@ -130,7 +130,7 @@ impl Pattern {
     /// What is wrong with it.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let begin = text.strip_suffix('*');
-        // A letter makes it a whole name.
+        // Append a letter so that a prefix, even an empty one, can be validated as a name.
         let name = begin.map_or(text.to_owned(), |begin| format!("{begin}a"));
         let is_name = !name.contains('*') && HeaderName::from_bytes(name.as_bytes()).is_ok();
         match begin {
@@ -142,8 +142,7 @@ impl Pattern {
         }
     }
 
-    /// Whether it has this header. `range` must be named in full, since it weakens what the host does
-    /// for secrets.
+    /// Whether `name` matches. A prefix never matches `range`, which can defeat secret masking.
     pub(super) fn fits(&self, name: &HeaderName) -> bool {
         match self {
             Self::One(one) => one == name,

@@ -1,8 +1,8 @@
 //! Keeps secrets and signing rules up to date.
 //!
-//! They are read again when a file has changed, and when a server refuses one. If this gives other
-//! values, the refused request is sent again with them. So a sink does not notice a rotation. The files
-//! are looked at once more for each response, because the server may have a new secret in it.
+//! They are reloaded when a file has changed, and when a server refuses one. If the values have
+//! changed, the refused request is resent with them, so a sink does not notice a rotation. The
+//! files are also checked for each response, which may contain a newly rotated secret to mask.
 
 use std::sync::{Arc, Mutex as Blocking, PoisonError, RwLock};
 use std::time::Duration;
@@ -16,11 +16,11 @@ use super::mask::MaskError;
 use super::secrets::Secret;
 use super::signing::SigningRule;
 
-/// How often files are looked at before a request is sent, at most.
+/// The minimum interval between the checks for changed files that precede requests.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// How often everything is read because a server refuses it, at most, while the values stay the same.
-/// A sink could provoke this with each request, and reading may run commands.
+/// The minimum interval between reloads that refusals cause, while the values stay the same. A sink
+/// could provoke a refusal with each request, and a reload may run commands.
 const READ: Duration = Duration::from_secs(10);
 
 /// Secrets and signing rules with their values.
@@ -31,8 +31,8 @@ pub trait KeyStore: std::fmt::Debug + Send + Sync {
     /// Whether a file may have changed since the last reading.
     fn may_have_changed(&self) -> bool;
 
-    /// Reads all of them; `None` if they are the same as before. Those that cannot be read or used stay
-    /// as they were. The texts say what is wrong with them, for the operator, each once.
+    /// Reloads all keys; `None` if they are unchanged. Unreadable or invalid keys keep their
+    /// previous values. Also returns error messages for the operator, each only the first time.
     fn read(&self) -> (Option<Keys>, Vec<String>);
 
     /// Whether the last reading failed for a secret, so that its value may be outdated. Must not block.
@@ -44,7 +44,7 @@ pub trait KeyStore: std::fmt::Debug + Send + Sync {
 /// The secrets and signing rules of a sink as they are now.
 #[derive(Default)]
 pub(super) struct Keyring {
-    /// `None` if they never change.
+    /// `None` if the keys never change.
     source: Option<Arc<dyn KeyStore>>,
     known: Arc<Known>,
     times: Mutex<Times>,
@@ -54,11 +54,11 @@ pub(super) struct Keyring {
 struct Known {
     servers: Vec<Origin>,
     current: RwLock<Arc<Credentials>>,
-    /// Only one reads at a time, or old secrets could come after new ones.
+    /// Serializes reloads, so that older secrets cannot overwrite newer ones.
     reading: Blocking<()>,
 }
 
-/// When this was done last.
+/// When the files were last checked, and when a refusal last forced a reload.
 #[derive(Default)]
 struct Times {
     looked: Option<Instant>,
@@ -68,7 +68,7 @@ struct Times {
 }
 
 impl Keyring {
-    /// Begins with these, for so many servers.
+    /// Creates a keyring with the initial keys and a mask for each of `servers`.
     ///
     /// # Errors
     /// Returns an error if there are too many secrets to mask.
@@ -90,13 +90,13 @@ impl Keyring {
         })
     }
 
-    /// The newest that are known.
+    /// The most recently loaded credentials.
     pub(super) fn current(&self) -> Arc<Credentials> {
         self.known.current()
     }
 
-    /// The same, after a look at the files if the last one was a while ago. Other requests do not wait
-    /// for this.
+    /// Like [`Self::current`], but first checks the files if [`LOOK`] has passed since the last
+    /// check. Concurrent requests do not wait for that check.
     pub(super) async fn fresh(&self) -> Arc<Credentials> {
         if let (Some(store), Ok(mut times)) = (&self.source, self.times.try_lock())
             && is_over(times.looked, LOOK)
@@ -107,7 +107,7 @@ impl Keyring {
         self.current()
     }
 
-    /// The newest of this moment, after a look at the files.
+    /// Like [`Self::current`], but always checks the files first.
     pub(super) async fn newest(&self) -> Arc<Credentials> {
         if let Some(store) = &self.source {
             self.read(store, false).await;
@@ -115,12 +115,13 @@ impl Keyring {
         self.current()
     }
 
-    /// Others than these, which a server has refused; `None` if there are no others.
+    /// Returns credentials that are newer than the `refused` ones, reloading if necessary; `None`
+    /// if there are none.
     pub(super) async fn instead_of(&self, refused: &Arc<Credentials>) -> Option<Arc<Credentials>> {
         let store = self.source.as_ref()?;
         let mut times = self.times.lock().await;
         let is_other = |current: &Arc<Credentials>| current.generation != refused.generation;
-        // Another request may have had the same answer.
+        // Another refused request may already have reloaded them.
         if !is_other(&self.current()) {
             // A command that issues a new token each time may revoke the earlier ones, also when
             // another process runs it. A refusal is then no reason to stop the sink.
@@ -159,8 +160,8 @@ impl Keyring {
         self.source.as_ref().is_some_and(|store| store.is_stale())
     }
 
-    /// Reads everything, or only if a file has changed. This goes on if the request is given up
-    /// meanwhile: the store would not give the same again.
+    /// Reloads the keys if a file has changed, or `in_any_case`. The reload finishes even if the
+    /// request is cancelled, because the store reports each change only once.
     async fn read(&self, store: &Arc<dyn KeyStore>, in_any_case: bool) {
         let (known, store) = (self.known.clone(), store.clone());
         let read = tokio::task::spawn_blocking(move || {
@@ -168,7 +169,7 @@ impl Keyring {
             if is_due() {
                 let reading = known.reading.lock();
                 let _reading = reading.unwrap_or_else(PoisonError::into_inner);
-                // Somebody else may have read them meanwhile.
+                // Another task may have reloaded them while this one waited for the lock.
                 if is_due() {
                     known.read(&*store);
                 }

@@ -45,12 +45,12 @@ pub enum HttpError {
     TooFast {
         /// The setting of the rate that is used up, or the origin that has responded with 429.
         setting: String,
-        /// How long it would have to wait.
+        /// How long the request would have to wait.
         wait: Duration,
     },
-    /// A body that the rate never lets through in the time for a request.
+    /// The body is too large to pass the rate limit within the request's timeout.
     NeverFits {
-        /// The rate.
+        /// The setting of that rate limit.
         setting: String,
     },
     /// Not a request that can be sent.

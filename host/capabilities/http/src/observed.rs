@@ -35,7 +35,7 @@ impl ObservedRequest {
                 let status = Some(response.status.to_string());
                 TargetResponse::new(self.origin, status, &response.body)
             }
-            // The message may be about the host's own exchange of credentials.
+            // Omit the message, which may be about the host's own exchange of credentials.
             Err(HttpError::NotSent(_) | HttpError::MaybeSent(_)) => {
                 TargetResponse::new(self.origin, None, &[])
             }

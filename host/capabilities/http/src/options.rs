@@ -49,7 +49,7 @@ pub struct HttpOptions {
     pub header_bytes: usize,
     /// Exchanges at the same time. Further ones wait.
     pub in_flight: usize,
-    /// For servers that are to know the trace; `None` without traces.
+    /// Adds trace headers for the grants that enable `trace`; `None` if tracing is off.
     pub trace_headers: Option<TraceHeaders>,
 }
 

@@ -199,7 +199,7 @@ impl Ticket<'_> {
                 Some(Duration::ZERO) => changed.await,
                 Some(pause) => {
                     usage.record_queue_wait(pause, true);
-                    // Either way, the state is read again.
+                    // Whether notified or timed out, the loop checks the state again.
                     let _ = tokio::time::timeout(pause, changed).await;
                 }
             }

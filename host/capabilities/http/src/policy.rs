@@ -1,8 +1,8 @@
 //! The HTTP allow-list: nothing by default.
 //!
 //! A request needs one entry of `grants.http` that allows its URL, its method and its headers.
-//! Another entry can only add to this, and never takes anything away. The addresses belong to the
-//! server, so entries for the same one share them.
+//! Entries only add permissions. Allowed address ranges apply per server, so entries for the same
+//! server share them.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use super::headers::{self, Pattern};
 use super::rate::HttpRate;
 use super::url_prefix::UrlPrefix;
 
-/// The methods that there are for sinks.
+/// The methods that a sink can use.
 pub(super) const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
 /// An entry of `grants.http`, as it is written.
@@ -29,11 +29,11 @@ pub struct HttpGrant {
     pub methods: Option<Vec<String>>,
     /// Headers that the sink may set beside the usual ones, such as `x-tenant` or `x-amz-*`.
     pub headers: Vec<String>,
-    /// Address ranges to which the name may lead although they are not public.
+    /// Non-public address ranges that the name may resolve to.
     pub private: Vec<String>,
     /// The rate limit of this grant.
     pub rate: HttpRate,
-    /// Whether the server learns in which trace a request is.
+    /// Whether requests carry trace headers, such as `traceparent`.
     pub trace: bool,
 }
 
@@ -47,7 +47,7 @@ impl HttpGrant {
     }
 }
 
-/// An entry that can be used.
+/// A parsed and validated [`HttpGrant`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Grant {
     number: usize,
@@ -165,7 +165,7 @@ impl HttpPolicy {
         self.0.iter().map(|grant| grant.rate)
     }
 
-    /// Whether an entry wants the server to know the trace.
+    /// Whether the entry with the index `grant` enables trace headers.
     pub(super) fn traces(&self, grant: usize) -> bool {
         self.0.get(grant).is_some_and(|grant| grant.trace)
     }
@@ -190,11 +190,11 @@ impl HttpPolicy {
     }
 }
 
-/// The entries that allow what is known of a request so far. There is always one.
+/// The entries that allow the parts of a request that have been checked so far. Never empty.
 pub(super) struct Granted<'a>(Vec<&'a Grant>);
 
 impl Granted<'_> {
-    /// The number of the first one. Its rate applies to the request.
+    /// The index of the first entry, whose rate limit applies to the request.
     pub(super) fn number(&self) -> usize {
         self.0[0].number
     }

@@ -1,7 +1,7 @@
 //! Rate limits for requests and bytes.
 //!
-//! A request keeps to the rate of its grant, of its sink and of its tenant. It waits where one of them
-//! is used up. Responses are read as fast as the rates allow, within the request's timeout.
+//! A request is subject to the rate limits of its grant, its sink and its tenant, and waits if any
+//! is exhausted. Responses are read as fast as the limits allow, within the request's timeout.
 
 use std::num::NonZeroU32;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use super::HttpError;
 use mz_sink_sandbox::Usage;
 
-/// Large amounts are taken in parts of this share of a second, so that small ones come in between.
+/// Large amounts are taken in parts of `1 / SHARE` of the per-second rate, so that small requests
+/// are not starved.
 const SHARE: u32 = 8;
 
 /// The longest wait for a quota or after a 429. A longer one fails the call, which the host retries.
@@ -36,7 +37,7 @@ pub struct HttpRate {
     pub received: Option<NonZeroU32>,
 }
 
-/// Keeps to a rate. Clones share it.
+/// Enforces an [`HttpRate`]. Clones share their limits.
 #[derive(Clone, Debug, Default)]
 pub struct RateLimiter(Arc<RwLock<Arc<Limiters>>>);
 
@@ -49,14 +50,14 @@ struct Limiters {
 }
 
 impl RateLimiter {
-    /// Keeps to this rate.
+    /// Creates a limiter for `rate`.
     pub fn new(rate: HttpRate) -> Self {
         let limiter = Self::default();
         limiter.set(rate);
         limiter
     }
 
-    /// Changes the rate. If it is another one, what was used before no longer counts.
+    /// Sets the rate. If it differs from the current rate, past usage is forgotten.
     pub fn set(&self, rate: HttpRate) {
         if self.limiters().rate == rate {
             return;
@@ -79,15 +80,15 @@ impl RateLimiter {
     }
 }
 
-/// All rates to which an exchange keeps, each with its setting.
+/// All rate limiters that apply to an exchange, each with the name of its setting.
 pub(super) struct RateLimiters(pub(super) [(&'static str, RateLimiter); 3]);
 
-/// The time for waiting.
+/// How long a request may wait for a rate limiter.
 #[derive(Clone, Copy)]
 pub(super) struct Time {
     /// `None` while the request is queued, because its timeout has not started.
     pub(super) until: Option<Instant>,
-    /// The time that a request has in all.
+    /// The request's whole timeout.
     pub(super) allowed: Duration,
 }
 
@@ -111,15 +112,15 @@ impl<'a> Waiter<'a> {
     }
 }
 
-/// Why an amount is not let through.
+/// A rate limiter cannot admit an amount in time.
 struct Refused {
     wait: Duration,
-    /// Whether it would be let through if nothing else was.
+    /// Whether the amount would be admitted in time without competing requests.
     ever_fits: bool,
 }
 
 impl RateLimiters {
-    /// Waits until a request with so many bytes may be sent.
+    /// Waits until a request with a body of `bytes` may be sent.
     ///
     /// # Errors
     /// Returns [`HttpError::NeverFits`] if the body alone would take longer than `timeout`.
@@ -148,7 +149,7 @@ impl RateLimiters {
         Ok(())
     }
 
-    /// Waits until so many more bytes of a response may be read, which then are `received` in all.
+    /// Waits until `bytes` more of a response may be read. `received` is the total including them.
     ///
     /// # Errors
     /// As [`RateLimiters::send`], and [`HttpError::TooFast`] at once if this would not be in time.
@@ -184,7 +185,7 @@ impl Refused {
     }
 }
 
-/// Lets so many through in a second.
+/// Limits one quantity, requests or bytes, to a rate per second.
 #[derive(Debug)]
 struct Limiter {
     per_second: NonZeroU32,
@@ -202,8 +203,8 @@ impl Limiter {
         }
     }
 
-    /// Waits until an amount is let through, which belongs to a `whole`. If this would not be in time,
-    /// the error says at once how long it would take.
+    /// Waits until `amount` is admitted, which is part of a body of `whole` bytes. Fails at once,
+    /// with the necessary wait, if that would take longer than `time` allows.
     async fn take(
         &self,
         amount: usize,
@@ -215,7 +216,7 @@ impl Limiter {
         let most = (per_second / SHARE).max(1);
         let mut left = amount as u64;
         while let Some(part) = NonZeroU32::new(left.min(most.into()) as u32) {
-            // A part is always smaller than what a second allows.
+            // A part never exceeds the burst size, so the outer result is always `Ok`.
             let Ok(Err(not_yet)) = self.limiter.check_n(part) else {
                 left -= u64::from(part.get());
                 continue;
@@ -223,7 +224,7 @@ impl Limiter {
             let wait = not_yet.wait_time_from(self.clock.now());
             let rest = (left - u64::from(part.get())) as f64 / f64::from(per_second);
             let in_all = wait + Duration::from_secs_f64(rest);
-            // The first second is free.
+            // The burst covers the first second's worth without a wait.
             let least = (whole as f64 / f64::from(per_second) - 1.0).max(0.0);
             let ever_fits = least <= time.allowed.as_secs_f64();
             let is_late = |until| Instant::now() + in_all > until;
@@ -239,7 +240,7 @@ impl Limiter {
     }
 }
 
-/// The clock of tokio, since a moment.
+/// Tokio's clock for `governor`, as the time since the given instant.
 #[derive(Clone, Copy, Debug)]
 struct Tokio(Instant);
 

@@ -1,13 +1,13 @@
-//! Reads the URL of a request so that it has only one meaning.
+//! Parses the URL of a request, and rejects ambiguous URLs.
 //!
-//! Programs differ in what they make of an unusual URL: where its host ends, which address a number
-//! stands for, and where `..` leads. Such a URL is refused. All others are written in the normal form
-//! once, and exactly this text is compared with what is granted, and sent.
+//! Parsers disagree about unusual URLs: where the host ends, which address a number stands for, and
+//! where `..` leads. Such URLs are refused. Any other is normalized once, and that same string is
+//! both checked against the grants and sent.
 
 use percent_encoding::percent_decode_str;
 use url::{Position, Url};
 
-/// How often a path is decoded before it is refused. Servers behind each other may all decode it.
+/// The most rounds of percent-decoding before a path is refused. Each proxy may decode it again.
 const ROUNDS: usize = 4;
 
 /// Reads a URL with `http` or `https`.
@@ -53,9 +53,9 @@ pub(super) fn read(text: &str) -> Result<Url, String> {
     Ok(url)
 }
 
-/// Whether no server reads this path as one with `..` or an early end, however often it decodes it
-/// and whatever it takes for a slash or for the end of the path. Only such a path is surely below the
-/// one that is granted.
+/// Whether no server can find a `..` segment or an early end in `path`, however often it decodes
+/// the path and whichever separators it accepts. Only such a path surely stays below a granted
+/// prefix.
 pub(super) fn stays_below(path: &str) -> bool {
     let mut escapes = path.split('%').skip(1);
     let is_escape = |rest: &str| {
@@ -80,14 +80,14 @@ pub(super) fn stays_below(path: &str) -> bool {
     false
 }
 
-/// Whether a segment may mean this folder or the one above. Some servers leave out what is behind a
-/// semicolon, and spaces and dots at the end.
+/// Whether a server may read `segment` as `.` or `..`. Some servers ignore everything after a
+/// semicolon, and trailing spaces and dots.
 fn is_dots(segment: &str) -> bool {
     let name = segment.split(';').next().unwrap_or_default();
     name.contains(is_dot) && name.chars().all(|c| is_dot(c) || c.is_whitespace())
 }
 
-// Some servers replace these characters by the ones that they look like.
+// Includes Unicode look-alikes, which some servers normalize to a dot.
 
 fn is_dot(c: char) -> bool {
     matches!(c, '.' | '\u{2024}'..='\u{2026}' | '\u{ff0e}')
@@ -95,7 +95,7 @@ fn is_dot(c: char) -> bool {
 
 fn ends_segment(c: char) -> bool {
     let is_slash = matches!(c, '/' | '\u{2044}' | '\u{2215}' | '\u{ff0f}');
-    // Decoded, they begin a query or a fragment.
+    // Once decoded, `?`, `#` and their look-alikes begin a query or a fragment.
     is_slash || matches!(c, '?' | '#' | '\u{ff1f}' | '\u{ff03}')
 }
 

@@ -24,15 +24,15 @@ pub(super) const HEADER: usize = 32;
 /// Most headers of a request. `HeaderMap` panics when it gets more than about 24,000.
 const MOST_HEADERS: usize = 10_000;
 
-/// About how many bytes an exchange takes in the host in addition to its texts.
+/// The approximate host memory of an exchange in bytes, without its URL, headers and body.
 const EXCHANGE: usize = 16 << 10;
 
-/// The text has nothing of the URL, because the placeholder may come from a row.
+/// The warning does not quote the URL, because the placeholder may come from a row.
 const PLACEHOLDER_IN_URL: &str = "a URL contains a `{{secret:NAME}}` placeholder, which was sent \
     literally, because the host replaces placeholders only in headers; unless it comes from a row, \
     send the secret in a header";
 
-/// A request with the secrets in it. Has no `Debug` for that reason.
+/// A request with its secrets inserted. Has no `Debug`, so that they cannot be logged.
 pub(super) struct PreparedRequest {
     pub(super) method: Method,
     pub(super) url: Url,
@@ -45,16 +45,16 @@ pub(super) struct PreparedRequest {
     login: Option<Login>,
     /// For the operator, if a placeholder is sent literally.
     pub(super) warning: Option<String>,
-    /// Where the secrets are from.
+    /// The credentials that the secrets were taken from.
     pub(super) credentials: Arc<Credentials>,
-    /// By which the request is signed when it is sent.
+    /// The rule that signs the request when it is sent.
     pub(super) signing: Option<SigningRule>,
-    /// The body contains its permit. It may have to be sent again.
+    /// Owns its memory permit, and is kept in case the request must be resent.
     pub(super) body: Bytes,
     pub(super) timeout: Duration,
     /// Whether the response is useless without its whole body.
     pub(super) needs_body: bool,
-    /// For everything but the body.
+    /// Accounts for the memory of everything but the body.
     _permit: Permit,
 }
 
@@ -77,7 +77,7 @@ impl PreparedRequest {
         }
     }
 
-    /// Puts the secrets of now in.
+    /// Replaces the request's secrets and signing rule with those of `credentials`.
     pub(super) fn renew(&mut self, credentials: Arc<Credentials>) {
         for (header, name) in &self.secrets {
             if let Some(secret) = credentials.secret(name) {
@@ -134,7 +134,7 @@ pub(super) fn prepare(
     head.add(request.url.len())?;
     let url = reading::read(&request.url).map_err(|e| invalid(format!("the URL {e}")))?;
     let mut granted = options.policy.granted(&url, &method)?;
-    // Not every URL can stand in a request.
+    // `http::Uri` rejects some URLs that `Url` accepts.
     http::Uri::try_from(url.as_str())
         .map_err(|e| invalid(format!("the URL cannot be sent: {e}")))?;
     let (wanted, allowed) = (request.body.len() as u64, options.request_bytes as u64);

@@ -1,4 +1,4 @@
-//! Finds the addresses of names.
+//! DNS resolution.
 
 use std::fmt::Debug;
 use std::io;
@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
-/// For how long a response of the system is used. It does not say how long it may be.
+/// How long a result of the system's resolver is cached, since that does not report a TTL.
 const FRESH: Duration = Duration::from_secs(10);
 
 /// The result of a DNS lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Its addresses, the best one first. Their ports do not matter.
+    /// The addresses, in order of preference. Their ports are ignored.
     pub addresses: Vec<SocketAddr>,
-    /// For how long this may be used.
+    /// How long the result may be cached.
     pub fresh_for: Duration,
 }
 
-/// Finds the addresses of names.
+/// Resolves host names to addresses.
 pub trait Resolver: Debug + Send + Sync {
     /// Looks a name up.
     ///
@@ -28,7 +28,7 @@ pub trait Resolver: Debug + Send + Sync {
     fn look_up(&self, name: &str) -> BoxFuture<'static, io::Result<Found>>;
 }
 
-/// Asks the system, as all programs do.
+/// Uses the operating system's resolver.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SystemResolver;
 

@@ -7,7 +7,7 @@ use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::time::Instant;
 
-/// How long they are used before they are read again. This takes some milliseconds.
+/// How long the system's roots are cached. Reading them takes some milliseconds.
 const FRESH: Duration = Duration::from_secs(60);
 
 /// Certificate authorities that are read again now and then. Clones share them.
@@ -22,7 +22,7 @@ struct Shared {
 
 struct State {
     roots: Arc<RootCertStore>,
-    /// When they were read last, or when somebody began to.
+    /// When the last reload began.
     read: Instant,
 }
 
@@ -32,10 +32,10 @@ impl std::fmt::Debug for Roots {
     }
 }
 
-/// Those of the system.
+/// The system's root certificates.
 impl Default for Roots {
     fn default() -> Self {
-        /// Reading them takes longer than everything else about a client, and there may be many.
+        /// Shared by all clients, because reading the roots is the slowest part of creating one.
         static SYSTEM: LazyLock<Roots> =
             LazyLock::new(|| Roots::lazy(FRESH, mz_sink_connect::tls::system_roots));
         SYSTEM.clone()
@@ -43,14 +43,15 @@ impl Default for Roots {
 }
 
 impl Roots {
-    /// Those that `read` gives, which is called again after this time. It may block.
+    /// Loads roots with `read`, and reloads them when they are older than `fresh`. `read` may
+    /// block.
     pub fn new(fresh: Duration, read: impl Fn() -> RootCertStore + Send + Sync + 'static) -> Self {
         let roots = Self::lazy(fresh, read);
         drop(roots.state());
         roots
     }
 
-    /// Defers the first read until they are used. Many sinks and commands never use TLS.
+    /// Defers the first read until the roots are used. Many sinks and commands never use TLS.
     fn lazy(fresh: Duration, read: impl Fn() -> RootCertStore + Send + Sync + 'static) -> Self {
         Self(Arc::new(Shared {
             state: OnceLock::new(),
@@ -69,14 +70,14 @@ impl Roots {
         state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Those of now. It is another `Arc` only if they have changed.
+    /// Returns the roots, reloaded if they are stale. The `Arc` is new only if they have changed.
     pub(super) async fn current(&self) -> Arc<RootCertStore> {
         let known = {
             let mut state = self.state();
             if state.read.elapsed() < self.0.fresh {
                 return state.roots.clone();
             }
-            // Others go on with the old ones meanwhile.
+            // Concurrent callers keep using the old roots during the reload.
             state.read = Instant::now();
             state.roots.clone()
         };
@@ -93,7 +94,7 @@ impl Roots {
     }
 }
 
-/// A configuration that trusts these.
+/// A TLS client configuration that trusts `roots`.
 ///
 /// # Errors
 /// When the library has no usable version of TLS.

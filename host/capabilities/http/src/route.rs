@@ -6,9 +6,9 @@
 //!                      └──────> connections that go only to these <─┘
 //! ```
 //!
-//! When a name no longer has an address that was used, all connections are given up. So no request
-//! goes to an address that was not checked lately, even if a connection to it is still open. The same
-//! happens when other certificate authorities are trusted.
+//! When a name stops resolving to an address in use, the whole pool is dropped. So no request goes
+//! to an address that was not checked recently, even over an open connection. The pool is also
+//! dropped when the trusted roots change.
 //!
 //! Behind a proxy, the proxy chooses the address. The name is still refused if it has a forbidden address
 //! here, but it need not resolve here at all.
@@ -50,7 +50,7 @@ pub(super) struct Route {
     roots: Roots,
     tls: Option<ServerTls>,
     proxy: Option<EgressProxy>,
-    /// Only one request at a time looks the name up. The others wait for its response.
+    /// The lock lets only one request at a time resolve the name. The others wait for its result.
     way: Mutex<Option<Way>>,
 }
 
@@ -90,7 +90,7 @@ impl Route {
     pub(super) async fn client(&self) -> Result<reqwest::Client, HttpError> {
         let roots = self.roots.current().await;
         let mut way = self.way.lock().await;
-        // Connections of before may rely on an authority that is no longer trusted.
+        // Existing connections may rely on a certificate authority that is no longer trusted.
         if way
             .as_ref()
             .is_some_and(|way| !Arc::ptr_eq(&way.roots, &roots))
@@ -173,7 +173,7 @@ impl Route {
             refusal.is_none()
         });
         if self.proxy.is_some() && refused.is_some() {
-            // The proxy might choose the forbidden one.
+            // Refuse all addresses, because the proxy might choose the forbidden one.
             found.addresses.clear();
         }
         match (found.addresses.is_empty(), refused) {
@@ -214,8 +214,8 @@ impl Route {
         Ok(builder
             .tls_backend_preconfigured(tls)
             .redirect(redirect::Policy::none())
-            // Another crate may switch these features on. Limits are for the bytes that are
-            // received.
+            // Disable decompression, which another crate's features may enable: limits count wire
+            // bytes.
             .no_gzip()
             .no_brotli()
             .no_zstd()
@@ -226,7 +226,7 @@ impl Route {
     }
 }
 
-/// An address that the operator has named. It does not change.
+/// The lookup result for a grant that names an IP address, which is allowed and never changes.
 fn granted_itself(address: impl Into<IpAddr>) -> Found {
     Found {
         addresses: vec![(address, 0).into()],
@@ -234,7 +234,7 @@ fn granted_itself(address: impl Into<IpAddr>) -> Found {
     }
 }
 
-/// Gives the addresses that were checked, whatever the name is.
+/// A resolver that returns the checked addresses for any name.
 struct Checked(Arc<[SocketAddr]>);
 
 impl Resolve for Checked {

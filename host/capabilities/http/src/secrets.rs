@@ -46,13 +46,13 @@ impl Binding {
 pub struct Secret {
     pub(super) name: String,
     value: String,
-    /// The user and the password, if the value is these in base64.
+    /// The decoded `user:password`, if the value is a Basic authentication credential.
     login: Option<String>,
     pub(super) hosts: UrlPrefixes,
     pub(super) header: HeaderName,
     /// The value of the header as a guest writes it.
     written: String,
-    /// The same as the server gets it.
+    /// The value of the header as the server gets it.
     pub(super) sent: HeaderValue,
 }
 
@@ -129,7 +129,7 @@ impl Secret {
         })
     }
 
-    /// The texts that must not come back: the value, and what can be read from it.
+    /// The strings to mask in responses: the value, and the login and password that it encodes.
     pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
         let login = self.login.as_deref();
         let password = login.and_then(|login| Some(login.split_once(':')?.1));
@@ -205,7 +205,8 @@ impl Secrets {
                 secret.header, secret.written
             ));
         }
-        // The server would split it there, and the parts would not be masked in its response.
+        // The server would split the value at the colon, and the parts would not be masked in
+        // responses.
         if is_user && secret.value.contains(':') {
             return Err(format!(
                 "the secret {name:?} contains a colon, so it cannot be a user name; store the user \
@@ -216,8 +217,7 @@ impl Secrets {
     }
 }
 
-/// The template that would allow a text, if it is a usual one. Others are not shown, because they
-/// could have values of rows.
+/// The common template that `text` matches, or `...`. Other text may contain row values.
 fn template_of(text: &str, name: &str) -> &'static str {
     let placeholder = placeholder::of(placeholder::Kind::Secret, name);
     let usual = ["{}", "Bearer {}", "Basic {}", "Token {}"];

@@ -1,10 +1,10 @@
-//! The one table of addresses that are not for everybody on the internet.
+//! The table of IP ranges that are not public.
 //!
-//! It has the special-purpose registries of IANA for
+//! It holds IANA's special-purpose registries for
 //! [IPv4](https://www.iana.org/assignments/iana-ipv4-special-registry) and
-//! [IPv6](https://www.iana.org/assignments/iana-ipv6-special-registry), without the rows that are
-//! inside another one, and what is missing there. The prefix of NAT64 is in `address`, because there
-//! the IPv4 address behind it decides.
+//! [IPv6](https://www.iana.org/assignments/iana-ipv6-special-registry), without nested ranges, plus
+//! some ranges that the registries lack. The NAT64 prefix is handled in `address`, because the
+//! embedded IPv4 address decides there.
 
 use std::net::IpAddr;
 use std::sync::LazyLock;
@@ -59,7 +59,7 @@ const TABLE: [(&str, &str, &str); 42] = [
     ("c000::/2", "not global", "RFC 4291"),
 ];
 
-/// The rows with their ranges. A test makes sure that none is missing.
+/// [`TABLE`] with its ranges parsed. A test checks that every row parses.
 static RANGES: LazyLock<Vec<(IpNet, String)>> = LazyLock::new(|| {
     let rows = TABLE.iter().filter_map(|(range, purpose, source)| {
         let range = range.parse().ok()?;

@@ -41,13 +41,13 @@ impl<Field: Copy + PartialEq> Template<Field> {
         Ok(Self(parts))
     }
 
-    /// How often a field is in it.
+    /// How often `field` occurs in the template.
     pub(super) fn count(&self, field: Field) -> usize {
         let is_it = |part: &&Part<Field>| matches!(part, Part::Field(found) if *found == field);
         self.0.iter().filter(is_it).count()
     }
 
-    /// Hands over the text piece by piece; `value` gives the text of a field.
+    /// Passes the rendered text to `put` in pieces; `value` gives the text of a field.
     pub(super) fn write<'a>(
         &'a self,
         value: impl Fn(Field) -> &'a [u8],

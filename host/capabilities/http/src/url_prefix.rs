@@ -1,4 +1,4 @@
-//! UrlPrefixes that an operator names: parsed once, exact, and nothing by default.
+//! URL prefixes that an operator names: parsed once, matched exactly, and none by default.
 //!
 //! | entry | stands for |
 //! | --- | --- |
@@ -8,7 +8,7 @@
 //! | `http://127.0.0.1:8080` | that address, although it is not a public one |
 //! | `http://localhost:8080` | that name, and the loopback addresses it stands for |
 //!
-//! An entry with a path does not have a URL that some server could read as another path: see
+//! An entry with a path never matches a URL that some server could read as another path: see
 //! [`reading`]. There are no wildcards, and an entry has no user, query or fragment.
 
 use url::{Origin, Url};
@@ -80,12 +80,12 @@ impl UrlPrefixes {
         places.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether the URL is in one of them.
+    /// Whether the URL matches any of the prefixes.
     pub(super) fn cover(&self, url: &Url) -> bool {
         self.0.iter().any(|place| place.covers(url))
     }
 
-    /// Whether one of them is at this server, on whatever path.
+    /// Whether any of the prefixes has the origin `server`, whatever its path.
     pub(super) fn reach(&self, server: &Origin) -> bool {
         self.0.iter().any(|place| place.origin == *server)
     }

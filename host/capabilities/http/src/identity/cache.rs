@@ -183,7 +183,8 @@ impl Shared {
         let rule = &self.rule;
         match &result {
             Ok(Issued { lifetime, .. }) => tracing::debug!(rule, ?lifetime, "obtained credentials"),
-            // Otherwise the requests that fail report it.
+            // Warn only while the old token works. Without one, the failing requests report the
+            // error.
             Err(error) if self.state.borrow().usable().is_some() => tracing::warn!(
                 rule,
                 "the credentials cannot be refreshed, so the previous ones stay in use: {error}"

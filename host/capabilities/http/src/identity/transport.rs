@@ -25,7 +25,8 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 pub(super) struct Transport {
     origin: Origin,
     proxy: Option<EgressProxy>,
-    /// The libraries drop this from some errors, and quote the response in others.
+    /// Recorded here because the libraries omit it from some errors, and quote the response in
+    /// others.
     outcome: Arc<OnceLock<Result<StatusCode, String>>>,
 }
 

@@ -1,4 +1,4 @@
-//! Finds forms in a text in one pass, however their characters are written.
+//! Finds the forms of secrets in one pass over a text, however their characters are escaped.
 //!
 //! ```text
 //!   text          s  k  %  2  f  C  a  …
@@ -6,10 +6,10 @@
 //!   with escapes     ╰───────────●──●     `%2f` is one character
 //! ```
 //!
-//! An automaton has the heads of all forms. Where something may be escaped, it goes on in both ways,
-//! because a secret can have such characters itself. Most ways soon meet again. Their number is
-//! limited, and so is what is compared for the rest of a form. So each byte takes limited work,
-//! whatever the text is.
+//! An Aho-Corasick automaton holds the heads of all forms. At a possible escape, the search follows
+//! both the literal and the unescaped reading, because a secret can itself contain such characters.
+//! Most readings soon reach the same state. Their number is bounded, and so are the comparisons for
+//! the rest of a form, so the work per byte is bounded for any text.
 
 use std::iter::once;
 use std::ops::Range;
@@ -21,24 +21,24 @@ use aho_corasick::{Anchored, MatchKind};
 use super::MaskError;
 use super::forms::{Form, HEAD, LONGEST, MOST_WAYS, escapes, is_lead};
 
-/// Bytes behind the beginning of a form in which its head ends.
+/// The most bytes that the head of a form can span in a text, with escapes.
 pub(super) const WINDOW: usize = (HEAD + 1) * LONGEST;
 
-/// Room for ways that go on at a later byte: more than [`LONGEST`], and a power of two.
+/// Size of the ring of states that resume after an escape: a power of two above [`LONGEST`].
 const AHEAD: usize = 32;
 
-/// How many characters may be compared for each byte of a text, and in addition for all of it. Only a
-/// secret that repeats itself can need more.
+/// The comparison budget: characters per byte of text, plus a fixed allowance. Only a repetitive
+/// secret can exceed it.
 const COMPARED: (usize, usize) = (8, 64 << 10);
 
-/// Finds forms.
+/// Searches a text for a set of [`Form`]s.
 pub(super) struct Finder {
     heads: NFA,
     start: StateID,
     forms: Vec<Form>,
 }
 
-/// Where a form is.
+/// An occurrence of a form in a text.
 pub(super) struct Found {
     pub(super) place: Range<usize>,
     /// The number of the form.
@@ -63,7 +63,8 @@ impl Finder {
         })
     }
 
-    /// All forms whose heads are in this part of a text, in no order, and how much work it was.
+    /// Returns the forms whose heads are in `part` of `text`, unordered, and the steps that it
+    /// took.
     pub(super) fn find(&self, text: &[u8], part: Range<usize>) -> (Vec<Found>, usize) {
         let next = |state, byte| self.heads.next_state(Anchored::No, state, byte);
         let (mut found, mut moves, mut compared) = (Vec::new(), 0, 0);
@@ -83,7 +84,7 @@ impl Finder {
             }
             let arrived = &mut later[at % AHEAD];
             if !arrived.is_empty() {
-                // What looks like an escape mostly is one, so these ways come first.
+                // Apparent escapes are usually real, so their states go first and survive `tidy`.
                 arrived.append(&mut others);
                 std::mem::swap(arrived, &mut others);
             }
@@ -120,7 +121,7 @@ impl Finder {
         (found, moves + compared)
     }
 
-    /// Leaves out ways that have met, and those in which nothing has begun.
+    /// Removes duplicate states and the start state, and keeps at most [`MOST_WAYS`].
     fn tidy(&self, others: &mut Vec<StateID>, plain: StateID) {
         let mut kept = 0;
         for index in 0..others.len() {
@@ -134,7 +135,7 @@ impl Finder {
         others.truncate(kept);
     }
 
-    /// Looks whether the forms whose heads end here are there with all of their characters.
+    /// For each head that ends at `end`, adds its form to `found` if the rest of the form follows.
     fn check(
         &self,
         state: StateID,
@@ -148,7 +149,7 @@ impl Finder {
             let number = self.heads.match_pattern(state, index).as_usize();
             let form = &self.forms[number];
             let place = match is_enough {
-                // To be on the safe side, all that the head can be is taken for a secret.
+                // Out of comparison budget: to be safe, mask all that the head could span.
                 true => Some(end.saturating_sub(WINDOW)..end),
                 false => form
                     .ends(text, end, compared)

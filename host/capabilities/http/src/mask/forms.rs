@@ -1,9 +1,8 @@
 //! The forms in which a server may return a secret.
 //!
-//! A form is a text: the secret as it is, in UTF-16, in hexadecimal digits, or in base64. Each character of it
-//! may be escaped as in URLs, JSON, source code or HTML, and there may be a line break before it. So a text
-//! fits that escapes all characters, or only some, or where base64 is inside of JSON. Upper and lower
-//! case are the same everywhere.
+//! A form is the secret verbatim, in UTF-16, in hexadecimal or in base64. Each of its characters
+//! may be escaped as in URLs, JSON, source code or HTML, and may follow a line break. So a form
+//! also matches when it is partly escaped, or is base64 inside JSON. Matching ignores case.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +15,15 @@ const ESCAPE: usize = 12;
 /// Bytes of the longest way to write a character: a line break in JSON, and an escape.
 pub(super) const LONGEST: usize = 4 + ESCAPE;
 
-/// Characters at the beginning of a form that are always searched. The rest is compared where these are.
+/// The length of the prefix of a form that the automaton searches for. The rest is compared only
+/// where that prefix matches.
 pub(super) const HEAD: usize = 32;
 
-/// Ways to read a text that are followed at the same time. More are possible only if a secret has
-/// many escapes in it.
+/// The most interpretations of a text's escapes that are tracked at once. Only a secret that
+/// contains many escapes can have more.
 pub(super) const MOST_WAYS: usize = 32;
 
-/// What HTML has a name for.
+/// HTML's named character references.
 const NAMED: [(&str, u8); 35] = [
     ("amp", b'&'),
     ("apos", b'\''),
@@ -62,7 +62,7 @@ const NAMED: [(&str, u8); 35] = [
     ("vert", b'|'),
 ];
 
-/// One form of a secret. Has no `Debug` for that reason.
+/// One encoding of a secret. Has no `Debug`, so that it cannot be logged.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Form(Vec<u8>);
 
@@ -70,7 +70,7 @@ impl Form {
     /// All forms of a secret, which has at least [`MIN_SECRET`](super::super::config_error::MIN_SECRET)
     /// bytes.
     pub(super) fn all(secret: &str) -> BTreeSet<Self> {
-        // In UTF-16, there are zeros in between, whatever the order of the bytes is.
+        // In UTF-16 of either byte order, ASCII characters are separated by zero bytes.
         let letters: Vec<_> = secret.chars().map(String::from).collect();
         let digits: Vec<_> = secret.bytes().map(|byte| format!("{byte:02x}")).collect();
         let mut forms = BTreeSet::from([secret.to_owned(), letters.join("\0")]);
@@ -87,12 +87,13 @@ impl Form {
         forms.into_iter().map(|form| Self(form.into())).collect()
     }
 
-    /// The beginning, by which it is found.
+    /// The prefix that the automaton searches for.
     pub(super) fn head(&self) -> &[u8] {
         &self.0[..HEAD.min(self.0.len())]
     }
 
-    /// Where it begins in a text in which its head ends at `end`. `compared` counts characters.
+    /// Where the form starts in `text`, if its head ends at `end`. Counts comparisons in
+    /// `compared`.
     pub(super) fn begins(&self, text: &[u8], end: usize, compared: &mut usize) -> usize {
         let head = self.head();
         let begins = follow(head.iter().rev(), end, compared, move |end| {
@@ -107,11 +108,11 @@ impl Form {
         });
         let first = begins.first().copied();
         let first = first.unwrap_or(end.saturating_sub(head.len()));
-        // A line break before all of it does not belong to it.
+        // A leading line break is not part of the form.
         first + line_break(&text[first..])
     }
 
-    /// Where it ends in a text in which its head ends at `end`; `None` if the rest of it is not there.
+    /// Where the form ends in `text`, if its head ends at `end`; `None` if the rest does not match.
     pub(super) fn ends(&self, text: &[u8], end: usize, compared: &mut usize) -> Option<usize> {
         let rest = &self.0[self.head().len()..];
         let ends = follow(rest.iter(), end, compared, move |at| {
@@ -124,8 +125,8 @@ impl Form {
     }
 }
 
-/// Goes on from a place of a text as long as there is what is wanted. Returns all places to which
-/// this leads, in order. `ways` gives the characters that may be next, and where they lead.
+/// Matches `wanted` starting at the offset `from`, and returns all offsets where a match can end,
+/// sorted. `ways` gives the possible characters at an offset, each with the offset that follows.
 fn follow<'a, Ways: Iterator<Item = (u8, usize)>>(
     wanted: impl Iterator<Item = &'a u8>,
     from: usize,
@@ -151,13 +152,12 @@ fn follow<'a, Ways: Iterator<Item = (u8, usize)>>(
     places
 }
 
-/// Whether a character may be written in more than one byte from here on.
+/// Whether `byte` can start an escape or a line break.
 pub(super) fn is_lead(byte: u8) -> bool {
     matches!(byte, b'%' | b'\\' | b'&' | b'\r' | b'\n')
 }
 
-/// The characters that the beginning of a text may stand for if it is not read as it is, each with the
-/// bytes that it takes.
+/// The non-literal readings of the start of `text`: each character with its encoded length.
 pub(super) fn escapes(text: &[u8]) -> [Option<(u8, usize)>; 2] {
     let skipped = line_break(text);
     let rest = &text[skipped..];

@@ -1,10 +1,10 @@
-//! Takes secrets out of what a server answers.
+//! Masks secrets in a server's responses.
 //!
 //! ```text
 //!   text ──> where are secrets, in some form? ──> their names instead
 //! ```
 //!
-//! A long text is searched step by step, so that others get their turn in between.
+//! A long text is searched in steps, so that the caller can yield to other tasks.
 
 mod finder;
 mod forms;
@@ -18,12 +18,12 @@ use std::convert::Infallible;
 use finder::{Finder, WINDOW};
 use forms::Form;
 
-/// There is more to look for than fits.
+/// The secrets are too many or too long for the search automaton.
 #[derive(Debug, thiserror::Error)]
 #[error("there are too many secrets to scan for: {0}")]
 pub struct MaskError(String);
 
-/// The secrets that a server may know. Has no `Debug` for that reason.
+/// Masks the secrets that a server may know. Has no `Debug`, so that they cannot be logged.
 #[derive(Default)]
 pub struct Mask {
     /// `None` without secrets.
@@ -40,7 +40,7 @@ impl Mask {
     pub fn new<'a>(
         secrets: impl IntoIterator<Item = (String, &'a str)>,
     ) -> Result<Self, MaskError> {
-        // Some forms of a secret and of a part of it are the same.
+        // Deduplicate, because a secret and a part of it can have forms in common.
         let mut forms = BTreeMap::new();
         for (instead, secret) in secrets {
             let all = Form::all(secret).into_iter();
@@ -91,15 +91,15 @@ impl Mask {
 pub struct Search<'a> {
     mask: &'a Mask,
     text: &'a [u8],
-    /// Secrets that begin before this are found.
+    /// All secrets that begin before this offset have been found.
     searched: usize,
-    /// The end of the last one.
+    /// The end of the last secret that was found.
     passed: usize,
 }
 
 impl<'a> Search<'a> {
-    /// Looks for secrets that begin in the next `bytes`. Hands over the text before each of them, and
-    /// its name. Returns whether there is more to search.
+    /// Searches for secrets that begin in the next `bytes`. For each, passes the preceding text and
+    /// then its replacement to `put`. Returns whether there is more to search.
     ///
     /// # Errors
     /// Those of `put`.
@@ -113,14 +113,14 @@ impl<'a> Search<'a> {
         let part = self.searched..until.saturating_add(WINDOW).min(length);
         let finder = self.mask.finder.as_ref();
         let mut found = finder.map_or(Vec::new(), |finder| finder.find(self.text, part).0);
-        // If one begins with another, it is the longer one.
+        // Of two matches with the same start, prefer the longer one.
         found.sort_unstable_by_key(|found| {
             (found.place.start, Reverse(found.place.end), found.form)
         });
         for found in found {
             let place = found.place;
             if place.start < self.passed {
-                // They overlap. The end of the second one must not be left.
+                // The match overlaps the previous one, so extend the masked range over it.
                 self.passed = self.passed.max(place.end);
             } else if place.start < until {
                 put(&self.text[self.passed..place.start])?;
@@ -134,7 +134,7 @@ impl<'a> Search<'a> {
         Ok(until < length)
     }
 
-    /// The text behind the last secret, to be taken when all is searched.
+    /// The text after the last secret. Call this when the search is complete.
     pub fn rest(&self) -> &'a [u8] {
         &self.text[self.passed..]
     }

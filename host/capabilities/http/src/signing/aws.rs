@@ -61,7 +61,7 @@ impl AwsV4 {
                 return Err((field, "must contain only letters, digits, - and _".into()));
             }
         }
-        // It goes to the server, so that answers are searched for it.
+        // The token is sent to the server, so it must be long enough to mask in responses.
         let is_usable =
             |token: &String| token.len() >= MIN_SECRET && HeaderValue::from_str(token).is_ok();
         if !session_token.as_ref().is_none_or(is_usable) {
@@ -79,9 +79,9 @@ impl AwsV4 {
 
     fn settings(&self) -> SigningSettings {
         let mut settings = SigningSettings::default();
-        // Some services need it, and the others ignore it.
+        // Some services require `x-amz-content-sha256`, and the others ignore it.
         settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
-        // S3 takes a path as it is. Two keys can differ in a slash.
+        // S3 does not normalize paths, because two object keys can differ only in a slash.
         if self.service == "s3" {
             settings.percent_encoding_mode = PercentEncodingMode::Single;
             settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
@@ -113,7 +113,7 @@ impl Scheme for AwsV4 {
             .settings(self.settings())
             .build()
             .map_err(|e| e.to_string())?;
-        // The others may be changed on the way.
+        // Sign only these headers, because proxies may change the others.
         let headers = message
             .headers
             .iter()

@@ -1,4 +1,4 @@
-//! Signatures that many APIs have invented for themselves: HMAC with SHA-256 over some text.
+//! Custom signatures, as many APIs define them: HMAC-SHA256 over a configurable message.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,7 @@ use super::scheme::{Message, Scheme, SettingError, Signed};
 use crate::headers;
 use crate::template::Template;
 
-/// How an API wants its signatures.
+/// The signature format that an API expects.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HmacSettings {
     /// The key, as it is.

@@ -17,7 +17,7 @@ impl Key {
         Ok(Self(mac.map_err(|error| ("secret", error.to_string()))?))
     }
 
-    /// The signature of these pieces one after another.
+    /// Signs the concatenation of the slices that `pieces` passes to its callback.
     pub(super) fn sign<'a>(&self, pieces: impl FnOnce(&mut dyn FnMut(&'a [u8]))) -> [u8; 32] {
         let mut mac = self.0.clone();
         pieces(&mut |piece| mac.update(piece));

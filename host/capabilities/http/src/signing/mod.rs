@@ -36,7 +36,7 @@ use webhook::Webhook;
 pub use aws::AwsSettings;
 pub use custom::HmacSettings;
 
-/// How requests are signed, with the keys. Has no `Debug` for that reason.
+/// A signature scheme with its keys. Has no `Debug`, so that the keys cannot be logged.
 #[derive(Clone, PartialEq, Eq)]
 pub enum SigningScheme {
     /// [Standard Webhooks](https://www.standardwebhooks.com), version 1: `webhook-timestamp` and
@@ -191,17 +191,17 @@ impl SigningRule {
         Ok(())
     }
 
-    /// What a guest calls it.
+    /// The name by which a guest requests this rule.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
 
-    /// The places that it signs for.
+    /// The URL prefixes that this rule signs requests for.
     pub(super) fn hosts(&self) -> &UrlPrefixes {
         &self.hosts
     }
 
-    /// A secret that it sends to the server, and what to show instead of it.
+    /// The placeholder and the value of a secret that this rule sends to the server, for masking.
     pub(super) fn sent_secret(&self) -> Option<(String, &str)> {
         let secret = self.scheme.sent_secret()?;
         Some((placeholder::of(Kind::Signature, &self.name), secret))

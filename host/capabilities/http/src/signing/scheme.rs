@@ -18,19 +18,19 @@ pub(crate) trait Scheme: Send + Sync {
     /// The header that has the signature.
     fn header(&self) -> &HeaderName;
 
-    /// The other headers that it sets. A guest may not.
+    /// The other headers that the scheme sets. A guest may not set them.
     fn sets(&self) -> &[HeaderName];
 
-    /// Checks what the guest has to give for it.
+    /// Checks the headers that the guest must provide for this scheme.
     ///
     /// # Errors
     /// What is missing.
     fn check(&self, headers: &HeaderMap) -> Result<(), String>;
 
-    /// All headers that it sets, or what prevents it.
+    /// Returns all headers of the signature, or the reason why signing failed.
     fn sign(&self, message: &Message<'_>) -> Result<Signed, String>;
 
-    /// A secret that is in one of these headers as it is.
+    /// A secret that the signature's headers contain verbatim, and that must therefore be masked.
     fn sent_secret(&self) -> Option<&str> {
         None
     }

@@ -10,10 +10,10 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use super::key::Key;
 use super::scheme::{Message, Scheme, SettingError, Signed};
 
-/// What a key begins with, if it is written as the specification wants it.
+/// The specification's prefix for symmetric keys.
 const PREFIX: &str = "whsec_";
 
-/// What the keys of its other kind of signature begin with.
+/// The prefixes of asymmetric keys, which are not supported.
 const ASYMMETRIC: [&str; 2] = ["whsk_", "whpk_"];
 
 /// How many bytes a key may have.
@@ -55,8 +55,8 @@ impl Scheme for Webhook {
         &TIMESTAMP
     }
 
-    /// The id is part of what is signed, with a full stop behind it. With one in it, a signature
-    /// would also fit another id with another time.
+    /// The signed message is `id.timestamp.body`. If the id could contain a period, a signature
+    /// would also be valid for another id and timestamp.
     fn check(&self, headers: &HeaderMap) -> Result<(), String> {
         let mut ids = headers.get_all(ID).iter();
         match (ids.next(), ids.next()) {

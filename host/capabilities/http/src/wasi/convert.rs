@@ -32,7 +32,8 @@ pub(super) async fn request(
     budget: &Budget,
 ) -> Result<Request, HttpError> {
     let (head, mut stream) = request.into_parts();
-    // The guest may keep the body open for long, and the table no longer has the head.
+    // Charge for the head, which has left the resource table: the guest may keep the body open for
+    // long.
     let url = head.uri.to_string();
     let size = head.method.as_str().len() + 2 * url.len() + resources::weigh_headers(&head.headers);
     let _permit = budget.take(size)?;

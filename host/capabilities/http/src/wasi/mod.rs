@@ -110,7 +110,7 @@ impl WasiHttpHooks for Hooks {
             return Box::new(std::future::ready(Err(sender.report(exceeded.into()))));
         }
         let mut call = self.call.subscribe();
-        // It is open from here on, although the guest may not have finished its body.
+        // The request counts as open from here on, although its body may be unfinished.
         let open = sender.reporter.open_request();
         Box::new(async move {
             let response = tokio::select! {
