@@ -13,7 +13,7 @@ use mz_sink_sandbox::budget::{Budget, Held};
 /// The SQLSTATEs of statements that cannot run in a transaction, such as VACUUM or a procedure that commits.
 const NOT_IN_TRANSACTION: [&str; 2] = ["25001", "2D000"];
 
-/// Gives transactions on the connections that the operator has named. Clones share them.
+/// Runs statements and transactions on the configured connections. Clones share the pools.
 #[derive(Clone)]
 pub struct PostgresClient {
     pub(super) pools: Arc<BTreeMap<String, Arc<Pool>>>,

@@ -35,7 +35,7 @@ pub(super) type CopyStream = Pin<Box<CopyInSink<Bytes>>>;
 
 /// A connection to a server.
 pub(super) struct Connection {
-    /// Always there, until this is dropped.
+    /// `None` only while the connection is being dropped.
     connected: Option<Connected>,
     name: String,
     /// How long a response may take.
@@ -119,12 +119,12 @@ impl Connection {
         !is_read_only || self.connected_at.elapsed() < READ_ONLY_LIFETIME
     }
 
-    /// Whether the server may still be working for it.
+    /// Whether the server may still be running a statement of this connection.
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy
     }
 
-    /// Whether it is known to be closed.
+    /// Whether the connection is known to be closed.
     pub(super) fn is_closed(&self) -> bool {
         self.client().is_ok_and(Client::is_closed)
     }
@@ -140,7 +140,7 @@ impl Connection {
     /// Sends ROLLBACK without waiting for the response. Should it fail, the server refuses the next statement.
     pub(super) fn start_rollback(&self) {
         if let Ok(client) = self.client() {
-            // The first poll sends it.
+            // The first poll sends the statement.
             let _ = client.batch_execute("ROLLBACK").now_or_never();
         }
     }
@@ -153,7 +153,7 @@ impl Connection {
         result_bytes: usize,
     ) -> Result<Vec<Held<Outcome>>, PostgresError> {
         let params = statements.iter().flat_map(|statement| &statement.params);
-        // The library has a copy of them until they are sent.
+        // The library holds a copy of the parameters until they are sent.
         let _sending = budget.take(params.map(value::size).sum())?;
         self.is_busy = true;
         let running = all(
@@ -206,7 +206,7 @@ impl Connection {
         connected.ok_or_else(|| PostgresError::Lost("the connection is closed".into()))
     }
 
-    /// Tells the kinds of errors apart. `None` is no response in time: the server still works on it.
+    /// Classifies the result of a statement. `None` is a timeout, so the connection stays busy.
     fn answered<T>(&mut self, answer: Option<Result<T, Error>>) -> Result<T, PostgresError> {
         let Some(answer) = answer else {
             let (name, patience) = (&self.name, self.patience);
@@ -241,7 +241,7 @@ impl Connection {
     }
 }
 
-/// The server would go on with a statement whose client is gone, and hold its locks.
+/// Cancels a running statement, which the server would otherwise continue, holding its locks.
 impl Drop for Connection {
     fn drop(&mut self) {
         let (true, Some(connected)) = (self.is_busy, self.connected.take()) else {
@@ -282,7 +282,7 @@ async fn all(
         .map(|statement| Box::pin(maybe_done(one(client, statement, budget, result_bytes))))
         .collect();
     for statement in &mut running {
-        // The first poll sends it.
+        // The first poll sends the statement.
         let _ = futures::poll!(statement.as_mut());
     }
     let mut outcomes = Vec::with_capacity(running.len());

@@ -10,7 +10,7 @@ use mz_sink_sandbox::{Exceeded, TargetResponse};
 /// may have put values of rows into it.
 const RAISE: &str = "exec_stmt_raise";
 
-/// As in the contract.
+/// Mirrors `postgres-error` of the WIT contract.
 #[derive(Debug)]
 pub(crate) enum PostgresError {
     /// There is no connection of this name.
@@ -19,11 +19,11 @@ pub(crate) enum PostgresError {
     Refused(Box<Refusal>, Option<Box<TargetResponse>>),
     /// There is no connection, or it broke before anything could be committed.
     Lost(String),
-    /// It may have been committed.
+    /// The transaction or statement may have been committed.
     OutcomeUnknown(String),
     /// A limit of the host.
     Limit(Exceeded),
-    /// A call that makes no sense.
+    /// The guest misused the interface, such as a transaction that has ended.
     Invalid(String),
 }
 
@@ -33,7 +33,7 @@ impl From<Exceeded> for PostgresError {
     }
 }
 
-/// The error that the server reported for a statement, if it did and the session goes on.
+/// The server's error for a statement; `None` for other errors and those that end the session.
 pub(super) fn refused(error: &tokio_postgres::Error) -> Option<Refusal> {
     let error = error.as_db_error()?;
     let ends_session = matches!(
@@ -55,7 +55,7 @@ pub(super) fn response(connection: &str, error: &tokio_postgres::Error) -> Optio
     Some(TargetResponse::new(origin, status, text.as_bytes()))
 }
 
-/// The error that the host has about a parameter or a result, if it is one.
+/// Returns `Invalid` if the cause of `error` is a result column of an unsupported type.
 pub(super) fn invalid(error: &tokio_postgres::Error) -> Option<PostgresError> {
     let cause = std::error::Error::source(error)?;
     let unreadable = cause.downcast_ref::<Unreadable>()?;

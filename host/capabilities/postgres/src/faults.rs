@@ -1,4 +1,4 @@
-//! Makes a call as an interposer wants it.
+//! Injects an interposer's faults into PostgreSQL calls.
 
 use super::error::PostgresError;
 use crate::bindings::wire::Refusal;
@@ -7,8 +7,8 @@ use mz_sink_sandbox::interpose::{Call, CallOutcome, FaultAction, Interposed};
 /// The guest's error message for a lost response.
 const CLOSED: &str = "the server closed the connection unexpectedly";
 
-/// Makes the call, or does not. `in_doubt` is the error when the sink cannot know whether the call had
-/// an effect.
+/// Runs `call`, unless the interposer injects a fault. `in_doubt` is the error when the sink cannot
+/// know whether the call had an effect.
 pub(crate) async fn through<T>(
     interposer: &Interposed,
     step: &'static str,

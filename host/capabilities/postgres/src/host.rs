@@ -67,7 +67,7 @@ impl HasData for PostgresHost<'static> {
 impl PostgresHost<'_> {
     async fn begin(&mut self, connection: &str) -> Result<u32, PostgresError> {
         let (open, allowed) = (self.transactions.open.len() + 1, self.client.transactions());
-        // Without connections, the client has the better error.
+        // Without configured connections, let `begin` report that instead of an exceeded limit.
         if allowed > 0 {
             self.host
                 .check(Limit::PostgresTransactions, open as u64, allowed as u64)?;
@@ -110,7 +110,7 @@ impl PostgresHost<'_> {
             Err(PostgresError::Refused(_, Some(response))) => {
                 responses.failed(None, response.as_ref().clone());
             }
-            // These follow a refusal that has aborted the transaction.
+            // Keep the earlier message: these errors follow a refusal that aborted the transaction.
             Err(PostgresError::Invalid(_)) => {}
             _ => responses.set_handled(),
         }

@@ -7,8 +7,8 @@
 //!                                   Transaction ── run, copy, commit ──> Connection
 //! ```
 //!
-//! Whatever fails or is given up closes its connection, and the server then rolls back. Only
-//! connections that are known to be clean are used again.
+//! A failed or cancelled operation closes its connection, and the server then rolls back. Only
+//! connections that are known to be clean are reused.
 
 mod bindings;
 mod capability;

@@ -1,4 +1,4 @@
-//! The connections of one name: idle ones are used again.
+//! The connection pool of one named connection.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,11 +11,11 @@ use super::connection::Connection;
 use super::error::PostgresError;
 use super::options::PostgresTarget;
 
-/// The host's side of a dead connection holds no locks on the server for longer than this many
-/// seconds of silence, and three tries with these seconds between them.
+/// TCP keepalive in seconds: the idle time, and the interval between the three probes. This bounds
+/// how long a dead connection holds locks on the server.
 const KEEPALIVE: (u32, u32) = (15, 5);
 
-/// The server may always send messages of this length, in bytes: they may be errors.
+/// The lowest limit on a message's size in bytes, so that the server's errors always fit.
 const LEAST_MESSAGE: usize = 1 << 20;
 
 /// The SQLSTATE class of a role or password that the server does not accept.
@@ -31,9 +31,9 @@ pub(super) struct Pool {
     /// Clean and not in use.
     idle: Mutex<Vec<Connection>>,
     slots: Arc<Semaphore>,
-    /// Whether there was a connection before.
+    /// Whether any connection attempt has succeeded.
     has_worked: AtomicBool,
-    /// The sink itself may run on threads that are busy with other sinks.
+    /// The runtime for connections. The sink's own threads may be busy with other sinks.
     runtime: Option<Handle>,
     /// See [`PostgresOptions::result_bytes`](super::PostgresOptions::result_bytes).
     pub(super) result_bytes: usize,
@@ -75,7 +75,8 @@ impl Pool {
             if connection.resume(&first(&connection.session)).await {
                 return Ok((connection, slot));
             }
-            // It did not respond, and the others would make the sink wait just as long.
+            // The probe timed out. Drop the other idle connections, whose probes would take as
+            // long.
             if connection.is_busy() {
                 while self.take().is_some() {}
             }
@@ -104,8 +105,8 @@ impl Pool {
         Ok((connection, slot))
     }
 
-    /// A password is changed on the server and in the secret, one after the other. In between, a
-    /// retry helps; but a password that never worked is a mistake.
+    /// Makes a refused login retryable if an earlier one succeeded, because a rotation changes the
+    /// server and the secret at different times. A password that never worked is a permanent error.
     fn judge(&self, error: PostgresError) -> PostgresError {
         match error {
             PostgresError::Refused(refusal, _)

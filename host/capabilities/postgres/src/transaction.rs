@@ -98,7 +98,7 @@ impl Transaction {
         exceeded.into()
     }
 
-    /// Gives a COPY up. The server then refuses everything but a rollback.
+    /// Aborts the COPY. The server then refuses everything but a rollback.
     pub(crate) fn drop_copy(&mut self) {
         if let Some(open) = &mut self.open {
             open.copying = None;
@@ -163,7 +163,7 @@ impl Transaction {
 
 impl Open {
     async fn roll_back(mut self, pool: &Pool) -> Result<(), PostgresError> {
-        // A COPY that is not finished fails first.
+        // Dropping an unfinished COPY aborts it, which must precede the ROLLBACK.
         self.copying = None;
         self.connection.execute("ROLLBACK").await?;
         pool.put(self.connection);

@@ -11,7 +11,7 @@ use crate::bindings::wire::Value;
 /// About how many bytes a value takes in memory, apart from its text.
 const VALUE: usize = size_of::<Value>();
 
-/// A column of a result that the contract has no case for.
+/// The type of a result column that the contract cannot represent.
 #[derive(Debug, thiserror::Error)]
 #[error("a result column has the unsupported type {0}: cast it to text in the statement")]
 pub(super) struct Unreadable(String);
@@ -29,7 +29,7 @@ impl Param<'_> {
     }
 }
 
-// The library asks for this. Parameters are rows, so their values must not be shown.
+// `ToSql` requires `Debug`. Parameters hold row values, which must not be shown.
 impl std::fmt::Debug for Param<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Param")
@@ -80,7 +80,7 @@ impl<'a> FromSql<'a> for Read {
             Type::FLOAT8 => Value::Float(f64::from_sql(ty, raw)?),
             Type::BYTEA => Value::Bytes(raw.into()),
             Type::VOID => Value::Null,
-            // A byte with the version of the form comes first.
+            // The binary format of `jsonb` starts with a version byte.
             Type::JSONB => return text(raw.get(1..).unwrap_or_default()).map(Self),
             Type::TEXT
             | Type::VARCHAR

@@ -31,7 +31,7 @@ pub(crate) struct Cluster {
 /// Commands that go to a node together: a single one, or a whole transaction.
 struct Unit {
     commands: Range<usize>,
-    /// Whether an ASK redirect has sent it there.
+    /// Whether the unit follows an ASK redirect, and so must be preceded by ASKING.
     is_asking: bool,
 }
 

@@ -29,7 +29,7 @@ struct Settings {
     url: Option<String>,
     url_secret: Option<String>,
     password_secret: Option<String>,
-    /// With these, the host in `url` is the name under which they monitor the primary.
+    /// If there are sentinels, the host in `url` is the name under which they monitor the primary.
     sentinels: Vec<String>,
     sentinel_password_secret: Option<String>,
     ca_file: Option<PathBuf>,

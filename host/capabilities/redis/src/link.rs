@@ -26,7 +26,8 @@ pub(crate) struct Link<'a> {
 }
 
 impl Link<'_> {
-    /// The caller puts it back if it is still usable, so a failed or cancelled call closes it.
+    /// Takes the session, or connects. The caller puts the session back if it is still usable, so a
+    /// failed or cancelled call closes it.
     async fn take_session(&mut self) -> Result<Session, RedisError> {
         match self.session.take().filter(|session| !session.is_closed()) {
             Some(session) => Ok(session),

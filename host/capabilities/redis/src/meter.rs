@@ -10,7 +10,7 @@ use mz_sink_sandbox::Exceeded;
 use mz_sink_sandbox::budget::{Budget, Permit};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A byte is in the read buffer, which grows by doubling, and then in its value.
+/// Memory per byte read: two for the read buffer, which grows by doubling, and one for the value.
 const PER_BYTE: usize = 3;
 
 /// An element takes as little as three bytes on the wire, but has a slot in two growing vectors.

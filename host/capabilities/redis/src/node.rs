@@ -189,7 +189,7 @@ async fn handshake(
     let name =
         ServerName::try_from(host.to_owned()).map_err(|_| "the host name is not valid for TLS")?;
     TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(|error| {
-        // The details name the host.
+        // Keep the host name out of the message, which the guest sees.
         let error = error.to_string();
         let reason = match error.strip_prefix("other error: ") {
             Some(broken_rule) => &broken_rule.replace(host, "HOST"),

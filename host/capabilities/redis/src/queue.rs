@@ -24,9 +24,9 @@ pub(crate) struct Queue {
     /// One for each pipeline. The replies of several arrive together, so the permit of one can cover bytes of
     /// the later ones, and is kept here until those are finished.
     permits: VecDeque<Permit>,
-    /// The results of the oldest ones.
+    /// The results of the oldest pipelines, which have already ended.
     results: VecDeque<Replies>,
-    /// The request sizes of the others.
+    /// The request sizes of the pipelines that are still running.
     running: VecDeque<usize>,
     worker: Option<Worker>,
 }

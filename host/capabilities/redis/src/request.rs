@@ -53,7 +53,7 @@ pub(crate) const COPIES: usize = 4;
 /// Commands that may be sent.
 pub(crate) struct Request {
     pub(crate) commands: Pipeline,
-    /// Whether the first is MULTI and the last EXEC.
+    /// Whether the first command is MULTI and the last is EXEC.
     pub(crate) is_transaction: bool,
     pub(crate) bytes: usize,
     _permit: Permit,
