@@ -1,4 +1,4 @@
-//! Runs all scenarios, and those that are for it with a fault at each call.
+//! Runs every scenario, and repeats those marked `faults` with a fault at each call.
 
 mod shrink;
 
@@ -26,10 +26,11 @@ use crate::select::{self, Chosen, Selection};
 use crate::target::Target;
 use shrink::shrink;
 
-/// The scenarios that every sink must pass before others can tell anything.
+/// The basic scenarios. If a sink fails one of them, the other tests are skipped.
 const SIMPLEST: [&str; 3] = ["snapshot", "empty-batches", "inserts"];
 
-/// The scenario that a sink must pass before faults can tell anything: most of them lead to a conflict.
+/// The scenario that a sink must pass before faults are injected, since most faults cause a
+/// conflict.
 const CONFLICT: &str = "conflict";
 
 /// The error with which the SDKs stop a sink that only puts and deletes, instead of keeping stale rows.
@@ -47,19 +48,19 @@ pub struct Options {
     pub scenarios: Vec<Scenario>,
     /// Only the tests that these select. If there are none, all.
     pub only: Vec<Selection>,
-    /// Faults are made at the first calls of a scenario, at most at so many.
+    /// Faults are injected at no more than this many of a scenario's first calls.
     pub calls: u64,
-    /// Random scenarios with random faults.
+    /// The number of random scenarios with random faults.
     pub random: u64,
-    /// The seed of the first random scenario. Each other one has the next.
+    /// The seed of the first random scenario. The others use consecutive seeds.
     pub seed: u64,
-    /// Runs at the same time.
+    /// The number of concurrent runs.
     pub jobs: usize,
     /// Whether to end with the first finding.
     pub fail_fast: bool,
 }
 
-/// How far it is. This can be read at any time.
+/// The progress of an attack, which can be read while it runs.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Runs so far.
@@ -93,7 +94,7 @@ impl Progress {
 /// Everything that the runs of one attack have in common.
 pub(crate) struct Arena<T> {
     pub(crate) target: T,
-    /// Differs between attacks, because a target can have places of earlier ones.
+    /// Prefixes the names of runs. Unique per attack, because earlier attacks may have left data.
     token: String,
     progress: Arc<Progress>,
 }
@@ -156,9 +157,9 @@ impl<T: Target> Arena<T> {
     }
 }
 
-/// Why no more is run.
+/// Why an attack ends early.
 enum End {
-    /// There is a finding, and one is enough.
+    /// A finding has made further tests unnecessary.
     Enough,
     Unusable(Unusable),
 }
@@ -169,7 +170,7 @@ impl From<Unusable> for End {
     }
 }
 
-/// Why other tests would tell nothing new after this finding, if that is so.
+/// The reason to skip all remaining tests after `finding`, if there is one.
 fn ends_all(finding: &Finding) -> Option<&'static str> {
     if SIMPLEST.contains(&finding.id.as_str()) {
         Some("this is one of the basic scenarios that the others depend on, so they were skipped")
@@ -180,8 +181,8 @@ fn ends_all(finding: &Finding) -> Option<&'static str> {
     }
 }
 
-/// Attacks a sink. `token` must differ between attacks on the same target. Each result is told as soon
-/// as it is there.
+/// Attacks a sink. `token` must differ between attacks on the same target. `tell` gets each result
+/// as soon as it is available.
 ///
 /// # Errors
 /// [`Unusable`] when nothing can be proven.
@@ -214,7 +215,7 @@ pub async fn attack<T: Target>(
     match arena.all(&options, add).await {
         Ok(()) | Err(End::Enough) => Ok(tests),
         Err(End::Unusable(reason)) => {
-            // What was found before is true, and can be the reason.
+            // Earlier findings remain valid, and may be what has made the target unusable.
             let found = tests.iter_mut().rfind(|test| test.finding.is_some());
             let Some(found) = found else {
                 return Err(reason);
@@ -268,7 +269,8 @@ impl<T: Target> Arena<T> {
                 }
                 continue;
             }
-            // Sinks that get text were not written for it, so they run it only on request.
+            // Sinks that get values as text were not written for nested types, so this is opt-in
+            // for them.
             let is_typed = self.target.schema_policy().value_form().is_typed();
             if scenario.name == "nested-types" && !is_typed && options.only.is_empty() {
                 self.progress.skip(name, "only for sinks with typed values");
@@ -283,7 +285,7 @@ impl<T: Target> Arena<T> {
             }
         }
         let seeds = options.seed..options.seed.saturating_add(options.random);
-        // These would find known mistakes again, and give them other names.
+        // After a failure, random scenarios would only report the same bug under other ids.
         let is_worth = is_right.get() || !options.only.is_empty();
         if !is_worth && !seeds.is_empty() {
             self.progress.skip(random::ALL, "another test has failed");
@@ -328,7 +330,7 @@ impl<T: Target> Arena<T> {
         (scenario.is_shared && !can_share).then_some("leased sinks with a key")
     }
 
-    /// What is selected of a scenario: first without a fault, and then with them.
+    /// Runs the selected tests of a scenario: first without faults, and then with them.
     async fn chosen(
         &self,
         scenario: &Scenario,
@@ -344,7 +346,7 @@ impl<T: Target> Arena<T> {
                 return Err(End::Unusable(no_call(&id(scenario, points), points[0], 0)));
             }
             let (test, played) = self.once(scenario, points).await?;
-            // Random faults are made before anybody knows the calls.
+            // Random faults are chosen before the calls are known, so they may miss.
             let missed = played
                 .missed
                 .filter(|_| random::seed(&scenario.name).is_none());
@@ -382,7 +384,7 @@ impl<T: Target> Arena<T> {
     }
 }
 
-/// A fault that could not be made.
+/// The error for a selected fault that could not be injected.
 fn no_call(id: &str, Point { call, fault }: Point, calls: u64) -> Unusable {
     Unusable::Selection(match call {
         _ if calls == 0 => format!("{id}: in this scenario, the sink makes no call"),

@@ -1,8 +1,8 @@
-//! What a trace says of a call.
+//! Describes calls for the trace.
 
 use mz_sink_sandbox::interpose::Call;
 
-/// Letters of an URL or a statement that are shown.
+/// How many characters of a URL or a statement are shown.
 const SHOWN: usize = 100;
 
 /// A call without values: no headers, no body, no query and no literals.

@@ -1,9 +1,9 @@
-//! Looks at what a sink for events has sent.
+//! Checks the events that an event sink has sent.
 //!
-//! Nobody knows the form of an event but its sink. So this looks for words: those that only one key or
-//! only one row of the scenario has. What a sink may leave out by choice is a [`Kind`]: a column, all
-//! deletions, or changes that others follow at once. If the sink tried to send some of a kind, all of
-//! it must arrive.
+//! Only the sink knows the format of its events, so this searches them for words that are unique to
+//! one key or one row of the scenario. A [`Kind`] is something that a sink may omit on purpose: a
+//! column, all deletions, or changes that are superseded within a batch. If the sink tried to send
+//! any change of a kind, all changes of that kind must arrive.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -16,13 +16,13 @@ use crate::record::Delivery;
 use crate::scenario::{Scenario, Step};
 use crate::words::Words;
 
-/// Events that are shown.
+/// The most events that a finding lists.
 const SHOWN: usize = 5;
 
-/// Changes that a sink has got together.
+/// The changes of one batch.
 #[derive(Debug)]
 pub(crate) struct Sent {
-    /// How many deliveries there were before.
+    /// The number of deliveries before this batch.
     pub(crate) from: usize,
     pub(crate) moves: Vec<Move>,
 }
@@ -40,29 +40,29 @@ enum Kind<'a> {
 /// A word that an event about a change must have, if its kind is sent.
 struct Mark<'a> {
     kind: Kind<'a>,
-    /// Whether all rows of the key have it.
+    /// Whether the word is from the key, so that all rows with that key have it.
     is_of_key: bool,
     of: &'a Move,
     word: &'a str,
     number: usize,
-    /// Whether it has arrived before `write` returned.
+    /// Whether the word arrived before `write` returned.
     is_sent: bool,
-    /// Whether the sink has put it into a request by then, also one that was not accepted.
+    /// Whether any request had the word by then, even one that was not accepted.
     is_attempted: bool,
-    /// The last delivery since then that has it.
+    /// The last accepted delivery that has the word, from this batch on.
     last: Option<usize>,
 }
 
-/// A sink for chat messages may mean it.
+/// Only a note, because a sink for chat messages may omit deletions on purpose.
 const OMITS_DELETIONS: &str =
     "no event reports a deleted row: unless this is intended, the sink loses deletions";
 
-/// Some targets want Base64 or compressed bodies.
+/// Only a note, because some targets require Base64 or compressed bodies.
 pub(crate) const UNREADABLE: &str = "no event contains a value of its row as plain text: the test only \
                           verified that each batch produced events";
 
-/// Checks that each change was sent with its values, and that the last one of each key came last. Returns
-/// what the author should know although it need not be a mistake.
+/// Checks that each change was sent with its values, and that the last one of each key came last.
+/// Returns a note for the author about behaviour that may be intended.
 pub(crate) fn judge(
     scenario: &Scenario,
     envelope: Envelope,
@@ -92,7 +92,8 @@ pub(crate) fn judge(
                 let places = &places[mark.number];
                 places.split_at(places.partition_point(|place| place < from))
             };
-            // The word is one of the sink, too, such as the name of a field.
+            // The word was sent before its row existed, so it is the sink's own, such as a field
+            // name.
             if !mark.is_of_key && !before.is_empty() {
                 continue;
             }
@@ -105,7 +106,7 @@ pub(crate) fn judge(
         }
     }
     complete(&marks)?;
-    // With the other envelope, the old row comes again when it goes.
+    // With the diff envelope, a retraction repeats the old row, so order cannot be checked.
     if envelope == Envelope::Upsert {
         in_order(&marks)?;
     }
@@ -117,7 +118,7 @@ pub(crate) fn judge(
     Ok(omits.then_some(OMITS_DELETIONS))
 }
 
-/// Whether everything was sent of each kind of which something was attempted.
+/// Checks that a kind was sent completely if any of it was attempted.
 fn complete(marks: &[Mark<'_>]) -> Result<(), Problem> {
     let mut kinds: BTreeMap<Kind<'_>, Vec<&Mark<'_>>> = BTreeMap::new();
     for mark in marks {
@@ -142,7 +143,7 @@ fn complete(marks: &[Mark<'_>]) -> Result<(), Problem> {
     Err(Problem::NotSent(shown(missing.map(|mark| mark.of))))
 }
 
-/// Whether the last event with a row is never older than the last one with an earlier row of its key.
+/// Checks that no row of a key was last delivered after a newer row of that key.
 fn in_order(marks: &[Mark<'_>]) -> Result<(), Problem> {
     let rows = marks.iter().filter(|mark| !mark.is_of_key);
     let mut latest: BTreeMap<(&str, &Key), &Mark<'_>> = BTreeMap::new();
@@ -225,7 +226,7 @@ fn marks_of<'a>(of: &'a Move, words: &Words<'_>) -> Vec<Mark<'a>> {
     marks
 }
 
-/// Each change once.
+/// Formats the first few distinct changes.
 fn shown<'a>(moves: impl IntoIterator<Item = &'a Move>) -> Vec<String> {
     let mut seen = HashSet::new();
     let lines = moves.into_iter().map(line);

@@ -19,15 +19,15 @@ pub enum Fault {
     AnswerLost,
     /// The target wants fewer requests (429).
     Throttled,
-    /// The target answers with an error that passes (503).
+    /// The target responds with a transient error (503).
     Unavailable,
     /// The request arrives twice, and the sink gets the second answer.
     Twice,
     /// The answer takes a while.
     Slow,
-    /// The request arrives long after the sink has given it up, when others have written more.
+    /// The request arrives long after the sink has abandoned it, and after later writes.
     Late,
-    /// The worker stands still while another one takes over, and then goes on.
+    /// The worker freezes while another one takes over, and then resumes.
     Stale,
     /// Somebody stops the worker during the call.
     Stopped,
@@ -40,7 +40,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Those that apply to any capability. Those that find most come first.
+    /// The faults that apply to any capability, with those that find the most bugs first.
     pub const ALL: [Self; 12] = [
         Self::CrashBefore,
         Self::CrashAfter,

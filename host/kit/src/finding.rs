@@ -6,10 +6,10 @@ use serde::{Serialize, Serializer};
 
 use crate::rules::Rule;
 
-/// A mistake of the sink.
+/// A contract violation that a run has found.
 #[derive(Clone, Debug, Serialize)]
 pub struct Finding {
-    /// Repeats the run that has shown it, as an argument of `--only`.
+    /// The argument of `--only` that repeats the failing run.
     pub id: String,
     /// The line of the contract that is broken.
     #[serde(serialize_with = "id_of")]
@@ -20,7 +20,7 @@ pub struct Finding {
     pub details: Vec<String>,
     /// The smallest scenario that was found to show it.
     pub scenario: String,
-    /// What happened in it: calls of the sink, its requests without values, and faults.
+    /// The trace of that scenario: calls of the sink, its requests without values, and faults.
     pub trace: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ pub struct Leftover {
 /// One line of the results.
 #[derive(Clone, Debug, Serialize)]
 pub struct Test {
-    /// Selects it, as an argument of `--only`.
+    /// The argument of `--only` that selects this test.
     pub id: String,
     /// What it is about.
     pub about: String,
@@ -49,14 +49,14 @@ pub struct Test {
     /// How long that took.
     #[serde(rename = "seconds", serialize_with = "seconds")]
     pub took: Duration,
-    /// What one should know of the sink although it need not be a mistake.
+    /// Notes about behaviour of the sink that may be intended.
     pub notes: Vec<String>,
     /// What is wrong, if something is.
     pub finding: Option<Finding>,
 }
 
-/// How the note about a run ends that the sink has stopped for an acceptable reason. [`Test`] is released,
-/// and cannot gain a field for that.
+/// The suffix of the note for a run that the sink has stopped for an acceptable reason. [`Test`] is
+/// released, and cannot gain a field for that.
 pub(crate) const ENDED_THERE: &str = "ended there";
 
 impl Test {

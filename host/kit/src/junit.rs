@@ -1,4 +1,4 @@
-//! Results in the form that most systems for continuous integration read.
+//! Results as JUnit XML, which most CI systems read.
 
 use std::io;
 

@@ -66,7 +66,7 @@ impl HostLetters {
         Letters::parse(&lines).map_or_else(|_| Vec::new(), |letters| letters.entries)
     }
 
-    /// Forgets them, because they were written.
+    /// Removes all dead letters, after they have been replayed.
     pub(crate) fn clear(&self) {
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         lines.clear();

@@ -1,4 +1,4 @@
-//! Attacks a sink with every fault that the host can make at its capabilities, and judges its target.
+//! Tests a sink by injecting faults into its capability calls, and checking its target.
 //!
 //! ```text
 //!   Scenario ──> World (a small Materialize) ──Feed──> driver, core ──> sink under test
@@ -8,10 +8,10 @@
 //!   Finding <── diagnosis <── Problem <── judge (as `verify`) <───────  target
 //! ```
 //!
-//! A run is the real driver and core with a real target. A crash drops the worker, and a new one goes
-//! on with what the target has, so it is the same for every language. First, each scenario runs as it
-//! is. Then some run again with one fault at each call that the sink has made. This crate knows
-//! neither files nor arguments, and no component: [`Target`] gives it instances of a sink.
+//! A run uses the real driver and core with a real target. A crash drops the worker, and a new one
+//! resumes from the target's state, so this works for sinks in any language. Each scenario first
+//! runs without faults. Some then run again, with one fault at each call that the sink has made.
+//! This crate knows no files, arguments or components: [`Target`] gives it instances of a sink.
 
 mod attack;
 mod declared;

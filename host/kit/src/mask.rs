@@ -1,7 +1,7 @@
-//! Replaces values by others of the same form, so that a recorded stream can be given away.
+//! Format-preserving masking of values, so that a recorded stream can be shared.
 //!
-//! The same value always becomes the same other one, in every column, as long as the key is the same.
-//! So keys still identify rows, and joins still fit. What stays: NULL, booleans, lengths, signs,
+//! With the same key, a value always gets the same replacement, in every column. So keys still
+//! identify rows, and joins still match. Masking preserves NULL, booleans, lengths, signs,
 //! punctuation, the names in JSON objects, and the time between two dates.
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -19,16 +19,16 @@ const DAYS: u64 = 3_000;
 
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 
-/// A keyed rule for all values.
+/// Masks values deterministically with a secret key.
 pub struct Mask {
     key: Hmac<Sha256>,
 }
 
-/// A group of characters that are exchanged among themselves.
+/// The character classes that are permuted within themselves: first character and size.
 const GROUPS: [(u8, u8); 3] = [(b'0', 10), (b'a', 26), (b'A', 26)];
 
 impl Mask {
-    /// The rule of a key. Whoever knows it can find out what a masked value was.
+    /// Creates a mask. Anyone who knows `key` can recover the original values.
     #[must_use]
     pub fn new(key: &[u8]) -> Self {
         let digest = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
@@ -68,7 +68,7 @@ impl Mask {
         let mut typed = ColumnData::for_type(ty);
         let parsed = text::push(&mut typed.values, ty, value.as_bytes());
         let (Some(()), Values::Ints(numbers)) = (parsed, &typed.values) else {
-            // Infinity has no other value.
+            // Infinity cannot be shifted, so it stays as it is.
             return value.into();
         };
         let moved = numbers.first().and_then(|number| number.checked_add(by));
@@ -77,7 +77,7 @@ impl Mask {
         String::from_utf8_lossy(&out).into_owned()
     }
 
-    /// A number with as many digits. Its first digits stay, as far as its type needs that.
+    /// Masks a number, keeping its length and as many leading digits as it needs to fit its type.
     fn number(&self, ty: &ColumnType, value: &str) -> String {
         let digits = value.find(['e', 'E']).unwrap_or(value.len());
         let is_digit = |(_, byte): &(usize, u8)| byte.is_ascii_digit();
@@ -167,8 +167,7 @@ impl Mask {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Exchanges all sequences of so many digits among themselves, with a Feistel network. So two
-    /// different ones stay different.
+    /// Permutes `digits` with a Feistel network, so that distinct inputs stay distinct.
     fn permute(&self, digits: &mut [u8], radix: u8) {
         let (left, right) = digits.split_at_mut(digits.len() / 2);
         for round in 0..ROUNDS {

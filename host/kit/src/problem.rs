@@ -7,7 +7,7 @@ use crate::fault::{Fault, Point};
 use crate::rules::*;
 use crate::scenario::{Scenario, Step};
 
-/// When the target was looked at.
+/// When the target was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum When {
     /// The next worker had not started yet.
@@ -39,16 +39,16 @@ pub(crate) enum Problem {
         missing: u64,
         extra: u64,
         different: u64,
-        /// Whether the sink has changed the target while it was opened to look at it.
+        /// Whether the sink changed the target while it was opened only for verification.
         is_changed_in_look: bool,
         /// Whether a checkpoint was stored although its `write` has failed.
         is_early: bool,
-        /// One for each of some rows.
+        /// Descriptions of some of the differing rows.
         lines: Vec<String>,
     },
     /// The target cannot be read.
     Unreadable(String),
-    /// The checkpoint is another one than the host has written last.
+    /// The stored checkpoint is not the one that the host wrote last.
     Checkpoint(String),
     /// The sink rejected rows that the target can hold.
     Rejected(Vec<String>),
@@ -56,7 +56,7 @@ pub(crate) enum Problem {
     OtherFields(Vec<String>),
     /// A worker that was replaced could replace the checkpoint.
     Overtook,
-    /// A write with a checkpoint that is not stored did not return the right `conflict`.
+    /// A write with a wrong `expected` checkpoint did not return the right `conflict`.
     Compared { is_copy: bool, what: String },
     /// The sink does not see what another worker has stored.
     Remembered(String),
@@ -72,7 +72,7 @@ pub(crate) enum Problem {
     Disordered(Vec<String>),
 }
 
-/// A problem in the words of the sink's author.
+/// A problem, worded for the sink's author.
 #[derive(Debug)]
 pub(crate) struct Diagnosis {
     pub(crate) rule: &'static Rule,
@@ -97,7 +97,8 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
         Problem::Unawaited(text) => told(&AWAIT, text, Vec::new()),
         Problem::Placeholder(text) => told(&SECRETS, text, Vec::new()),
         Problem::Unreadable(text) => told(&READ_BACK, text, Vec::new()),
-        // Materialize does what it does without the fault, so the host has started from a wrong place.
+        // The same stream worked without the fault, so the host must have resumed from a wrong
+        // position.
         Problem::Ended(error) if !points.is_empty() && is_of_scenario(&error) => {
             let rule = if is_overtaken {
                 &COMPARE
@@ -109,7 +110,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
         }
         Problem::Ended(error) => {
             let rule = match (of_error(&error, fault), &error) {
-                // Single rows may be refused here, and not all of them.
+                // The scenario lets the sink reject single rows, but not fail the whole write.
                 (rule, SessionError::SinkPermanent(error))
                     if *rule == ACCEPTS && scenario.may_reject && error.call == "write" =>
                 {
@@ -210,7 +211,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
     }
 }
 
-/// What an error of the worker means, whatever the scenario is about.
+/// The rule that a worker's error breaks, regardless of the scenario.
 fn of_error(error: &SessionError, fault: Option<Fault>) -> &'static Rule {
     match error.code() {
         "checkpoint-lost" | "checkpoint-unusable" | "checkpoint-went-back" | "checkpoint-store" => {
@@ -223,7 +224,7 @@ fn of_error(error: &SessionError, fault: Option<Fault>) -> &'static Rule {
     }
 }
 
-/// What wrong rows mean after a fault.
+/// The rule that is broken if rows are wrong after `fault`.
 fn of_rows(fault: Fault, only_extra: bool) -> &'static Rule {
     match fault {
         Fault::CrashBefore | Fault::CrashAfter | Fault::Stopped if only_extra => &SAME_AGAIN,
@@ -245,7 +246,7 @@ impl Scenario {
     }
 }
 
-/// Whether an error is about what Materialize has sent. Here, that comes from the scenario.
+/// Whether an error is about Materialize's data, which in a test comes from the scenario.
 pub(crate) fn is_of_scenario(error: &SessionError) -> bool {
     match error {
         SessionError::RetriesSpent { last, .. } => is_of_scenario(last),

@@ -6,14 +6,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use crate::fault::{Fault, Point};
 use crate::scenario::Scenario;
 
-/// Names all random scenarios. Each one has its seed after a hyphen.
+/// The name that selects all random scenarios. A single one is named `random-SEED`.
 pub(crate) const ALL: &str = "random";
 
 /// The views of each scenario. The second one has a key of two columns.
 const VIEWS: &str = "view a (id bigint not null, text text) key (id)\n\
                      view b (part text not null, id bigint not null, number numeric) key (part, id)\n";
 
-/// Calls at which faults are made.
+/// Random faults are injected within this many first calls.
 const CALLS: u64 = 40;
 
 struct Dice {

@@ -15,11 +15,11 @@ use crate::scenario::Scenario;
 /// Lines of a trace, at most. The first and the last ones are kept.
 const LINES: usize = 2_000;
 
-/// What the run has to do about a fault. It comes with the number of the worker.
+/// The part of a fault that the run must handle. It is sent with the number of the worker.
 pub(crate) enum Strike {
     /// The worker is dead.
     Crash,
-    /// The worker stands still until this is used or dropped.
+    /// The worker is frozen until this sender is used or dropped.
     Stale(oneshot::Sender<()>),
     /// The worker was asked to stop.
     Stop,
@@ -42,9 +42,9 @@ pub(crate) struct Log {
     pub(crate) looks: u64,
     pub(crate) quota: Option<Quota>,
     pub(crate) points: Vec<Point>,
-    /// Those of them that have struck.
+    /// The points whose faults have been injected.
     pub(crate) struck: Vec<Point>,
-    /// Faults that cannot happen to their calls.
+    /// Points whose fault does not apply to their call.
     pub(crate) impossible: HashSet<Point>,
     lines: Vec<String>,
     /// The last lines of the sink's own log.
@@ -52,11 +52,11 @@ pub(crate) struct Log {
     pub(crate) deliveries: Vec<Delivery>,
     /// Whether the target has answered a call.
     pub(crate) has_answer: bool,
-    /// The first call that has failed although no fault was made, and how.
+    /// The first call that failed without an injected fault, and its error.
     pub(crate) outage: Option<String>,
     /// The last call that has ended, and how.
     pub(crate) last_call: Option<String>,
-    /// What the host has denied first, for an operator.
+    /// The host's first denial, as worded for an operator.
     pub(crate) denial: Option<String>,
     /// The first warning of the host about each hazard.
     warnings: Vec<(Hazard, String)>,
@@ -64,13 +64,13 @@ pub(crate) struct Log {
     pub(crate) traceback: Vec<String>,
     /// All checkpoints that the host has given to the sink.
     checkpoints: HashSet<String>,
-    /// Those that the sink has returned.
+    /// The checkpoints that the sink has returned.
     returned: HashSet<String>,
-    /// Those whose `write` has failed.
+    /// The checkpoints whose `write` has failed.
     failed: HashSet<String>,
-    /// Whether the sink has returned another text as a checkpoint.
+    /// Whether the sink has returned a checkpoint that the host never gave it.
     has_other_checkpoint: bool,
-    /// Whether the sink has changed something while it was opened to look at the target.
+    /// Whether the sink changed the target while it was opened only for verification.
     pub(crate) has_changed_in_look: bool,
     /// Whether some view was read back without any row.
     has_read_nothing: bool,
@@ -129,12 +129,12 @@ impl Record {
         self.log().lines.clone()
     }
 
-    /// The host gives this checkpoint to the sink.
+    /// Records that the host gave this checkpoint to the sink.
     pub(crate) fn gives(&self, checkpoint: &str) {
         self.log().checkpoints.insert(checkpoint.into());
     }
 
-    /// The sink returns this checkpoint.
+    /// Records that the sink returned this checkpoint.
     pub(crate) fn gets(&self, checkpoint: Option<&str>) {
         let mut log = self.log();
         let is_known = checkpoint.is_none_or(|text| log.checkpoints.contains(text));
@@ -142,12 +142,12 @@ impl Record {
         log.returned.extend(checkpoint.map(str::to_owned));
     }
 
-    /// The sink has found this checkpoint where it had expected another one.
+    /// Records that the sink reported this checkpoint in a conflict.
     pub(crate) fn finds(&self, checkpoint: &str) {
         self.log().returned.insert(checkpoint.into());
     }
 
-    /// The last page of a view was read back.
+    /// Records that the last page of a view had `rows` rows, of at most `most`.
     pub(crate) fn reads_last_page(&self, rows: u64, most: u32) {
         let mut log = self.log();
         log.has_read_nothing |= rows == 0;
@@ -162,7 +162,7 @@ impl Record {
         self.log().has_full_last_page
     }
 
-    /// The `write` with this checkpoint has failed.
+    /// Records that the `write` with this checkpoint has failed.
     pub(crate) fn fails(&self, checkpoint: String) {
         self.log().failed.insert(checkpoint);
     }
@@ -195,14 +195,14 @@ impl Record {
         log.struck.iter().any(|it| it.fault.may_be_permanent())
     }
 
-    /// The first fault that was to be made, and could not.
+    /// The first planned fault that was not injected.
     pub(crate) fn missed(&self) -> Option<Point> {
         let log = self.log();
         let is_missed = |point: &&Point| !log.struck.contains(point);
         log.points.iter().find(is_missed).copied()
     }
 
-    /// Faults that cannot happen to their calls.
+    /// Points whose fault does not apply to their call.
     pub(crate) fn impossible(&self) -> HashSet<Point> {
         self.log().impossible.clone()
     }
@@ -212,7 +212,7 @@ impl Record {
         self.log().said.iter().cloned().collect()
     }
 
-    /// The call that could not reach the target, if none has.
+    /// The first failed call, if the target has never responded.
     pub(crate) fn outage(&self) -> Option<String> {
         let log = self.log();
         log.outage.clone().filter(|_| !log.has_answer)
@@ -228,7 +228,7 @@ impl Record {
         !self.log().has_other_checkpoint
     }
 
-    /// Whether the sink has changed something while it was opened to look at the target.
+    /// Whether the sink changed the target while it was opened only for verification.
     pub(crate) fn has_changed_in_look(&self) -> bool {
         self.log().has_changed_in_look
     }

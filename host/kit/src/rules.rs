@@ -1,4 +1,4 @@
-//! The lines of the contract that a sink can break, in the words of its author.
+//! The rules of the contract that a sink can break, worded for its author.
 
 /// One line of the contract.
 #[derive(Debug, PartialEq, Eq)]

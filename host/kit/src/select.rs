@@ -27,7 +27,7 @@ impl FromStr for Selection {
         let fault = match rest {
             "" => None,
             _ if !points.is_empty() => None,
-            // The error names the faults.
+            // Parse it as a point, whose error lists the valid faults.
             name => Some(format!("{name}@1").parse::<Point>()?.fault),
         };
         Ok(Self {

@@ -1,4 +1,4 @@
-//! Stands between a worker and its target: counts the calls, records them, and injects faults.
+//! Intercepts a worker's calls to its target: counts them, records them, and injects faults.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,10 +21,10 @@ const SLOW: Duration = Duration::from_millis(20);
 /// Lines of the sink's own log that are kept: the last ones.
 const SAID: usize = 6;
 
-/// Letters of such a line that are kept.
+/// How many characters of each log line are kept.
 const SAID_LETTERS: usize = 500;
 
-/// Calls of looks have numbers from here on.
+/// The observer's calls are numbered from here, apart from those of workers.
 const LOOKS: u64 = 1 << 63;
 
 impl Log {
@@ -42,7 +42,7 @@ impl Log {
     }
 }
 
-/// The way of one worker to its target.
+/// The interposer between one worker and its target.
 pub(crate) struct Tap {
     pub(crate) record: Record,
     pub(crate) worker: usize,
@@ -101,7 +101,7 @@ impl Tap {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The run hears of it, unless it is over.
+    /// Reports a strike to the run, unless the run has ended.
     pub(crate) fn strike(&self, strike: Strike) {
         drop(self.record.strikes.send((self.worker, strike)));
     }
@@ -129,7 +129,7 @@ impl Tap {
                 late.send_modify(|late| *late += 1);
                 let landing = Landing(late);
                 FaultAction::Late(Box::pin(async move {
-                    // If the run is over, it does not matter any more.
+                    // An error only means that the run has ended.
                     let _ = released.wait_for(|released| *released).await;
                     Box::new(landing) as Box<dyn Send>
                 }))
@@ -138,7 +138,7 @@ impl Tap {
                 let (resume, resumed) = oneshot::channel();
                 self.strike(Strike::Stale(resume));
                 return Box::pin(async move {
-                    // If the run is over, this worker is, too.
+                    // The run resumes the worker by dropping the sender, so an error is expected.
                     let _ = resumed.await;
                     FaultAction::Passes
                 });
@@ -268,7 +268,7 @@ impl Interposer for Tap {
             return Box::pin(std::future::ready(()));
         }
         let text = match request.fault {
-            // It is in the trace already.
+            // A call with a fault was already described when it started.
             Some(_) => "",
             None => &request.text,
         };
@@ -347,9 +347,9 @@ fn is_possible(fault: Fault, call: Call<'_>, item_errors: &[ItemError]) -> bool 
         return true;
     };
     match fault {
-        // Statements do not come twice or late: the connection has an order.
+        // A PostgreSQL connection is ordered, so statements cannot arrive twice or late.
         Fault::Twice | Fault::Late => false,
-        // A worker that stands still in a COPY keeps its locks until the server ends its connection,
+        // A worker that freezes in a COPY keeps its locks until the server ends its connection,
         // which no sink can change.
         Fault::Stale => !["copied rows", "end of copy"].contains(&step),
         _ => true,

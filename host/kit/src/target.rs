@@ -9,14 +9,14 @@ use mz_sink_sandbox::interpose::Interposer;
 
 use crate::declared::DeclaredTable;
 
-/// What a component says of itself.
+/// The properties that a component declares.
 #[derive(Clone, Debug)]
 pub struct Facts {
     /// What it promises about its target.
     pub guarantee: Guarantee,
     /// How it wants changes expressed.
     pub envelope: Envelope,
-    /// Whether it wants only the last change per key of a batch.
+    /// Whether the sink wants only the last change per key of a batch.
     pub netted: bool,
     /// Whether it has maintenance.
     pub has_maintenance: bool,
@@ -31,7 +31,7 @@ pub trait Target: Send + Sync + 'static {
     /// Where one run writes.
     type Place: Send + Sync + 'static;
 
-    /// What the component says of itself.
+    /// The properties that the component declares.
     fn facts(&self) -> &Facts;
 
     /// Whether the host keeps the sink's checkpoint and fences it with a lease. Such a sink is not tested with
@@ -106,7 +106,7 @@ pub trait Target: Send + Sync + 'static {
         views: &[View],
     ) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Removes what the sink does not remove itself. Returns false if nobody does.
+    /// Removes what the sink does not remove itself. Returns false if it has not cleaned up.
     fn clean(&self, place: &Self::Place, views: &[View]) -> impl Future<Output = bool> + Send;
 
     /// A new instance of the sink for a place. Its calls go through the interposer.
@@ -125,6 +125,6 @@ pub trait Target: Send + Sync + 'static {
     /// The identity of the sink in a place.
     fn sink_id(&self, place: &Self::Place) -> String;
 
-    /// Whether a place is new by itself, because it is in a server that was started for it.
+    /// Whether a place is known to be empty, because its server was started for it.
     fn is_new(&self, place: &Self::Place) -> bool;
 }

@@ -1,4 +1,4 @@
-//! A sink whose calls are in the trace.
+//! Wraps a sink to record its calls in the trace.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use mz_sink_sandbox::Hazard;
 use crate::record::Strike;
 use crate::tap::Tap;
 
-/// The code of a call without an instance, which a crash has left.
+/// The error code of a call that finds no instance, because an earlier call has crashed.
 const NOT_OPEN: &str = "not-open";
 
 /// A sink in a worker.
@@ -21,7 +21,7 @@ pub(crate) struct Watched<S> {
     pub(crate) sink: S,
     pub(crate) tap: Arc<Tap>,
     pub(crate) sink_id: String,
-    /// Their names, which `open` brings.
+    /// The names of the views, from `open`.
     pub(crate) views: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ impl<S> Watched<S> {
         }
     }
 
-    /// A checkpoint by what is different in it.
+    /// Abbreviates a checkpoint to its epoch, nonce and frontier.
     fn shown(&self, stored: Option<&str>) -> String {
         shown(stored, &self.sink_id)
     }
@@ -64,7 +64,7 @@ pub(crate) fn shown(stored: Option<&str>, sink_id: &str) -> String {
     }
 }
 
-/// An error of a sink, for a line.
+/// Formats a sink's error for the trace.
 pub(crate) fn told(error: &SinkError, sink_id: &str) -> String {
     let (kind, failure) = match error {
         SinkError::Conflict(found) => {
@@ -81,7 +81,7 @@ pub(crate) fn told(error: &SinkError, sink_id: &str) -> String {
     format!("{kind}: {} ({})", failure.message, failure.code)
 }
 
-/// What a batch is about, for a line.
+/// Summarizes a batch for the trace.
 fn batch(info: &BatchInfo, views: &[String]) -> String {
     let mut text = match info.rows {
         0 => "no rows".to_owned(),

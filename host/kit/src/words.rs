@@ -4,10 +4,10 @@ use std::collections::HashMap;
 
 use aho_corasick::{AhoCorasick, BuildError};
 
-/// Shorter words could be in any request, and longer ones need not be looked for.
+/// The lengths of usable words. Shorter ones could occur in any request by chance.
 const LETTERS: std::ops::RangeInclusive<usize> = 4..=64;
 
-/// The same for numbers, which could also be a part of an id or of a time.
+/// The minimum length of a number, which could otherwise match part of an id or a timestamp.
 const DIGITS: usize = 8;
 
 /// The words of all rows.
@@ -18,7 +18,7 @@ pub(crate) struct Words<'a> {
     owners: Vec<Owner>,
 }
 
-/// Who has a word, also as a part of another word.
+/// Which rows contain a word, even inside another word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Owner {
     Nobody,
@@ -62,7 +62,7 @@ impl<'a> Words<'a> {
         Ok(all)
     }
 
-    /// The longest word of a text that no other row has, or no row with another key.
+    /// The longest word of `text` that is unique to its row, or with `is_of_key` to its key.
     pub(crate) fn of<'t>(&self, text: &'t str, is_of_key: bool) -> Option<(usize, &'t str)> {
         let known = plain(text).filter_map(|word| Some((*self.numbers.get(word)?, word)));
         let own = known.filter(|(number, _)| match self.owners[*number] {
@@ -105,7 +105,7 @@ fn plain(text: &str) -> impl Iterator<Item = &str> {
             && word.is_ascii()
             && match word.bytes().all(|byte| byte.is_ascii_digit()) {
                 true => word.len() >= DIGITS,
-                // The others could be a part of an id.
+                // A word of only hexadecimal digits could be part of an id.
                 false => word.bytes().any(|byte| !byte.is_ascii_hexdigit()),
             }
     })

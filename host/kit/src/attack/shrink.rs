@@ -1,4 +1,4 @@
-//! Makes a scenario smaller, as long as it shows the same mistake.
+//! Shrinks a failing scenario, as long as it still breaks the same rule.
 
 use std::time::{Duration, Instant};
 
@@ -8,10 +8,10 @@ use crate::problem::Diagnosis;
 use crate::scenario::{Scenario, Step};
 use crate::target::Target;
 
-/// The time for one finding.
+/// The time limit for shrinking one finding.
 const TIME: Duration = Duration::from_secs(5);
 
-/// A mistake, and what happened.
+/// A diagnosis, and the trace of its run.
 type Shown = (Diagnosis, Vec<String>);
 
 /// The smallest scenario that was found, and what it shows.
@@ -23,7 +23,7 @@ pub(crate) async fn shrink<T: Target>(
 ) -> (Scenario, Diagnosis, Vec<String>) {
     let until = Instant::now() + TIME;
     let (mut small, mut shown) = (scenario.clone(), first);
-    // Most mistakes need only the first steps.
+    // Try prefixes first, because most failures need only the first steps.
     for steps in 1..scenario.steps.len() {
         let shorter = Scenario {
             steps: scenario.steps[..steps].to_vec(),
@@ -50,7 +50,7 @@ pub(crate) async fn shrink<T: Target>(
     (small, shown.0, shown.1)
 }
 
-/// Plays a scenario. `None` if it does not show the same mistake.
+/// Plays a candidate. `None` if it does not break the same rule, or time has run out.
 async fn again<T: Target>(
     arena: &Arena<T>,
     scenario: &Scenario,

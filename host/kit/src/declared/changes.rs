@@ -84,7 +84,8 @@ impl<'a> Generator<'a> {
     }
 }
 
-/// Each table takes the part of one view, in turn. Also returns whether all keys could be generated.
+/// Assigns the tables to the scenario's views round-robin, and generates their rows. Also returns
+/// whether all keys could be generated.
 pub(super) fn with_generated_rows(
     tables: &[DeclaredTable],
     scenario: &Scenario,

@@ -79,7 +79,7 @@ fn of_type(ty: &Type, label: &str, number: usize) -> String {
                 .map(|(_, ty)| quoted(&of_type(ty, label, number)));
             format!("({})", fields.collect::<Vec<_>>().join(","))
         }
-        // Only ranges can be declared.
+        // Ranges are the only `Other` types that a sink can declare.
         Type::Other => "empty".into(),
         _ => number.to_string(),
     }

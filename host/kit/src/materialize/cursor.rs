@@ -56,7 +56,7 @@ impl Cursor {
         })
     }
 
-    /// Whether nothing can follow.
+    /// Whether the cursor has reached its `UP TO` bound.
     pub(super) fn is_over(&self) -> bool {
         let end = self.subscribe.up_to.unwrap_or(u64::MAX);
         self.sent.is_some_and(|sent| sent >= end)

@@ -14,7 +14,7 @@ use super::World;
 use super::cursor::{Cursor, StreamRow};
 use super::statement::Subscribe;
 
-/// How often a quiet view says that it is still there, for a comparison that waits for this.
+/// How often an idle view repeats its progress row, because a comparison waits for one.
 const PULSE: Duration = Duration::from_millis(1);
 
 /// One connection.
@@ -55,7 +55,7 @@ pub(crate) struct Rows {
     rows: Vec<StreamRow>,
 }
 
-/// One of them.
+/// One row of [`Rows`].
 pub(crate) struct OneRow<'a>(&'a StreamRow);
 
 impl Fields for OneRow<'_> {

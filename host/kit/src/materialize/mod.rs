@@ -45,12 +45,11 @@ pub(crate) struct Column {
 /// What happens to a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
-    /// It comes.
+    /// The row is inserted.
     Insert,
-    /// It takes the place of the row with its key.
+    /// The row replaces any rows with its key.
     Replace,
-    /// The rows with these values in the key columns go. If all values are given, one row with exactly
-    /// these does.
+    /// The rows with this key are deleted. If all values are given, only one identical row is.
     Delete,
 }
 
@@ -66,7 +65,7 @@ pub(crate) struct Change {
 /// The values of a row in the key columns.
 pub(crate) type Key = Vec<Option<String>>;
 
-/// What has become of a key at one time.
+/// The change of one key at one timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Move {
     pub(crate) view: String,
@@ -90,9 +89,9 @@ struct Object {
     key: Vec<usize>,
     /// The rows now, by their key.
     rows: HashMap<Vec<Option<String>>, Vec<Row>>,
-    /// The changed rows at each time, with how often they came or went.
+    /// The changed rows at each time, with their diffs.
     changes: BTreeMap<u64, Vec<(Row, i64)>>,
-    /// What can still be read.
+    /// The earliest time that can still be read.
     since: u64,
 }
 
@@ -173,7 +172,7 @@ impl World {
         }
     }
 
-    /// Applies changes at one time after another. All of it is closed then, so that it is one batch.
+    /// Applies each list of changes at its own timestamp, and closes them together as one batch.
     pub(crate) fn advance(&self, times: &[Vec<Change>]) {
         let mut state = self.state();
         for changes in times {
@@ -189,8 +188,8 @@ impl World {
         self.changed.send_replace(());
     }
 
-    /// What has changed after the time `after`, key by key. What came and went at the same time is not
-    /// there, because nobody can see it. Neither are the times at which several rows have one key.
+    /// The changes after the time `after`, by key. Omits changes that cancel out within a
+    /// timestamp, which no sink can see, and times at which several rows have the same key.
     pub(crate) fn moves(&self, after: u64) -> Vec<Move> {
         let state = self.state();
         let moves = state.objects.iter().map(|object| object.moves(after));
@@ -277,7 +276,7 @@ impl Object {
     }
 }
 
-/// Adds up the changes of each row, and leaves out rows that are not changed in the end.
+/// Consolidates changes: sums the diffs of each row, and drops rows whose sum is zero.
 fn summed<'a>(changes: impl Iterator<Item = &'a (Row, i64)>) -> Vec<(Row, i64)> {
     let mut places = HashMap::new();
     let mut rows: Vec<(Row, i64)> = Vec::new();
@@ -292,7 +291,7 @@ fn summed<'a>(changes: impl Iterator<Item = &'a (Row, i64)>) -> Vec<(Row, i64)> 
     rows
 }
 
-/// A row with the columns that were added since.
+/// The values of a row, padded with NULL for columns that were added after it.
 fn padded(row: &Row, columns: usize) -> impl Iterator<Item = Option<&str>> {
     let values = row.iter().map(Option::as_deref);
     values.chain(std::iter::repeat(None)).take(columns)

@@ -7,10 +7,10 @@ use mz_sink_sandbox::Hazard;
 use super::{Problem, Run, Target};
 use crate::problem::is_of_scenario;
 
-/// The codes by which the SDKs report a mistake that nobody has handled.
+/// The error codes with which the SDKs report an unhandled panic or exception.
 const CRASHES: [&str; 2] = ["panic", "exception"];
 
-/// Letters of a denial that are looked for in an error. The rest can be cut there.
+/// How many characters of a denial are searched for in an error, which may truncate the rest.
 const BEGINNING: usize = 60;
 
 impl<T: Target> Run<'_, T> {
@@ -36,7 +36,8 @@ impl<T: Target> Run<'_, T> {
         }
     }
 
-    /// The same problem, unless the target, the configuration or the scenario is to blame.
+    /// Returns `problem`, or `Unusable` if the target, the configuration or the scenario is to
+    /// blame.
     fn blamed(&self, problem: Problem) -> Problem {
         let error = match problem {
             Problem::Unusable(_) => return problem,
@@ -46,7 +47,7 @@ impl<T: Target> Run<'_, T> {
         if let Some(reason) = self.unusable(Some(&error.to_string())) {
             return reason;
         }
-        // With a fault, the sink has brought this about: the scenario was played without one before.
+        // After a fault, the sink is to blame, because the scenario has already passed without one.
         if self.has_no_faults && is_of_scenario(&error) && self.record.has_kept_checkpoints() {
             let name = &self.scenario.name;
             return Problem::Unusable(format!("the scenario {name} cannot be run: {error}"));
@@ -57,7 +58,7 @@ impl<T: Target> Run<'_, T> {
         }
     }
 
-    /// A crash with what the sink has said last.
+    /// A crash, with the last lines of the sink's log.
     pub(super) fn crashed(&self, failure: Failure) -> Problem {
         Problem::Crashed {
             failure,
@@ -65,8 +66,8 @@ impl<T: Target> Run<'_, T> {
         }
     }
 
-    /// Why the sink could not do anything, if its target or its grants are the reason. `error` is what it
-    /// says itself.
+    /// Returns `Unusable` if a missing grant or an unreachable target has stopped the sink. `error`
+    /// is the sink's own message.
     pub(super) fn unusable(&self, error: Option<&str>) -> Option<Problem> {
         let is_told = |denial: &String| {
             let beginning: String = denial.chars().take(BEGINNING).collect();

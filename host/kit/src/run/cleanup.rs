@@ -17,7 +17,7 @@ impl<T: Target> Run<'_, T> {
             worker.kill().await;
         }
         self.stale.clear();
-        // A place that was in use holds somebody else's rows.
+        // A disposable server needs no cleanup, and an unclaimed place holds somebody else's rows.
         if self.target.is_new(&self.place) || !self.is_claimed {
             return None;
         }

@@ -1,5 +1,5 @@
-//! An instance beside the worker: it must see what is stored, and must not be able to replace it with a
-//! wrong `expected`.
+//! Tests fencing with a second instance beside the worker. It must see the stored checkpoint, and
+//! must fail to replace it with a wrong `expected`.
 
 use std::sync::Arc;
 
@@ -34,11 +34,11 @@ impl BatchRows for NoRows {
     }
 }
 
-/// A checkpoint that is not stored.
+/// A wrong `expected` checkpoint.
 struct Forged {
-    /// What is wrong with it, after "a write with".
+    /// Describes it, to follow "a write with" in a message.
     about: &'static str,
-    /// Whether only a few of its characters are others.
+    /// Whether it differs from the stored checkpoint in only a few characters.
     is_copy: bool,
     text: Option<String>,
 }
@@ -49,7 +49,7 @@ impl<T: Target> Run<'_, T> {
         self.target.facts().guarantee != Guarantee::AtLeastOnce && !self.target.is_leased()
     }
 
-    /// Opens the instance.
+    /// Opens the second instance.
     pub(super) async fn open_bystander(&mut self) -> Result<(), Problem> {
         if self.stores() {
             self.record
@@ -62,7 +62,7 @@ impl<T: Target> Run<'_, T> {
         Ok(())
     }
 
-    /// Lets it look, and write.
+    /// Makes the second instance read the checkpoint, and then write with wrong ones.
     pub(super) async fn intrude(&mut self) -> Result<(), Problem> {
         let (views, stored) = match self.stores() {
             true => (self.views().await?, self.stored().await?),
@@ -128,7 +128,7 @@ impl<T: Target> Run<'_, T> {
     }
 }
 
-/// Wrong texts, the most different ones first.
+/// Wrong checkpoints, starting with those that differ most from `stored`.
 fn forged(stored: &Checkpoint) -> Vec<Forged> {
     let text = |checkpoint: Checkpoint| checkpoint.encode().ok();
     let mut last = stored.clone();

@@ -1,4 +1,4 @@
-//! Looks at the target, as `verify` does.
+//! Checks the target, as `verify` does.
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_core::dead_letter::Entry;
@@ -22,10 +22,10 @@ use crate::watched::told;
 /// Differences that are shown of each view.
 const SHOWN: usize = 5;
 
-/// How often the target is read again when the sink says that this may help.
+/// How often reading the target is retried after a retryable error.
 const TRIES: usize = 5;
 
-/// Letters of a value that are shown.
+/// How many characters of a value are shown.
 const VALUE: usize = 40;
 
 const NEEDS_UNIQUE_VALUES: &str = "events were only counted, because none has a value that is unique to \
@@ -42,7 +42,7 @@ impl<T: Target> Run<'_, T> {
             };
         }
         let mut verified = self.verified().await?;
-        // The target may be busy when the sink is opened. It was right to say so, and nobody else tries again.
+        // The sink may rightly report a busy target, and no worker is here to retry for it.
         for _ in 0..TRIES {
             if !matches!(
                 &verified,
@@ -200,7 +200,7 @@ impl<T: Target> Run<'_, T> {
         Err(Problem::Rejected(lines.collect()))
     }
 
-    /// Refuses a place that has something in it: the kit did not make that.
+    /// Refuses a place that already has a checkpoint or rows, since they are not the kit's.
     pub(super) async fn is_free(&mut self) -> Result<(), Problem> {
         let views = self.views().await?;
         let prepared = self.target.prepare(&self.place, &views).await;
@@ -233,7 +233,8 @@ impl<T: Target> Run<'_, T> {
                         ". It must return an empty page while the view's table does not exist";
                     self.first_check_failed(call, &error, advice)
                 })?;
-                // Without this, nobody could see that the place holds rows of somebody else.
+                // Without read-back, the kit cannot tell whether the place holds somebody else's
+                // rows.
                 let page = page.ok_or_else(unreadable)?;
                 let rows = mz_sink_core::verify::count(&page.rows).ok();
                 if rows.is_some_and(|rows| rows > 0) {
@@ -289,7 +290,7 @@ impl<T: Target> Run<'_, T> {
     }
 }
 
-/// There is nobody who could say what is in the target.
+/// The problem when neither the sink nor `test.read` can read the target.
 fn unreadable() -> Problem {
     Problem::Unusable(
         "the sink cannot read its target back, so the test could not verify anything; export \
@@ -343,7 +344,7 @@ fn rows(verified: &[Verified], when: When, record: &Record) -> Result<(), Proble
     })
 }
 
-/// A difference of a row. The rows are those of a scenario, and not of anybody.
+/// Formats a differing row. Its values can be shown, because they come from a scenario.
 fn line(view: &str, form: &Form, difference: &Difference) -> String {
     let joined = |values: Vec<(&str, Option<&str>)>| {
         let values = values.into_iter().map(|(name, value)| match value {

@@ -1,4 +1,4 @@
-//! Plays a scenario: one worker after another, with faults, and then a look at the target.
+//! Plays a scenario: runs successive workers with faults, and then checks the target.
 
 mod blame;
 mod cleanup;
@@ -71,21 +71,21 @@ struct Run<'a, T: Target> {
     has_gap: bool,
     worker: Option<Worker>,
     workers: usize,
-    /// Workers that stand still since others took over.
+    /// Frozen workers that others have taken over from.
     stale: Vec<Stale>,
     /// An instance beside the worker.
     bystander: Option<Instance<T>>,
-    /// Views whose history is lost when the next rows have come.
+    /// Views whose history is to be dropped after the next batch is applied.
     lost: Vec<String>,
-    /// Views that have to be read again, so that they cannot be compared as they were before.
+    /// Views that await a new snapshot, and cannot be compared until it is committed.
     anew: Vec<String>,
-    /// What came after the snapshot, for a sink that sends events.
+    /// The batches after the snapshot, for a sink that sends events.
     batches: Vec<Sent>,
-    /// How many deliveries there were before workers that stood still went on.
+    /// The number of deliveries before the frozen workers resumed.
     delivered: usize,
     notes: Vec<String>,
-    /// Whether the target must be right after each batch. With faults, late requests can be on their way,
-    /// so then it is looked at in the end.
+    /// Without faults, the target is checked after each batch. With faults, late requests may be in
+    /// flight, so that check is skipped.
     has_no_faults: bool,
     /// Whether the place was free, so that everything in it is from this run.
     is_claimed: bool,
@@ -338,7 +338,7 @@ impl<'a, T: Target> Run<'a, T> {
         SinkSpec::resolve(settings, self.config.guarantee, Vec::from_iter(keywords))
     }
 
-    /// Lets workers work until everything is committed.
+    /// Runs workers until everything is committed.
     async fn caught_up(&mut self) -> Result<(), Problem> {
         let deadline = Instant::now() + SLOWEST_BATCH;
         loop {
@@ -374,14 +374,14 @@ impl<'a, T: Target> Run<'a, T> {
         }
     }
 
-    /// Does what a fault needs besides what the call sees.
+    /// Handles the part of a fault that affects the worker, and not just its call.
     async fn struck(&mut self, (number, strike): (usize, Strike)) -> Result<(), Problem> {
-        // It can be another call of a worker that stands still.
+        // The strike may come from another call of a worker that is already frozen.
         if let Some(at) = self.stale.iter().position(|it| it.number() == number) {
             match strike {
                 Strike::Crash => drop(self.stale.remove(at)),
                 Strike::Stale(resume) => self.stale[at].stands_still_at(resume),
-                // It takes too long because it stands still.
+                // Ignored, because a frozen worker is expected to time out.
                 Strike::Trap(_) | Strike::Stop => {}
             }
             return Ok(());
@@ -412,7 +412,7 @@ impl<'a, T: Target> Run<'a, T> {
         }
     }
 
-    /// Ends the worker in order. A fault can strike meanwhile.
+    /// Stops the worker gracefully, and handles any faults that occur meanwhile.
     async fn stop(&mut self) -> Result<(), Problem> {
         if let Some(worker) = &mut self.worker {
             worker.ask_to_stop();
@@ -454,7 +454,7 @@ impl<'a, T: Target> Run<'a, T> {
         Ok(())
     }
 
-    /// Lets the requests arrive that were given up long ago.
+    /// Releases the requests that `late` faults have held back, and waits for them to arrive.
     async fn land_late(&mut self) -> Result<(), Problem> {
         self.record.released.send_replace(true);
         let mut late = self.record.late.subscribe();

@@ -23,20 +23,20 @@ const IGNORES_FAILURE: &str = "the sink returned success although a request got 
 #[derive(Debug)]
 pub(crate) struct Played {
     pub(crate) problem: Option<Problem>,
-    /// What one should know of the sink although it need not be a mistake.
+    /// Notes about behaviour of the sink that may be intended.
     pub(crate) notes: Vec<String>,
     /// The calls that reached the target, or should have.
     pub(crate) calls: u64,
-    /// The first fault that was to be made, and could not.
+    /// The first planned fault that was not injected.
     pub(crate) missed: Option<Point>,
-    /// Faults that cannot happen to their calls.
+    /// Points whose fault does not apply to their call.
     pub(crate) impossible: HashSet<Point>,
     pub(crate) trace: Vec<String>,
     pub(crate) took: Duration,
     pub(crate) leftover: Option<Leftover>,
     /// Notes that are also reported from a run with faults.
     pub(crate) caveats: Vec<&'static str>,
-    /// The exception that ended the run, if its rows are invented.
+    /// The exception that ended the run. Empty for recorded scenarios, whose rows are real.
     traceback: Vec<String>,
 }
 

@@ -121,7 +121,7 @@ impl<T: Target> Run<'_, T> {
                         .filter(|text| text.starts_with(MARKER))
                         .map(String::from),
                 );
-                // The comparison reports a position that repeats.
+                // Stop at a repeated position, which the comparison will report.
                 after = page.next.filter(|next| seen.insert(next.clone()));
                 if after.is_none() {
                     break;

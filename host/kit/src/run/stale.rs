@@ -1,4 +1,4 @@
-//! Workers that stand still while others take over, and then go on.
+//! Workers that freeze while others take over, and then resume.
 
 use mz_sink_core::session::Outcome;
 use tokio::sync::oneshot;
@@ -6,10 +6,10 @@ use tokio::sync::oneshot;
 use super::worker::{News, PATIENCE, Worker};
 use super::{Problem, Run, Strike, Target};
 
-/// A worker that stands still.
+/// A frozen worker.
 pub(super) struct Stale {
     worker: Worker,
-    /// One for each call at which it does.
+    /// One sender for each frozen call.
     resume: Vec<oneshot::Sender<()>>,
 }
 
@@ -23,26 +23,27 @@ impl Stale {
         self.worker.tap.worker
     }
 
-    /// It stands still at another call, too.
+    /// Adds another frozen call.
     pub(super) fn stands_still_at(&mut self, resume: oneshot::Sender<()>) {
         self.resume.push(resume);
     }
 }
 
 impl<T: Target> Run<'_, T> {
-    /// Lets them go on. The target must stay as it is.
+    /// Resumes the frozen workers, and checks that none overwrites its successor's checkpoint.
     pub(super) async fn resume_stale(&mut self) -> Result<(), Problem> {
         while !self.stale.is_empty() {
             let Stale { mut worker, resume } = self.stale.remove(0);
-            // One that stalls during the last shutdown has no successor, and may still commit.
+            // A worker that freezes during the last shutdown has no successor, and may still
+            // commit.
             let was_replaced = worker.tap.worker < self.workers;
             let before = self.stored().await?;
             let then = *worker.news.borrow();
             worker.tap.note("resumes");
-            // Its calls wait for this.
+            // Dropping the senders releases the worker's frozen calls.
             drop(resume);
             let Some(outcome) = self.goes_on(&mut worker, then).await? else {
-                // Nobody knows whether its last request has arrived.
+                // The worker has crashed, so it is unknown whether its last request has arrived.
                 worker.kill().await;
                 continue;
             };
@@ -61,7 +62,8 @@ impl<T: Target> Run<'_, T> {
         Ok(())
     }
 
-    /// Lets a worker go on until it ends, or has committed something. `None` if a fault kills it.
+    /// Runs a resumed worker until it ends, and asks it to stop after a claim or a commit. `None`
+    /// if a fault kills it.
     async fn goes_on(
         &mut self,
         worker: &mut Worker,
@@ -75,11 +77,12 @@ impl<T: Target> Run<'_, T> {
                 biased;
                 Some((_, strike)) = self.strikes.recv() => match strike {
                     Strike::Crash => return Ok(None),
-                    // The time in which it stood still counts for the limits.
+                    // A timeout is expected, because the time spent frozen counts towards the
+                    // limits.
                     Strike::Trap(failure) if failure.code.ends_with("-timeout") => return Ok(None),
                     Strike::Trap(failure) => return Err(self.crashed(failure)),
                     Strike::Stop => worker.ask_to_stop(),
-                    // There is nobody left who could take over meanwhile.
+                    // Resume at once, because no worker is left to take over.
                     Strike::Stale(resume) => drop(resume),
                 },
                 outcome = worker.ended() => return Ok(Some(outcome)),

@@ -15,7 +15,7 @@ use crate::keep::{HostLetters, NoSpill};
 use crate::materialize::World;
 use crate::tap::Tap;
 
-/// How far a worker is.
+/// A worker's progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct News {
     /// Everything before this is committed.
@@ -84,7 +84,7 @@ impl Worker {
         }
     }
 
-    /// Waits for its end.
+    /// Waits for the worker to end.
     pub(super) async fn ended(&mut self) -> Outcome {
         let panicked = SessionError::Unexpected {
             event: "a panic",
@@ -93,13 +93,13 @@ impl Worker {
         (&mut self.task).await.unwrap_or(Outcome::Failed(panicked))
     }
 
-    /// Asks it to finish what it is doing, and to end.
+    /// Requests a graceful shutdown.
     pub(super) fn ask_to_stop(&mut self) {
         self.is_asked_to_stop = true;
         self.shutdown.send_replace(true);
     }
 
-    /// Ends it at once. Nothing of it reaches the target any more.
+    /// Kills the worker. None of its further calls reach the target.
     pub(super) async fn kill(mut self) {
         self.tap.die();
         self.task.abort();
@@ -131,7 +131,7 @@ impl News {
     }
 }
 
-/// The number of strikes that a run can still hear of.
+/// Receives each strike with the number of its worker.
 pub(super) type Strikes = mpsc::UnboundedReceiver<(usize, crate::record::Strike)>;
 
 /// The longest time without any progress.

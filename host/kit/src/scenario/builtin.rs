@@ -1,4 +1,4 @@
-//! The scenarios of this program, in the order in which they run: the simplest come first.
+//! The built-in scenarios, in the order in which they run: the simplest come first.
 
 use super::Scenario;
 

@@ -50,7 +50,7 @@ impl ViewSpec {
 /// One thing that happens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A batch: the changes at one time after another.
+    /// A batch: one list of changes for each successive timestamp.
     Batch(Vec<Vec<Change>>),
     /// The worker ends, and another one starts.
     Restart,
@@ -59,7 +59,7 @@ pub(crate) enum Step {
     /// The history of a view is lost, so that the next worker resyncs it. In such a scenario, the host
     /// keeps a ledger and also resyncs replaced views.
     Gap(String),
-    /// Another view with other rows has the name now.
+    /// The view is replaced by a new object of the same name, with other rows.
     Replace(String),
     /// A view gets a column, which the host leaves out.
     AddColumn(String, Column),
@@ -73,8 +73,8 @@ pub(crate) enum Step {
     Replay,
     /// An instance is opened beside the worker, and stays open.
     Bystander,
-    /// The instance that was opened before has to see what the worker has committed since. Then it
-    /// writes with checkpoints that are not stored.
+    /// The bystander must see what the worker has committed since it was opened. Then it writes
+    /// with wrong `expected` checkpoints.
     Intrude,
     /// The worker calls the sink's maintenance after each commit from now on, if it has any.
     Maintain,
@@ -87,7 +87,7 @@ pub struct Scenario {
     pub name: String,
     /// What it is about, in a sentence.
     pub about: String,
-    /// Which line of the contract is broken if the target is wrong although nothing has failed.
+    /// The rule that is broken if the target is wrong although no fault was injected.
     pub(crate) rule: &'static Rule,
     /// Whether it is repeated with a fault at each call of the sink.
     pub(crate) has_faults: bool,
@@ -106,13 +106,13 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Those of this program.
+    /// The built-in scenarios.
     #[must_use]
     pub fn all() -> Vec<Self> {
         builtin::all()
     }
 
-    /// The same views with the first row only. If the sink may reject rows, this is none of them.
+    /// The same views with only the first row, which the sink must accept even with `may_reject`.
     pub(crate) fn with_first_row(&self) -> Self {
         let times = self.steps.iter().filter_map(|step| match step {
             Step::Batch(times) => Some(times),
@@ -142,7 +142,7 @@ impl Scenario {
         self.steps.iter().any(|step| matches!(step, Step::Gap(_)))
     }
 
-    /// The simplest one.
+    /// The simplest built-in scenario.
     pub(crate) fn plain() -> Self {
         builtin::all().swap_remove(0)
     }

@@ -26,7 +26,7 @@ use crate::materialize::{Change, Column, Op, Row};
 use crate::responses::ItemError;
 use crate::rules::{FREE_CHOICE, rule};
 
-/// A mistake in a scenario.
+/// An error in the text of a scenario.
 #[derive(Debug, thiserror::Error)]
 #[error("{name}, line {line}: {reason}")]
 pub struct ScenarioError {
@@ -38,10 +38,10 @@ pub struct ScenarioError {
     pub reason: String,
 }
 
-/// Rows of one line, at most.
+/// The most rows that one line can generate.
 const MOST_ROWS: u64 = 100_000;
 
-/// Letters of one text, at most.
+/// The largest count in `{x*N}`.
 const MOST_LETTERS: usize = 16 << 20;
 
 type Parsed<T> = Result<T, String>;
@@ -361,7 +361,7 @@ fn row(text: &str) -> Parsed<Row> {
     values.iter().map(value).collect()
 }
 
-/// A text with letters in place of `{x*1000}`.
+/// Expands `{x*N}` in `text` to N letters.
 fn long(text: &str) -> Parsed<String> {
     let Some((before, rest)) = text.split_once("{x*") else {
         return Ok(text.into());

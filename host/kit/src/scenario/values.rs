@@ -8,7 +8,7 @@ use mz_sink_core::types::ColumnType;
 use super::ViewSpec;
 use crate::materialize::{Column, Row};
 
-/// Other names of types in SQL, and those in the catalog of Materialize.
+/// SQL's aliases of types, each with the name in Materialize's catalog.
 const OTHER_NAMES: [(&str, &str); 14] = [
     ("bool", "boolean"),
     ("int", "integer"),
@@ -26,7 +26,7 @@ const OTHER_NAMES: [(&str, &str); 14] = [
     ("timestamptz", "timestamp with time zone"),
 ];
 
-/// Letters of a value that are shown.
+/// How many characters of a value are shown.
 const SHOWN: usize = 40;
 
 impl Column {
@@ -55,7 +55,7 @@ impl Column {
         let parsed = column_type(ty, self.type_mod);
         let mut column = ColumnData::for_type(&parsed);
         let is_pushed = text::push(&mut column.values, &parsed, value.as_bytes()).is_some();
-        // The host takes over numerics as they are.
+        // The host passes numerics through unparsed, so they need a check of their own.
         if is_pushed && (!matches!(parsed, ColumnType::Numeric(_)) || is_numeric(value)) {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use mz_sink_core::statements::identifier;
 use super::{Scenario, Step, ViewSpec};
 use crate::materialize::{Change, Column, Op};
 
-/// More letters `x` are written as `{x*N}`, and other texts are cut.
+/// A longer run of leading `x` is written as `{x*N}`. Other longer strings are truncated.
 const LONG: usize = 60;
 
 impl fmt::Display for Scenario {
