@@ -101,7 +101,7 @@ impl AdminServer {
             let record = record(fleet, name, None);
             record.misconfigured(message.clone());
             let last = record.progress.last_message();
-            // The directory is read again and again.
+            // The directory is reread periodically, so record only a changed error.
             if last.is_none_or(|(_, last)| last != message) {
                 record.progress.mention_message("config", message);
             }

@@ -14,7 +14,7 @@ pub const SETTLE: Duration = Duration::from_millis(200);
 /// Fingerprints of the previous listing.
 #[derive(Default)]
 pub struct Debouncer {
-    /// Changes with everything that concerns the sink.
+    /// For each sink, a fingerprint of everything that affects it.
     sinks: BTreeMap<SinkName, u64>,
     grants: BTreeMap<String, Option<u64>>,
     errors: BTreeSet<Diagnostic>,
@@ -25,7 +25,7 @@ pub struct Debouncer {
 pub struct Stability {
     /// Sinks that are being added, changed or removed.
     pub unstable: BTreeSet<SinkName>,
-    /// The same for tenants.
+    /// Tenants that are being added, changed or removed.
     pub unstable_tenants: BTreeSet<String>,
     /// Errors present in both listings.
     pub errors: BTreeSet<Diagnostic>,

@@ -44,8 +44,8 @@ pub struct SinkSupervisor {
     /// The operator request when the current worker started.
     request: OperatorRequest,
     retries: Retries,
-    /// While another process writes this sink: how long that one must commit nothing before this one
-    /// takes over.
+    /// Set while another process runs this sink: how long that process must go without a commit
+    /// before this one takes over.
     standby: Option<Duration>,
     /// Whether a failed worker may still be replaced by a standby. That happens once for each
     /// failure, whose cause can also lie in this process.
@@ -90,7 +90,7 @@ type Next = Option<Box<Version>>;
 
 /// Why a worker has ended.
 enum WorkerOutcome {
-    /// Its stream has an end.
+    /// The worker's stream has ended.
     Finished,
     /// The desired configuration changed.
     Changed(Next),
@@ -121,7 +121,7 @@ impl SinkSupervisor {
     /// Runs workers until the sink is to end.
     pub async fn run(mut self) {
         let mut next = self.desired.config().map(Version::new);
-        // What ran before the last change.
+        // The version before the last change, to roll back to.
         let mut before: Next = None;
         while let Some(mut version) = next {
             self.request = self.desired.request();
@@ -350,7 +350,7 @@ impl SinkSupervisor {
                         if progress.snapshot().seen.activity != Activity::StandingBy {
                             continue;
                         }
-                        // The files of a standby were touched: it is told to take over.
+                        // Touching the files of a standby tells it to take over.
                         self.standby = None;
                         break Some(version);
                     }
@@ -389,7 +389,7 @@ impl SinkSupervisor {
                         Prepared::Failed(failure) => {
                             self.report(&failure, "the change is invalid, so the sink continues unchanged");
                         }
-                        // The next round sees what is wanted instead.
+                        // The next iteration sees the newer desired state.
                         Prepared::Outdated => {}
                     }
                 }
@@ -419,7 +419,7 @@ impl SinkSupervisor {
             env,
         );
         let mut sink = sink.ok()?;
-        // This is not the version in the files, even if only the tenant's file has changed.
+        // Invert the digest, because this version must never match the one in the files.
         sink.content = !sink.content;
         let sink = Arc::new(sink);
         let worker = match self.prepare(&sink, Some(loaded.clone())).await {

@@ -19,7 +19,7 @@ const USAGE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 /// Maximum concurrent loads. A load that needs compilation releases its permit.
 const LOADING: usize = 8;
 
-/// A sink has an instance, and its successor another one until the sink has ended.
+/// Instances per sink: the running worker's, and its successor's during an update.
 const INSTANCES: u32 = 2;
 
 fn cores() -> usize {
@@ -87,7 +87,7 @@ pub struct TenantShares {
     pub compiling: Share,
     /// Connections to Materialize.
     pub sessions: Share,
-    /// The rate of HTTP.
+    /// The tenant's HTTP rate limit.
     pub rate_limiter: RateLimiter,
     /// The connections that its sinks share.
     pub upstreams: UpstreamPool,
@@ -140,7 +140,7 @@ impl SharedResources {
             .or_insert_with(|| TenantShares {
                 slots: fair(&self.slots),
                 processor: fair(&self.processor),
-                // One tenant with slow components leaves a place for others.
+                // Cap each tenant, so that one with slow components leaves permits for others.
                 loading: self.loading.share(Quota {
                     weight: 1,
                     most: LOADING / 2,
@@ -221,7 +221,7 @@ fn engine(serve: &Serve) -> Result<Engine, LoadError> {
         pool,
         cache_dir: Some(serve.cache_dir.clone()),
         cache_size: serve.cache_size,
-        // Each sink brings its own, with the limits of its tenant.
+        // Each sink supplies its own compiler, with the limits of its tenant.
         compiler: Compiler::default(),
         ..EngineOptions::default()
     };
@@ -239,7 +239,7 @@ fn engine(serve: &Serve) -> Result<Engine, LoadError> {
     }
 }
 
-/// No step under these locks can leave the content half changed.
+/// Ignores poisoning, because no step under these locks can leave the content half changed.
 fn lock<T>(content: &Mutex<T>) -> MutexGuard<'_, T> {
     content.lock().unwrap_or_else(PoisonError::into_inner)
 }

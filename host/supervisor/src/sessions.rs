@@ -42,7 +42,7 @@ impl Connections {
         self.shared += other.shared;
     }
 
-    /// What remains when the sinks beyond the limit wait.
+    /// The connections that remain open if sinks beyond `limit` have to wait.
     fn within(self, limit: usize) -> Self {
         let charged = self.charged.min(limit);
         Self {

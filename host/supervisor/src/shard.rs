@@ -1,4 +1,4 @@
-//! A part of all sinks, so that several processes can share one directory.
+//! Partitions the sinks, so that several processes can share one directory.
 
 use std::fmt;
 use std::str::FromStr;

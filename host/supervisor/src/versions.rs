@@ -16,7 +16,8 @@ pub type Version = (Arc<TenantSink>, Option<LoadedComponent>);
 /// The worker that was started last.
 struct Started {
     version: Version,
-    /// Counts until the worker has claimed the sink, because it may still be refused.
+    /// The version that commands use until the worker has claimed the sink, since it may be
+    /// refused.
     previous: Option<Version>,
     record: Arc<Record>,
     initial: (Option<u64>, u64),
@@ -51,7 +52,7 @@ struct Known {
 pub struct Versions(Mutex<Known>);
 
 impl Versions {
-    /// A panic cannot leave the content half changed.
+    /// Ignores poisoning, because a panic cannot leave the content half changed.
     fn known(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

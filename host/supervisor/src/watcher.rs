@@ -14,7 +14,7 @@ use crate::debounce::SETTLE;
 /// How often the directory is read in any case. Some file systems do not report changes.
 const RESCAN: Duration = Duration::from_secs(10);
 
-/// The same when the system cannot report any changes.
+/// The polling interval when no file watcher could be started.
 const RESCAN_WITHOUT_REPORTS: Duration = Duration::from_secs(1);
 
 /// Watches a directory.
@@ -22,7 +22,7 @@ pub struct DirectoryWatcher {
     directory: PathBuf,
     changed: Arc<Notify>,
     watcher: Option<RecommendedWatcher>,
-    /// The folders that are watched, without those in them: tenants could put any number there.
+    /// The folders that are watched. Not recursively, because tenants could create any number.
     folders: BTreeSet<PathBuf>,
     /// Whether the log says that changes are not reported.
     has_warned: bool,
@@ -66,7 +66,7 @@ impl DirectoryWatcher {
         let changed = self.changed.clone();
         let mut watcher =
             notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-                // The program itself reads the files.
+                // Ignore access events, which this program's own reads cause.
                 if !matches!(event, Ok(event) if matches!(event.kind, EventKind::Access(_))) {
                     changed.notify_one();
                 }
@@ -92,10 +92,10 @@ impl DirectoryWatcher {
             folders.remove(&directory);
         }
         for gone in self.folders.difference(&folders) {
-            // It may not be there any more.
+            // This fails if the folder no longer exists.
             let _ = watcher.unwatch(gone);
         }
-        // What cannot be watched is read now and then in any case, and tried again then.
+        // A folder that cannot be watched is still rescanned periodically, which retries the watch.
         folders.retain(|folder| {
             self.folders.contains(folder)
                 || watcher.watch(folder, RecursiveMode::NonRecursive).is_ok()
@@ -109,7 +109,7 @@ impl DirectoryWatcher {
             Some(_) => RESCAN,
             None => RESCAN_WITHOUT_REPORTS,
         };
-        // Both are a reason to read it.
+        // Both a notification and the timeout trigger a read, but only a change needs to settle.
         if tokio::time::timeout(rescan, self.changed.notified())
             .await
             .is_ok()

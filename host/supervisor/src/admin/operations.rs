@@ -94,7 +94,7 @@ impl SinkOperations {
         self.ends.send_replace(true);
     }
 
-    /// A panic cannot leave the content half changed.
+    /// Ignores poisoning, because a panic cannot leave the map half changed.
     fn sinks(&self) -> MutexGuard<'_, BTreeMap<Name, Arc<SinkSpec>>> {
         self.sinks.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -174,7 +174,8 @@ impl Operations for SinkOperations {
     }
 
     fn pause(&self, sink: &Record, is_paused: bool) -> Result<bool, Problem> {
-        // Until the end, so that `set` sees both the file and the sink as before, or as after this.
+        // Hold the lock throughout, so that `set` sees the pause file and the record change
+        // together.
         let sinks = self.sinks();
         let deployed = sinks.get(&sink.name).ok_or_else(unusable)?;
         if deployed.is_pause_declared {

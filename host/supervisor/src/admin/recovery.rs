@@ -119,7 +119,7 @@ fn prepare(sink: &SinkSpec, command: &mut Command) -> Result<(), Failure> {
     match command {
         Command::Verify(options) => {
             options.show = options.show.min(MAX_DIFFERENCES);
-            // Less would spill every few rows to a file of their own.
+            // With less memory, the comparison would spill a file every few rows.
             options.memory = options.memory.clamp(1 << 20, VERIFY_MEMORY);
         }
         Command::ListDeadLetters | Command::ShowDeadLetter(_) | Command::Discard(_) => {

@@ -98,7 +98,7 @@ pub(crate) fn add_tenant_tokens(tokens: &mut Vec<Token>, listing: &Listing) -> V
             errors.push(conflict);
             continue;
         }
-        // All are of one tenant, and its status token comes first.
+        // These tokens all belong to one tenant, and its status token comes first.
         let [first, others @ ..] = &holders.tenants[..] else {
             continue;
         };
@@ -113,7 +113,7 @@ pub(crate) fn add_tenant_tokens(tokens: &mut Vec<Token>, listing: &Listing) -> V
             }
             Identity::Unreadable(..) => match first.source.read(&env) {
                 Err(error) => Err(error),
-                // It was written just now, and the next listing has it.
+                // The token was written after the first read. The next listing will pick it up.
                 Ok(_) => continue,
             },
         };

@@ -16,12 +16,12 @@ const LONGEST_STANDBY: Duration = Duration::from_secs(24 * 60 * 60);
 const PERMANENT_FAILURES: u32 = 5;
 
 impl SinkSupervisor {
-    /// Another process has taken over. The next worker of this one waits until that one has
-    /// committed nothing for a while.
+    /// Enters standby after another process has taken over. The next worker waits until that
+    /// process has committed nothing for a while.
     pub(super) fn stand_by(&mut self, failure: &Failure, has_committed: bool) {
         let first = self.launcher.resources.take_over_after;
-        // Two processes could take a long snapshot from each other for ever, so who has committed
-        // nothing waits twice as long as the last time.
+        // Two processes could keep interrupting each other's long snapshot, so a process that has
+        // committed nothing doubles its wait.
         let longer = self.standby.filter(|_| !has_committed);
         self.standby = match longer {
             Some(last) => {
@@ -44,14 +44,14 @@ impl SinkSupervisor {
         failure: &Failure,
         version: Box<Version>,
     ) -> Next {
-        // Others may run meanwhile.
+        // Release the permits, so that other sinks can run during the wait.
         self.sessions = None;
         self.slot = None;
         // 53 bits make a number in [0, 1).
         let jitter = (random_seed() >> 11) as f64 / (1_u64 << 53) as f64;
         let now = self.started.elapsed();
         let wait = self.retries.next_wait(&RESTARTS, now, None, jitter);
-        // Somebody may correct the target, but then it does not take long.
+        // Retry even permanent failures a few times, because somebody may soon fix the target.
         let is_hopeless = failure.is_permanent() && self.retries.failures() > PERMANENT_FAILURES;
         let Some(wait) = wait.filter(|_| failure.is_transient() && !is_hopeless) else {
             let what = if failure.code() == StuckReason::HistoryLost.code() {

@@ -111,8 +111,7 @@ fn no_links(directory: &Path, folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replaces a file at once, so that nobody reads half of it. Its mode stays, or is that of the new
-/// one.
+/// Replaces a file atomically. An existing file keeps its mode, and a new one gets that of `from`.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     let folder = to.parent().unwrap_or(Path::new("."));
     fs::create_dir_all(folder)?;

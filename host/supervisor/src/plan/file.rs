@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 /// The format that this version writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 
-/// The settings of the process. A directory without them leaves those that are there.
+/// The file with the process's settings. A plan without it keeps the existing one.
 pub const SERVE: &str = "serve.toml";
 
 /// The digest of each file of a directory, by its path in there.
@@ -28,9 +28,9 @@ pub struct Plan {
     pub config_dir: PathBuf,
     /// The directory with the new files.
     pub from: PathBuf,
-    /// The files in the first directory when the plan was made.
+    /// The files in `config_dir` when the plan was made.
     pub now: Files,
-    /// The files in the second one.
+    /// The files in `from` when the plan was made.
     pub new: Files,
 }
 
@@ -105,8 +105,8 @@ impl Plan {
     }
 }
 
-/// The digests of all files that a listing of a directory has. What is no regular file is left out:
-/// the listing has a mistake for it, and `apply` leaves it alone.
+/// The digests of all files in a directory's listing. Omits anything but regular files: the listing
+/// reports those as errors, and `apply` leaves them alone.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read.
@@ -119,8 +119,7 @@ pub fn files(directory: &Path, listing: &Listing) -> Result<Files, Failure> {
         let name = path.strip_prefix(directory).unwrap_or(path).to_owned();
         Ok((name, hex::encode(Sha256::digest(content))))
     };
-    // A component has at most the size that its tenant may use, and a longer file with settings is a
-    // mistake.
+    // Skip oversized TOML files, which are errors. The tenant's limit already bounds components.
     let most = |path: &Path| {
         if path.extension().is_some_and(|end| end == "toml") {
             tenants::LONGEST
