@@ -9,11 +9,11 @@ use crate::fields::Table;
 /// What the server did with a row.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It is stored, or the server has a newer version.
+    /// The row is stored, or the server has a newer version.
     Done,
-    /// It was not processed now. It can be sent again.
+    /// The row failed with a transient error, and can be sent again.
     Again(Failure),
-    /// It can never be stored, because of its values. Only the server's message may quote them.
+    /// The row can never be stored, because of its values. Only `server_message` may quote them.
     Refused {
         message: String,
         server_message: String,
@@ -117,12 +117,12 @@ fn outcome(written: Written, table: &Table, any_stored: bool) -> Result<Outcome,
     }
 }
 
-/// Whether another row could be accepted. Many other errors have the same status.
+/// Whether the error is specific to this row's values. Many other errors also have status 400.
 fn is_about_values(error: &ServerError) -> bool {
     match error.kind.as_str() {
         "mapper_parsing_exception" | "document_parsing_exception" => true,
         "illegal_argument_exception" => error.reason.contains(TOO_LONG),
-        // A key of JSON that its column's field does not allow.
+        // Below the top level, the unmapped field is a key inside the row's JSON value.
         NOT_MAPPED => !error.reason.contains("within [_doc]"),
         _ => false,
     }
@@ -131,14 +131,13 @@ fn is_about_values(error: &ServerError) -> bool {
 /// The type of the error for a field that is not in a strict mapping.
 const NOT_MAPPED: &str = "strict_dynamic_mapping_exception";
 
-/// How the server calls text that is too long for a keyword.
+/// The server's phrase for text that is too long for a keyword.
 const TOO_LONG: &str = "immense term";
 
 /// The setting that limits how deeply arrays can be nested.
 const DEPTH_LIMIT: &str = "index.mapping.depth.limit";
 
-/// What comes before and after the name of a field in the server's texts. The name can be that of a field
-/// below it.
+/// The delimiters around a field's name in the server's messages. The name may be a subfield's.
 const NAMED: [(&str, char); 4] = [
     ("failed to parse field [", ']'),
     ("in field=\"", '"'),

@@ -31,7 +31,7 @@ pub(crate) enum Trouble {
     NotProcessed(Failure),
     /// May have been processed.
     MaybeProcessed(Failure),
-    /// Rejected. An attempt with the same content would be rejected, too.
+    /// Rejected. A retry with the same content would be rejected, too.
     Refused(Refusal),
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Refusal {
 }
 
 impl Refusal {
-    /// Whether something does not exist that the request names.
+    /// Whether the index, alias or document that the request names does not exist.
     pub(crate) fn is_missing(&self) -> bool {
         self.status == 404 && !self.kind.is_empty()
     }
@@ -60,7 +60,7 @@ impl Trouble {
         }
     }
 
-    /// For requests that can be sent again without harm.
+    /// Converts the error of an idempotent request, which is retryable even if it was processed.
     pub(crate) fn of_idempotent(self) -> Error {
         match self {
             Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure) => {
@@ -110,7 +110,7 @@ impl<H: Http> Client<H> {
     ) -> Result<H::Exchange, Trouble> {
         let mut request = Request::new(method, format!("{}{path}", self.url));
         if !body.is_empty() {
-            // Both servers accept this type for lines, too.
+            // Both servers accept this content type for NDJSON, too.
             request = request.header("content-type", "application/json");
         }
         for (name, value) in &self.headers {
@@ -356,7 +356,7 @@ pub(crate) fn trouble(
     }
 }
 
-/// An answer that is not what the server sends.
+/// The error for a response that cannot be parsed as the server's.
 pub(crate) fn unexpected() -> Trouble {
     Trouble::MaybeProcessed(Failure::new(
         "unexpected-answer",

@@ -14,10 +14,10 @@
 //! | `written_at` | milliseconds since 1970 |
 //!
 //! Every change is conditional on the sequence number and the primary term of the document that was
-//! read. These begin again when somebody deletes and creates the index. So the control index has a name
-//! of its own behind an alias, and a change goes to that index only: a worker that knows only the deleted
-//! index cannot change the document in the new one. It goes through a second alias, which only this index
-//! has. Otherwise the server would create the deleted index again.
+//! read. Those restart if the index is deleted and recreated. So each control index has a unique
+//! name behind an alias, and a change addresses that index only: a worker that knows only the
+//! deleted index cannot change the document in the new one. The change goes through a second alias
+//! that only this index has, because the server would otherwise auto-create the deleted index.
 
 use std::collections::BTreeMap;
 
@@ -54,8 +54,8 @@ pub(crate) struct Document {
     index: String,
     /// Settings of the index, if it must be created.
     settings: Map<String, Value>,
-    /// The settings that decide where documents are and how they look. With others, older documents could
-    /// not be found or would look different.
+    /// The settings that determine the routing and the field names of documents. If they changed,
+    /// existing documents could not be found or would look different.
     form: Value,
     /// As last read or written; `None` when there is no document.
     known: Option<Found>,
@@ -223,8 +223,8 @@ impl Document {
         })
     }
 
-    /// Replaces the document that is known, or creates it. Returns false when another one is stored, or
-    /// none.
+    /// Replaces the known document, or creates it. Returns false if the stored document has changed
+    /// or is gone.
     pub(crate) fn replace<H: Http>(
         &mut self,
         client: &Client<H>,
@@ -276,8 +276,8 @@ impl Document {
         }
     }
 
-    /// Adds the alias for changes to the index that is known, because an earlier version has created the
-    /// index without it, or somebody has removed it. Returns false if there is no such index.
+    /// Adds the alias for writes to the known control index, because an earlier version created the
+    /// index without it, or somebody has removed it. Returns false if the index is gone.
     fn restore_alias<H: Http>(&self, client: &Client<H>) -> Result<bool, Error> {
         let Some(Found { index, .. }) = &self.known else {
             return Ok(false);
@@ -316,7 +316,7 @@ impl Document {
             .map(|view| &view.name)
             .zip(&next.incarnations.active);
         let retired = next.incarnations.retired.iter();
-        // Documents that stay keep their form.
+        // A view that keeps its index also keeps its stored `form`.
         let known = self.known.as_ref().map(|found| &found.source);
         let stays = |(view, index): (&String, &Option<String>)| {
             let before = known.and_then(|known| known["active"][view].as_str());
@@ -393,7 +393,7 @@ impl Document {
         }
     }
 
-    /// The error for an index or alias of something else.
+    /// The error if the control index's name belongs to an unrelated index or alias.
     fn taken(&self, why: &str) -> Error {
         Error::permanent(
             "control-index-taken",

@@ -24,7 +24,8 @@ use crate::sink::OpenSearch;
 /// How many indices of failed snapshots are kept for their embeddings.
 const MAX_KEPT: usize = 2;
 
-/// Requests to the service. One of the default `limits.http_in_flight` stays free for lookups and writes.
+/// Concurrent requests to the embeddings service. This leaves one of the default
+/// `limits.http_in_flight` free for lookups and writes.
 const IN_FLIGHT: usize = 15;
 
 #[derive(Deserialize)]

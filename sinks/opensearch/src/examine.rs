@@ -1,8 +1,8 @@
-//! Looks at what the checkpoint names, when the sink is opened. This changes nothing in the target.
+//! Checks the indices and aliases of the checkpoint when the sink is opened, without changing them.
 //!
-//! `open` succeeds even if rows cannot be written on from the checkpoint, so that an operator can still
-//! reset or retire the sink. A worker reads the checkpoint again before it writes, and gets the error
-//! then. A smaller fault is logged, and the next write repairs it.
+//! `open` succeeds even if writing cannot resume from the checkpoint, so that an operator can still
+//! reset or retire the sink. A worker reads the checkpoint again before it writes, and gets the
+//! error then. A lesser problem is logged, and the next write repairs it.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ use crate::readers::Behind;
 use crate::restores::is_restored;
 use crate::sink::OpenSearch;
 
-/// How often everything is looked at again when another worker has replaced the indices meanwhile.
+/// The most attempts at the check, which restarts if another worker replaces the indices.
 const MAX_LOOKS: usize = 5;
 
-/// Why rows cannot be written on from the checkpoint.
+/// Why writing cannot resume from the checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Obstacles {
     /// The index of a view cannot be used any more.
     pub(crate) unusable: Option<Error>,
-    /// The alias of a view belongs to something else, too.
+    /// The alias of a view also belongs to an index that this sink did not create.
     taken: Option<Error>,
 }
 
 impl Obstacles {
-    /// The first one.
+    /// The error to report, if there is an obstacle.
     pub(crate) fn first(&self) -> Option<&Error> {
         self.unusable.as_ref().or(self.taken.as_ref())
     }
@@ -39,7 +39,7 @@ fn type_of(definition: &Value) -> &str {
 }
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
-    /// Looks at the indices and aliases of all views, and remembers what is wrong.
+    /// Checks the indices and aliases of all views, and records any [`Obstacles`].
     ///
     /// # Errors
     /// When there is no checkpoint yet, and the alias belongs to something else.
@@ -129,7 +129,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         }))
     }
 
-    /// Tells when readers do not see exactly the active index.
+    /// Logs a problem if the alias does not show readers exactly the active index.
     fn tell_alias(&self, view: usize, index: &str, behind: &Behind) {
         let alias = &self.aliases[view];
         let former = behind.own.keys().find(|holder| *holder != index);
@@ -172,8 +172,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         self.client.host().log(level, &what, &[]);
     }
 
-    /// Before the first checkpoint: tells of indices that a sink with the same id has left under other
-    /// names. They are not deleted, because that sink may be in use.
+    /// Before the first checkpoint, warns about indices that a sink with the same id has left under
+    /// other names. They are not deleted, because that sink may be in use.
     fn tell_leftovers(&self) -> Result<(), Error> {
         let owners = match self.client.owners() {
             Ok(owners) => owners,

@@ -55,7 +55,7 @@ pub(crate) enum Elements {
     Timestamps,
 }
 
-/// What a type of another name is.
+/// The kind of container that `ty` is, if it is an array, list or map.
 fn shape(ty: &ColumnType) -> Option<Shape> {
     match ty {
         ColumnType::Other(name) if name == "list" => Some(Shape::List),
@@ -93,7 +93,7 @@ pub(crate) struct Table {
     pub(crate) fields: Vec<Field>,
     /// The mapping of its indices.
     pub(crate) mapping: Value,
-    /// Each has two fields, after those of the view.
+    /// The embedding transforms. Each adds a vector field and a hash field after the view's fields.
     pub(crate) embedders: Vec<Embedder>,
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn fields(fields: &[&Field], chunk: &Chunk, row: usize) -> Option<Vec
     if !push_fields(fields.iter().copied(), chunk, row, &mut out) {
         return None;
     }
-    // The last comma.
+    // Remove the trailing comma.
     out.pop_if(|last| *last == b',');
     out.push(b'}');
     Some(out)

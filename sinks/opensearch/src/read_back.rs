@@ -1,8 +1,8 @@
 //! Reads the documents of a view back as rows, so that they can be compared with the view.
 //!
-//! They are read through the alias of readers. So a wrong alias shows, too: for example, one that has
-//! lost its filter. The pages are of one point in time. Both servers have that, with other paths and
-//! names.
+//! Documents are read through the readers' alias, so that a broken alias is detected too, such as
+//! one that has lost its filter. All pages come from one point in time (PIT), which both servers
+//! support under different paths and names.
 
 use std::collections::BTreeMap;
 
@@ -29,12 +29,12 @@ const MAX_PAGE: u32 = 10_000;
 /// How long a point in time is kept after each page.
 const KEEP_ALIVE: &str = "5m";
 
-/// How often the alias is looked up when it is not at the active index, and the pause between. A worker
-/// that has just committed a snapshot moves it.
+/// How often to poll an alias that is not yet at the active index, and the pause between polls. A
+/// worker that has just committed a snapshot is about to move it.
 const MAX_LOOKS: usize = 10;
 const PAUSE_MS: u32 = 200;
 
-/// Which server it is. The difference is only in points in time.
+/// Which server this is. The two differ here only in their point-in-time APIs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Product {
     OpenSearch,
@@ -213,7 +213,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Ok((found?, position))
     }
 
-    /// Closes a point in time. If that fails, the server does it later.
+    /// Closes a point in time. Errors are ignored, because it also expires by itself.
     fn end(&self, position: &Position) {
         let (path, body) = match position.product {
             Product::OpenSearch => (
@@ -302,7 +302,7 @@ pub(crate) fn of_column(table: &Table, field: &Field, stored: &RawValue) -> Valu
         (Encoding::Json, value) if !value.is_null() && table.key.contains(&field.column) => {
             json!(plain_json(stored).as_deref().map_or(text, RawValue::get))
         }
-        // The exact text, which a parsed value may not have. A null of SQL is not stored.
+        // Use the raw text, which parsing may alter. SQL NULL is not stored, so `null` is JSON's.
         (Encoding::Json, _) => json!(text),
         (Encoding::Number(None), Value::Number(_)) => {
             json!(plain_number(text).as_deref().unwrap_or(text))

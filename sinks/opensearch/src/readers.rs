@@ -1,9 +1,9 @@
 //! The aliases that readers search, and those through which rows are written.
 //!
-//! The control document decides which index is active. Then the alias of readers is moved there. Every
-//! worker may do that at any time, because a late request changes nothing: it declares its index as the
-//! one for writes and removes only the former one. If the alias is at a newer index by then, it would
-//! have two indices for writes, and the server rejects the whole request.
+//! The control document decides which index is active, and the readers' alias is then moved there.
+//! Any worker may do that at any time, because a late request changes nothing: it makes its index
+//! the write index and removes only the former one. If the alias is at a newer index by then, it
+//! would have two write indices, and the server rejects the whole request.
 
 use mz_sink_guest::convergent::Cleanup;
 use mz_sink_guest::{Clock, Error, Http, Level, Log};
@@ -28,7 +28,7 @@ pub(crate) fn add_rows_alias(index: &str) -> Value {
     json!({ "add": { "index": index, "alias": rows_alias(index), "is_hidden": true } })
 }
 
-/// What an alias of readers has for its active index. It leaves out tombstones.
+/// The definition of the readers' alias on its active index. The filter hides tombstones.
 fn definition() -> Value {
     json!({
         "filter": { "bool": { "must_not": { "exists": { "field": DELETED_AT } } } },
@@ -39,9 +39,9 @@ fn definition() -> Value {
 /// The indices behind the alias of a view.
 #[derive(Default)]
 pub(crate) struct Behind {
-    /// Those of this sink, with the definition that the alias has for each.
+    /// This sink's indices, each with the alias's definition on it.
     pub(crate) own: Aliases,
-    /// One that this sink did not create.
+    /// An index that this sink did not create.
     pub(crate) foreign: Option<String>,
 }
 
@@ -77,11 +77,11 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
                     let host = self.client.host();
                     host.log(Level::Info, "switched readers to the new indices", &fields);
                 }
-                // Somebody has deleted an active index. That is told when it is used.
+                // Somebody has deleted an active index. That is reported when the index is used.
                 Err(Trouble::Refused(refusal)) if refusal.is_missing() && left.is_empty() => {
                     return Ok(());
                 }
-                // Somebody else was faster. The next look shows it.
+                // Another worker has moved the aliases first. The next iteration sees the result.
                 Err(Trouble::Refused(refusal)) if refusal.status == 500 || refusal.is_missing() => {
                 }
                 Err(trouble) => return Err(trouble.of_idempotent()),
@@ -93,9 +93,9 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         ))
     }
 
-    /// Keeps the indices that readers have just left for searches that are still running, although the
-    /// checkpoint may not have named them: for example, because it was deleted. The next commit stores
-    /// this.
+    /// Retires the indices that the aliases have just left, so that running searches can finish,
+    /// even if the checkpoint did not name them (because it was deleted, say). The next commit
+    /// stores this.
     fn retire_left(&mut self, left: &[&str]) {
         let left = left.iter().map(|index| (*index).to_owned());
         self.control.retire(left, self.client.host().now_ms());
@@ -217,7 +217,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Ok(behind)
     }
 
-    /// The error for an alias that also belongs to something else. That is left alone.
+    /// The error for an alias that also belongs to the index `foreign`, which is left alone.
     pub(crate) fn taken(&self, view: usize, foreign: &str) -> Error {
         let alias = &self.aliases[view];
         let (what, next) = match foreign == alias {

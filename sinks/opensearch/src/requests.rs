@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::client::{Client, Trouble, of_all_shards, unexpected};
 use crate::source::SourceFilter;
 
-/// Everything in a name that has a meaning in a path.
+/// The characters of a name that are percent-encoded in a path.
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -250,7 +250,7 @@ impl<H: Http> Client<H> {
         count.map_err(Trouble::of_idempotent)
     }
 
-    /// All indices of the server that such a sink has created, each with its owner.
+    /// All indices on the server that any sink of this kind has created, each with its owner.
     pub(crate) fn owners(&self) -> Result<Vec<(String, Owner)>, Trouble> {
         let path =
             format!("/_all/_mapping?expand_wildcards=all&filter_path=*.mappings._meta.{OWNER}");

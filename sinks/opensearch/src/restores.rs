@@ -65,7 +65,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         ))
     }
 
-    /// The same for a running worker, whose checkpoint may have been restored too.
+    /// [`Self::check_restore`] for a running worker, whose checkpoint may have been restored too.
     pub(crate) fn check_before_write(
         &self,
         view: usize,

@@ -24,7 +24,7 @@ impl<H: Http + Clock + Log> Retire for OpenSearch<H> {
             self.tell_foreign()?;
         }
         self.read_control()?;
-        // Without a document, an earlier request has done it.
+        // If the document is gone, an earlier attempt has already removed it.
         let is_expected = self.control.text().is_none_or(|text| text == expected);
         if is_expected && self.document.remove(&self.client)? {
             return Ok(());
@@ -47,7 +47,8 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Ok(own)
     }
 
-    /// Tells what stays behind the aliases of readers, because this sink did not create it.
+    /// Warns about indices that stay behind the readers' aliases, because this sink did not create
+    /// them.
     fn tell_foreign(&self) -> Result<(), Error> {
         for (view, alias) in self.aliases.iter().enumerate() {
             if let Some(foreign) = self.behind(view)?.foreign {

@@ -32,13 +32,14 @@ const MAX_PULL_BYTES: u32 = 4 << 20;
 /// waits, and tries the whole batch again.
 const MAX_ATTEMPTS: u32 = 8;
 
-/// The same when it is not known whether they were processed. Each answer can take as long as `timeout_ms`.
+/// The limit on attempts when it is unknown whether the rows were processed. It is lower, because
+/// each attempt can take as long as `timeout_ms`.
 const MAX_DOUBTFUL_ATTEMPTS: u32 = 3;
 
 /// The longest pause for a batch that is cheap to repeat. The host makes longer ones.
 const MAX_PAUSE_MS: u32 = 5_000;
 
-/// Leaves out what is not used of an answer, which is most of it.
+/// The query of a bulk request. `filter_path` omits the unused bulk of the response.
 const ANSWER: &str = "require_alias=true&filter_path=errors,items.*.status,items.*.error.type,items.*.error.reason,\
      items.*.error.index,items.*.error.caused_by.reason";
 
@@ -88,7 +89,8 @@ pub(crate) struct Sending<'a, H: Http> {
     config: &'a Config,
     /// One for each view.
     rejections: Vec<Rejections>,
-    /// The largest request with several rows. It becomes less when the server refuses one.
+    /// The size limit of a request with several rows. It is lowered when the server responds with
+    /// 413.
     max_bytes: usize,
     /// Called before the first row of each view is sent.
     check: &'a mut dyn FnMut(usize) -> Result<(), Error>,
@@ -178,7 +180,7 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Sending<'a, 
             {
                 return self.again(work, round, failure, MAX_ATTEMPTS);
             }
-            // Each row has its version, so it can be sent twice.
+            // Resending is safe, because each row has an external version.
             Err(Trouble::MaybeProcessed(failure)) => {
                 return self.again(work, round, failure, MAX_DOUBTFUL_ATTEMPTS);
             }

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-/// What the control index takes over from `settings`: where its copies are. Other settings, such as the
-/// order of documents, are about fields that it does not have.
+/// The settings that the control index inherits from `settings`: replicas and allocation. Others,
+/// such as index sorting, refer to fields that it does not have.
 const OF_CONTROL: [&str; 3] = [
     "number_of_replicas",
     "auto_expand_replicas",
@@ -21,7 +21,7 @@ const NO_PIPELINE: &str = "_none";
 pub(crate) fn of_rows(given: &Map<String, Value>, mapping: &Value) -> Map<String, Value> {
     let mut settings = flat(given);
     if has_knn_vector(mapping) {
-        // Approximate search needs it, and it cannot be set later.
+        // Approximate search needs `index.knn`, which cannot be set later.
         settings.entry("knn").or_insert(json!(true));
     }
     hidden(settings)

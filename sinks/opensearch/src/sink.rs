@@ -1,4 +1,4 @@
-//! The sink itself. It calls the other modules in the right order.
+//! Implements [`Sink`]: opens the indices, and coordinates the steps of a write.
 
 use mz_sink_guest::convergent::{
     self, CleanupState, Commit, Control, Names, Place, Stored, Target, Unsent,
@@ -93,8 +93,8 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         Self::open_client(Client::new(host, &context.config), context, &[])
     }
 
-    /// Before the first write, this fails if nobody can write rows on from the checkpoint. `open` does
-    /// not, so that an operator can still reset or retire the sink.
+    /// Before the first write, this fails if writing cannot resume from the checkpoint. `open` does
+    /// not fail, so that an operator can still reset or retire the sink.
     fn checkpoint(&mut self) -> Result<Option<String>, Error> {
         match self.obstacles.first() {
             Some(obstacle) if self.purpose == Purpose::Nothing => Err(obstacle.clone()),
@@ -115,7 +115,7 @@ impl<H: Http + Clock + Log> Sink for OpenSearch<H> {
         if self.purpose != Purpose::Checkpoint && self.control.text() == expected {
             self.add_fields(&info)?;
         }
-        // The indices of removed views.
+        // Retire the indices of removed views.
         self.control
             .retire(self.document.indices(), self.client.host().now_ms());
         convergent::write(self, batch, expected, next)
@@ -172,7 +172,7 @@ impl<H: Http + Clock + Log> Target for OpenSearch<H> {
         let created = self.client.create_index(&name, &definition);
         let created = created.map_err(Trouble::of_idempotent);
         if let Err(error) = created.and_then(|_| self.register(&name)) {
-            // The answer may be lost.
+            // The index may exist although its creation seemed to fail.
             self.discard(&name);
             return Err(error);
         }
@@ -334,14 +334,14 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         Ok((sink, stored))
     }
 
-    /// Reads the control document, and forgets what was known of it.
+    /// Rereads the control document, replacing the cached state.
     pub(crate) fn read_control(&mut self) -> Result<(), Error> {
         let stored = self.document.read(&self.client)?;
         self.control.set(stored);
         Ok(())
     }
 
-    /// Fails if another checkpoint is stored than the known one.
+    /// Fails with a conflict if the stored checkpoint is not the one that this worker knows.
     pub(crate) fn check_not_fenced(&self) -> Result<(), Error> {
         // The copy keeps this read from changing the version that the next compare-and-set expects.
         let stored = self.document.clone().read(&self.client)?.map(|it| it.text);

@@ -19,7 +19,7 @@ impl SourceFilter {
         !is_disabled && self.selects(field)
     }
 
-    /// The same, considering only `includes` and `excludes`.
+    /// Whether `includes` and `excludes` keep all of a top-level field, regardless of `enabled`.
     pub(crate) fn selects(&self, field: &str) -> bool {
         let (includes, excludes) = (strings(&self.0["includes"]), strings(&self.0["excludes"]));
         let below = format!("{field}.");

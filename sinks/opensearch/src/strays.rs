@@ -1,9 +1,9 @@
-//! Deletes documents that are not of any row: those with the key of a row but another id, and those
-//! without a whole key. Only something else than this sink can have written them.
+//! Deletes stray documents, which belong to no row: those with the key of a row but another id, and
+//! those with an incomplete key. Only another writer can have created them.
 //!
-//! This is done when an operator has rows written again, and for the keys of these rows. It is one
-//! search for each part of the batch. If there are more strays than it can return, the next comparison
-//! with the view finds the others.
+//! This runs during a repair, for the keys of the repaired rows, with one search for each part of
+//! the batch. If there are more strays than a search returns, the next comparison with the view
+//! finds the rest.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ struct Hit<'a> {
 }
 
 impl<H: Http + Clock + Log> OpenSearch<H> {
-    /// Deletes them for the rows of a batch that was written.
+    /// Deletes the strays that have the keys of a written batch, or no complete key.
     pub(crate) fn delete_strays<B: Batch>(
         &self,
         batch: &mut B,
