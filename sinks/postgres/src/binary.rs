@@ -57,7 +57,8 @@ impl Rows {
                 "integer" => Wire::Int4,
                 "bigint" => Wire::Int8,
                 "real" => Wire::Float4,
-                // As text, 0.1 stays 0.1. The nearest real has other digits.
+                // Send it as text, so that 0.1 stays 0.1. Widening the binary `real` would add
+                // digits.
                 "double precision" if column.form == Form::Scalar(ColumnType::Float32) => {
                     return None;
                 }
@@ -138,7 +139,7 @@ fn write(
     Some(())
 }
 
-/// The column is wide enough for every value.
+/// The casts cannot overflow, because the column is wide enough for every value.
 fn write_integer(value: i64, wire: Wire, out: &mut Vec<u8>) {
     match wire {
         Wire::Int2 => out.extend_from_slice(&(value as i16).to_be_bytes()),
@@ -168,7 +169,7 @@ fn write_uuid(text: &str, out: &mut Vec<u8>) {
 fn write_numeric(text: &str, out: &mut Vec<u8>) {
     const NEGATIVE: u16 = 0x4000;
     const NAN: u16 = 0xc000;
-    /// The server refuses it.
+    /// An invalid sign, which makes the server refuse the value.
     const INVALID: u16 = 1;
     const PLACES: [u16; 4] = [1, 10, 100, 1000];
     let mut head = |groups: usize, weight: i16, sign: u16, scale: usize| {

@@ -1,13 +1,13 @@
-//! The way to write a batch in which the database has refused a row.
+//! The slow path, for a batch in which the database has refused a row.
 //!
-//! All changed rows first give up the values that have to be unique, over the whole batch. So these
-//! values can change places between any two rows. Deletes and upserts then alternate, because an
-//! upsert may need the unique value of a row that can only be deleted after its children have moved.
-//! Rows that cannot give up their values are retried in the same rounds.
-//! What is still refused then is refused for itself, and the rows are found by bisection.
+//! First, all changed rows of the batch release their unique values, so that any two rows can swap
+//! them. Deletes and upserts then alternate, because an upsert may need the unique value of a row
+//! that can only be deleted after its children have moved. Rows that cannot release their values
+//! are retried in the same rounds. Any refusal that remains is independent of order, and bisection
+//! finds its row.
 //!
-//! A row that stays as a stale one must be intact. If it may have given up a value, the transaction
-//! is rolled back and starts again without touching that row.
+//! A stale row that is kept must be intact. If it may have released a value, the transaction is
+//! rolled back and restarted without touching that row.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,8 @@ use crate::{refusal, validate};
 const REFUSED: &str = "refused-by-database";
 
 /// A stale row keeps its unique value, which can make one more row stale in each transaction. After
-/// this many, rows that could become stale give up nothing, and all that collide are rejected.
+/// this many restarts, rows that could become stale release nothing, and all that collide are
+/// rejected.
 const MAX_RESTARTS: usize = 4;
 
 /// How often rows that cannot give up their unique values are retried after others have moved. The
@@ -171,7 +172,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         Ok(())
     }
 
-    /// Deletes what is not there any more, and makes room for the rest.
+    /// Deletes the rows that have left their views, and releases the unique values of changed rows.
     fn make_room(&mut self) -> Result<(), Stop> {
         let info = self.batch.info();
         let (is_first, on_existing) = (info.committed.is_none(), self.config.on_existing);
@@ -241,7 +242,8 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             let mut changes = self.changes(&chunk)?;
             if let Some(only) = only {
                 (changes.puts).retain(|put| only.contains(&chunk.position(put.row)));
-                // Values that shift along the keys need one direction or the other.
+                // Alternate the order, because values that shift along the keys resolve in only one
+                // direction.
                 if self.retries.is_multiple_of(2) {
                     changes.puts.reverse();
                 }
@@ -281,7 +283,8 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         may_postpone: bool,
     ) -> Result<Vec<u64>, Stop> {
         let (view, table) = (chunk.view(), &self.tables[chunk.view()]);
-        // The other row of a collision may be about to give the value up.
+        // A collision may be transient here, because the other row may be about to release the
+        // value.
         let is_undecidable = table.room == Room::None && table.is_counted;
         let equal = LazyCell::new(|| equal_puts(chunk, 0..chunk.len()));
         let (mut postponed, mut rejected) = (Vec::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! What the database has under a table's name.
+//! Reads the description of a table from the PostgreSQL catalog.
 
 use mz_sink_guest::Error;
 use mz_sink_guest::postgres::{Outcome, Statement, Value};
@@ -200,7 +200,7 @@ pub(crate) struct Relation {
     /// column whose default uses it.
     pub denied_sequences: Vec<(i16, String)>,
     pub triggers: Vec<Trigger>,
-    /// Those that some rows cannot be in together.
+    /// The unique indexes, and those of exclusion constraints.
     pub indexes: Vec<Index>,
     /// Foreign keys of other tables to this one.
     pub references: Vec<Reference>,
@@ -275,7 +275,7 @@ pub(crate) struct Column {
     pub is_always_identity: bool,
     /// Whether it is computed from other columns.
     pub is_generated: bool,
-    /// Whether only the same texts are equal. Not so with some collations.
+    /// Whether its collation is deterministic, so that only identical strings are equal.
     pub is_exact: bool,
 }
 
@@ -290,7 +290,7 @@ pub(crate) struct Type {
     pub is_domain: bool,
     /// In SQL, without length or precision.
     pub unmodified: String,
-    /// In SQL, with them.
+    /// In SQL, with length and precision.
     pub modified: String,
 }
 
@@ -334,7 +334,7 @@ pub(crate) struct Index {
     pub is_on_partition: bool,
     /// Whether NULL counts as a value like any other (`NULLS NOT DISTINCT`, since PostgreSQL 15).
     pub has_one_null: bool,
-    /// Whether only the same texts are equal in it.
+    /// Whether all its collations are deterministic.
     pub is_exact: bool,
     /// Whether it is unique over all rows, by columns and not by expressions.
     pub is_plain: bool,
@@ -432,7 +432,7 @@ pub(crate) fn look(schema: &str, name: &str) -> Statement {
         .param(name)
 }
 
-/// Reads the answer; `None` when there is no such relation.
+/// Parses the outcome of [`look`]; `None` when there is no such relation.
 pub(crate) fn found(outcome: &Outcome) -> Result<Option<Relation>, Error> {
     Ok(outcome.text().map(serde_json::from_str).transpose()?)
 }

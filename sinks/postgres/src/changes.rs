@@ -15,7 +15,7 @@ use crate::table::{Source, Table};
 pub(crate) struct Change {
     /// Its index in the chunk.
     pub row: usize,
-    /// For a view without a key: how many of it come or go.
+    /// For a view without a key: the diff of the row's count.
     pub count: i64,
     /// For a view without a key: the digest of the row.
     pub id: u128,
@@ -24,17 +24,17 @@ pub(crate) struct Change {
 /// The changes of a chunk, one for each key.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Rows that are there afterwards, or that there are more of.
+    /// Rows to insert or update, or whose count increases.
     pub puts: Vec<Change>,
-    /// Rows that are not there afterwards, or that there are fewer of.
+    /// Rows to delete, or whose count decreases.
     pub gone: Vec<Change>,
     /// Refused rows whose older version stays; see [`Table::keeps_stale_rows`].
     pub stale: Vec<Change>,
-    /// Rows that the table can never have.
+    /// Rows that the table cannot store.
     pub refused: Vec<Refused>,
 }
 
-/// A row that the table can never have.
+/// A row that the table cannot store.
 #[derive(Debug)]
 pub(crate) struct Refused {
     pub row: usize,
@@ -43,14 +43,14 @@ pub(crate) struct Refused {
     pub why: Why,
 }
 
-/// Why a table can never have a row.
+/// Why a table cannot store a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Why {
     NullInKey,
     Nul,
     /// Materialize keeps the keys `0` and `-0` apart, and a primary key does not.
     NegativeZero,
-    /// The server would cut off the spaces behind this many characters, without an error.
+    /// The server would silently truncate trailing spaces beyond this many characters.
     Spaces(usize),
     /// The type of the column cannot hold the value, or would change it.
     DoesNotFit,
@@ -59,7 +59,7 @@ pub(crate) enum Why {
 }
 
 impl Changes {
-    /// Sorts the rows with these indexes.
+    /// Classifies the chunk's rows with these indexes into puts, deletes and refused rows.
     pub fn new(table: &Table, chunk: &Chunk, rows: impl Iterator<Item = usize>) -> Self {
         let suspects = Suspects::new(table, chunk);
         let mut changes = Changes::default();
@@ -85,7 +85,8 @@ impl Changes {
                 (Op::Delete, _) if chunk.count(row) > 1 => {
                     changes.outdate(table, has_key.then_some(change));
                 }
-                // The table never had a row of a key that it cannot have.
+                // A key that the table cannot store was never written, so there is nothing to
+                // delete.
                 (Op::Delete, _) => changes.gone.extend(has_key.then_some(change)),
             }
         }
@@ -184,7 +185,7 @@ fn digest(chunk: &Chunk, row: usize) -> u128 {
 /// The columns of a chunk in which some value cannot be stored. Most chunks have none, so their rows
 /// need not be looked at one by one.
 struct Suspects {
-    /// Those of the key first.
+    /// Key columns come first.
     columns: Vec<Suspect>,
 }
 

@@ -71,8 +71,8 @@ impl OtherSink {
         Some(&view?.object)
     }
 
-    /// Waits for its open transaction, and makes the next one wait. Unlike a lock, an update also fails a
-    /// transaction with an older snapshot, which would not see the new owner.
+    /// Waits for the other sink's open transaction, and blocks its next one. Unlike a lock, an
+    /// update also fails a transaction with an older snapshot, which would not see the new owner.
     pub fn fence(&self, schema: &str) -> Statement {
         let table = qualified(schema, &self.table);
         let sql = format!("UPDATE {table} SET committed_at = committed_at WHERE sink_id = $1");

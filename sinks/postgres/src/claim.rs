@@ -23,7 +23,7 @@ pub(crate) struct Claim {
     name: String,
     /// The other sinks whose checkpoints covered the table when the claim was checked.
     writers: Vec<String>,
-    /// Wait for the open transactions of these sinks, and of the recorded owner.
+    /// Statements that wait for the open transactions of `writers` and of the recorded owner.
     fences: Vec<Statement>,
     record: Option<Ddl>,
     read_others: Statement,

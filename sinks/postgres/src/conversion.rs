@@ -28,7 +28,7 @@ pub(crate) struct Conversion {
 enum Equality {
     /// They are the same string.
     Text,
-    /// The same, apart from the padding of `char(n)`.
+    /// They are the same string, apart from the padding of `char(n)`.
     Padded,
     /// They are the same number.
     Number,
@@ -69,7 +69,7 @@ impl Conversion {
         let equality = match (of_source, of_target) {
             _ if target.name == "bpchar" && !is_key => Equality::Padded,
             _ if target.is_string() || target.name == "json" => Equality::Text,
-            // Their parts can be rounded, and there is no wider type to compare them in.
+            // Their components can be rounded, and there is no wider type to compare them in.
             _ if target.category == 'C' || target.name == "sparsevec" => Equality::Text,
             (Some(Equality::Number), Some(Equality::Number)) => Equality::Number,
             (Some(equality @ Equality::As(_)), _) => equality,
@@ -117,7 +117,8 @@ impl Conversion {
             return None;
         }
         let stored = self.text(&format!("v::{}{}", target.modified, target.brackets()));
-        // Its modifier never rounds. It refuses a value or completes it, as with a missing SRID.
+        // A spatial type modifier never rounds. It refuses a value or completes it, as with an
+        // SRID.
         if target.is_spatial() && !self.is_key {
             return Some(format!("v IS NULL OR {stored} IS NOT NULL"));
         }

@@ -70,7 +70,7 @@ impl Planner<'_> {
             .push(format!("ALTER TABLE {} {action}", self.table.sql));
     }
 
-    /// Applies a new `rename` of a column that had the view's name for it.
+    /// Renames the columns that still have their name from the view, but now have a `rename`.
     fn rename_columns(&mut self) {
         for (from, to) in self.settings.rename.clone() {
             let was_written = self

@@ -19,7 +19,7 @@ pub(crate) struct Deferred {
 }
 
 impl Deferred {
-    /// Those of a table and its partitions.
+    /// The deferrable constraints of a table and its partitions.
     pub fn all(found: &Relation) -> Vec<Self> {
         let new = |index: &Index| {
             // A domain over an enum has no operators of its own.

@@ -27,9 +27,9 @@ pub(crate) struct Deletes<'t> {
 
 /// Rows of one table.
 enum Selection<'t> {
-    /// Those with these keys.
+    /// The rows with these keys.
     Only(KeySet<'t>),
-    /// Those with neither these keys nor the keys in this staging table.
+    /// The rows whose keys are neither in this set nor in this staging table.
     Except(KeySet<'t>, Option<String>),
 }
 
@@ -72,7 +72,8 @@ impl<'t> Deletes<'t> {
         Ok(())
     }
 
-    /// The same for all rows whose key is neither in `keys` nor in the table `staged`.
+    /// Like [`Self::remove`], for all rows whose key is neither in `keys` nor in the table
+    /// `staged`.
     pub fn retain<T: Transaction>(
         &mut self,
         work: &mut Work<T>,
@@ -91,7 +92,8 @@ impl<'t> Deletes<'t> {
         work.push(Statement { sql, params })
     }
 
-    /// Sets the unique values of the waiting rows to NULL where possible. Returns whether it was.
+    /// Sets the unique values of the pending deletes to NULL where possible. Returns whether any
+    /// changed.
     pub fn make_room<T: Transaction>(&self, work: &mut Work<T>) -> Result<bool, Stop> {
         let mut has_changed = false;
         for (view, selection) in &self.pending {

@@ -48,7 +48,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 "{name} no longer exists. Start the sink again to see how to recover"
             )));
         }
-        // A REVOKE also changes the catalog, but it is no change of the table.
+        // A REVOKE also changes the fingerprint, but is reported as a missing privilege.
         for (table, found) in self.tables.iter().zip(&relations) {
             if let Some(message) = fit::missing_grant(&table.sql, found) {
                 return Err(Error::permanent("missing-privilege", message));

@@ -123,7 +123,8 @@ impl<H: Postgres + Log> TableSink<H> {
         )
     }
 
-    /// Refuses to overwrite a column with values. The sink's own has a column for hashes beside it.
+    /// Refuses to overwrite a column that has values, unless a hash column shows that it is the
+    /// sink's.
     fn check_vector_columns(&self) -> Result {
         for (table, found) in self.tables.iter().zip(&self.relations) {
             for (vector, hash) in table.embedding_columns() {

@@ -1,4 +1,4 @@
-//! The usual way to write a batch: as few round trips as possible.
+//! The fast path, which writes a batch in as few round trips as possible.
 //!
 //! A small batch takes three: BEGIN, everything else in one, and COMMIT.
 

@@ -13,8 +13,8 @@ use crate::table::{Column, Room, Source, Table};
 pub(crate) enum Fit {
     /// It can hold the view.
     Good,
-    /// Columns of the view are missing. This matters only once rows are written: the host may be
-    /// about to leave these columns out.
+    /// Columns of the view are missing. This is an error only once rows are written, because the
+    /// host may be about to omit these columns.
     MissingColumns(Error),
 }
 
@@ -302,8 +302,8 @@ pub(crate) fn is_key(table: &Table, index: &catalog::Index) -> bool {
 fn room(table: &Table, found: &Relation) -> Room {
     let others = found.indexes.iter();
     let others = others.filter(|index| !index.is_deferrable && !is_key(table, index));
-    // A foreign key to a column, or to one that may be generated from it, could take NULL over into
-    // the other table.
+    // A referenced column must not be set to NULL, nor one that a referenced column may be
+    // generated from, because the NULL could cascade into the other table.
     let is_generated = |name: &String| found.column(name).is_some_and(|there| there.is_generated);
     let can_be_null = |name: &String| {
         let there = found.column(name);
@@ -313,7 +313,7 @@ fn room(table: &Table, found: &Relation) -> Room {
                 .iter()
                 .any(|key| key.columns.contains(name) || key.columns.iter().any(is_generated))
     };
-    // A column of each index that may be NULL: then the whole entry is in nobody's way.
+    // Find a nullable column in each index, because an entry with a NULL never collides.
     let columns: Option<Vec<usize>> = others
         .map(|index| {
             table.columns.iter().enumerate().position(|(at, column)| {

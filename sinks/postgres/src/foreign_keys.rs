@@ -59,11 +59,11 @@ pub(crate) fn check(
 /// What a batch can do to the values that a foreign key refers to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Referenced {
-    /// They stay as long as their row does.
+    /// The values stay as long as their row does.
     Fixed,
-    /// They can be updated, but no other row can take them.
+    /// The values can be updated, but no other row can take them.
     Mutable,
-    /// They can leave with one row and come back with another.
+    /// The values can move from one row to another.
     Movable,
 }
 

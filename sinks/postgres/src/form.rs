@@ -13,9 +13,9 @@ use crate::json;
 /// How the values of a column are written and read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// A type that is not made of others.
+    /// A scalar type.
     Scalar(ColumnType),
-    /// An array of such a type.
+    /// An array of a scalar type.
     Array(ColumnType),
     /// A list, which is a JSON array of texts.
     List,
@@ -275,7 +275,7 @@ fn scalar(ty: &ColumnType) -> &'static str {
     }
 }
 
-/// Converts the text that PostgreSQL has for a value to the one that Materialize has.
+/// Converts PostgreSQL's text form of a value to Materialize's.
 fn of_materialize<'a>(ty: &ColumnType, text: &'a str) -> Option<Cow<'a, str>> {
     let mut out = Vec::new();
     match ty {
@@ -298,7 +298,7 @@ fn of_materialize<'a>(ty: &ColumnType, text: &'a str) -> Option<Cow<'a, str>> {
     String::from_utf8(out).ok().map(Cow::Owned)
 }
 
-/// The same for each element of an array.
+/// Applies [`of_materialize`] to each element of an array.
 fn elements<'a>(node: Node<'a>, ty: &ColumnType) -> Option<Node<'a>> {
     Some(match node {
         Node::Text(text) => Node::Text(of_materialize(ty, &text)?.into_owned().into()),

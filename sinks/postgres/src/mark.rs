@@ -1,4 +1,5 @@
-//! Notes in comments that say what is the sink's and not the application's. The rest of a comment stays.
+//! Marks in SQL comments, which tell the sink's tables and columns from the application's. The rest
+//! of a comment is preserved.
 //!
 //! A column gets its mark when it leaves its view. It is never removed, because it stays true if the column
 //! returns. A table has the [identity](crate::checkpoint::identity) of its creator and of its owner. Unlike

@@ -94,7 +94,8 @@ impl<H: Postgres + Log> TableSink<H> {
         Ok(())
     }
 
-    /// Whether the tables are not those in the catalog: they await DDL, or it may have run.
+    /// Whether the tables may differ from the catalog, because they have DDL that may or may not
+    /// have run.
     pub(crate) fn is_migrating(&self) -> bool {
         self.tables.iter().any(|table| table.ddl.is_some())
     }

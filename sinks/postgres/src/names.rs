@@ -5,7 +5,7 @@ use mz_sink_guest::Error;
 /// PostgreSQL cuts longer names without an error.
 const MOST_BYTES: usize = 63;
 
-/// Quotes a name, so that every character counts and upper case stays.
+/// Quotes an identifier, which preserves its case and special characters.
 pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -14,7 +14,7 @@ use crate::table::{COUNT, ROW_ID, Table};
 use crate::{checkpoint, former, mark};
 
 impl<H: Postgres + Log> TableSink<H> {
-    /// Refuses a write to what is not the sink's. Returns the tables that the write claims.
+    /// Refuses a write to a table or column that is not the sink's. Returns the tables to claim.
     pub(crate) fn check_ownership(
         &mut self,
         info: &Info,
@@ -25,7 +25,7 @@ impl<H: Postgres + Log> TableSink<H> {
             Ok(claims) => return Ok(claims),
             Err(error) => error,
         };
-        // A worker that was overtaken judges the tables by an outdated checkpoint.
+        // A fenced worker has judged the tables by an outdated checkpoint, so report the conflict.
         let found = self.checkpoint()?;
         Err(if found.as_deref() == expected {
             error
@@ -134,7 +134,7 @@ impl<H: Postgres + Log> TableSink<H> {
         let old_rename = if then.setting_digests == now.setting_digests || unwritten.is_empty() {
             rename.clone()
         } else {
-            // If it is unknown, no renamed column counts as the sink's.
+            // If the old `rename` cannot be recovered, no renamed column counts as the sink's.
             former::rename(then, rename, &unwritten).unwrap_or_default()
         };
         let written: Vec<_> = then

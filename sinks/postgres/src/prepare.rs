@@ -82,8 +82,8 @@ impl<H: Postgres + Log> TableSink<H> {
         Ok(())
     }
 
-    /// Checks each table against its relation, and writes to these from now on.
-    /// A table whose view differs from its `former` self need not fit before its snapshot.
+    /// Checks each table against its relation, and makes these the tables that the sink writes. A
+    /// table whose view differs from the `former` one need not fit before its snapshot.
     pub(crate) fn adopt(
         &mut self,
         mut tables: Vec<Table>,
@@ -185,7 +185,8 @@ impl<H: Postgres + Log> TableSink<H> {
         }
     }
 
-    /// Says clearly what would otherwise be an error of a later statement.
+    /// Checks the server and the schema up front, for clearer errors than later statements would
+    /// give.
     fn check_server(&self) -> Result {
         let asked = "SELECT current_setting('transaction_read_only') = 'on', \
                      has_schema_privilege(to_regnamespace($1)::oid, 'USAGE'), \
@@ -256,7 +257,8 @@ impl<H: Postgres + Log> TableSink<H> {
     /// Applies `on_existing` to a table that the checkpoint `stored` does not cover.
     pub(crate) fn check_existing(&self, table: &Table, stored: Option<&str>) -> Result {
         if self.config.on_existing == OnExisting::Refuse {
-            // They may be the first rows of another worker, which has committed since then.
+            // Ignore the rows if the checkpoint has changed: another worker may just have committed
+            // them.
             let asked = format!(
                 "{} AND ({}) IS NOT DISTINCT FROM $2::text",
                 staging::has_rows(table),

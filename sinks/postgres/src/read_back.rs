@@ -43,8 +43,8 @@ struct Position {
     key: Vec<String>,
     /// How often that row was returned; 0 when it is complete.
     returned: u64,
-    /// After all other rows: how many with NULL in their key were returned. Only others write such rows,
-    /// and no comparison of keys finds them.
+    /// Set in the last phase: how many rows with a NULL in their key were returned. Only other
+    /// writers create such rows, and paging by key cannot find them.
     null_keys: Option<u64>,
     /// Whether an earlier page had a record that was too large to be joined.
     #[serde(default)]
@@ -87,7 +87,7 @@ impl<H: Postgres + Log> TableSink<H> {
         limit: u32,
         omits_values: bool,
     ) -> Result<Outcome, PostgresError> {
-        // Without `t.`, the rows would be in the order of the texts.
+        // Without `t.`, ORDER BY would sort by the text form of the key.
         let key = table.key.iter().map(|at| table.columns[*at].operand());
         let values = table.columns.iter().enumerate().map(|(at, column)| {
             let is_needed = table.key.contains(&at) || column.source == Source::Count;

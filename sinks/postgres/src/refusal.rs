@@ -8,7 +8,7 @@ use mz_sink_guest::postgres::{PostgresError, Refusal};
 
 use crate::config::OnViolation;
 
-/// A unique value that another row has, and two rows that an exclusion constraint keeps apart.
+/// The SQLSTATEs of a unique violation and an exclusion violation.
 const COLLISIONS: [&str; 2] = ["23505", "23P01"];
 
 /// A data exception that any new row would cause.
@@ -42,7 +42,8 @@ pub(crate) fn is_invalid_input(refusal: &Refusal) -> bool {
     is_about_rows(refusal) || ["42601", "0A000", "XX000"].contains(&refusal.code.as_str())
 }
 
-/// The same for a type such as `regclass`, whose value can name an unknown or ambiguous object.
+/// [`is_invalid_input`] for a type such as `regclass`, whose value can name an unknown or ambiguous
+/// object.
 pub(crate) fn is_invalid_name(refusal: &Refusal) -> bool {
     is_invalid_input(refusal) || refusal.code.starts_with("42") || refusal.code == "3F000"
 }
@@ -56,7 +57,7 @@ pub(crate) fn is_collision(refusal: &Refusal) -> bool {
     COLLISIONS.contains(&refusal.code.as_str())
 }
 
-/// What refuses a row.
+/// Describes the constraint, column or trigger that has refused a row.
 pub(crate) fn reason(refusal: &Refusal) -> String {
     // The constraints of a domain have no table.
     let table =

@@ -7,8 +7,7 @@ use crate::cell::Cells;
 use crate::changes::Change;
 use crate::table::Table;
 
-/// What stands behind FROM: a relation `n` with columns `c0`, `c1` and so on. The numbers are those
-/// of the columns of the table.
+/// A FROM item: a relation `n` with columns `c0`, `c1` and so on, numbered as in the table.
 pub(crate) struct Relation {
     pub sql: String,
     pub params: Vec<Value>,
@@ -27,7 +26,8 @@ impl Relation {
             let column = &table.columns[at];
             params.push(Value::Text(array(table, at, chunk, rows)));
             let (number, ty) = (params.len(), &column.sql_type);
-            // An array of arrays would lose its inner limits, and other types have other delimiters.
+            // Send these as text: `unnest` would flatten nested arrays, and other types use other
+            // delimiters.
             let (sent, cast) = if ty.ends_with("[]") || column.conversion.is_some() {
                 ("text", format!("::{ty}"))
             } else {
@@ -73,7 +73,7 @@ pub(crate) fn append(
 /// The text of an array with these elements.
 pub(crate) fn literal(elements: &[u8]) -> String {
     String::from_utf8([b"{", elements, b"}"].concat()).unwrap_or_else(|error| {
-        // Texts are valid, and everything else is ASCII.
+        // Not expected: strings are valid UTF-8, and everything else is ASCII.
         String::from_utf8_lossy(error.as_bytes()).into_owned()
     })
 }

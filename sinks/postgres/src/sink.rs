@@ -1,4 +1,4 @@
-//! The sink itself. It calls the other modules in the right order.
+//! Implements [`Sink`]: opens the tables, and coordinates the steps of a write.
 
 use std::collections::BTreeSet;
 
@@ -96,7 +96,8 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         if stored.is_none() {
             return Ok((sink, None));
         }
-        // The checks are slow, and a command has to write between two commits of a busy worker.
+        // Read the checkpoint again: the checks are slow, and a command has to write between two
+        // commits of a busy worker.
         let latest = sink.run(sink.checkpoint.read())?;
         Ok((sink, latest.text().map(str::to_owned)))
     }
@@ -139,7 +140,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 Err(Stop::Error(error)) => return Err(error),
                 Err(Stop::Conflict) => return Err(Error::Conflict(self.checkpoint()?)),
                 Err(Stop::Refused(refused)) => {
-                    // The rows of a worker that was overtaken may be refused before its checkpoint is.
+                    // A fenced worker's rows may be refused before its checkpoint is compared.
                     let found = self.checkpoint()?;
                     if found.as_deref() != expected {
                         return Err(Error::Conflict(found));
@@ -242,7 +243,8 @@ impl<H: Postgres + Log> TableSink<H> {
         if let Some(ddl) = removals {
             work.alter(ddl)?;
         }
-        // Only where it is needed, because the application's defaults and triggers see it too.
+        // Set the time zone only if needed, because the application's defaults and triggers see it
+        // too.
         let columns = self.tables.iter().flat_map(|table| &table.columns);
         if columns
             .filter_map(|column| column.conversion.as_ref())
@@ -256,14 +258,14 @@ impl<H: Postgres + Log> TableSink<H> {
     fn can_be_careful(&self, refusal: &Refusal, info: &Info) -> bool {
         let may_delete = info.snapshot_of.len() < self.tables.len();
         refusal::is_collision(refusal)
-            // It may be the delete of a key that was never stored.
+            // The refused value may be the key of a delete whose row was never stored.
             || refusal::is_about_value(refusal) && may_delete
             || refusal.code == schema_change::IN_USE
             || refusal::is_about_rows(refusal) && self.config.on_violation == OnViolation::Reject
     }
 }
 
-/// The error of a statement that does no harm when it runs again.
+/// Converts the error of an idempotent statement, which is retryable if its outcome is unknown.
 pub(crate) fn of_repeatable(error: PostgresError) -> Error {
     match error {
         PostgresError::Refused(refused) => refusal::error(refused),

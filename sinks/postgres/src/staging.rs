@@ -84,7 +84,7 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
     let (view, time) = (first.view(), first.timestamps().first().copied());
     let mut next = Some((first, 0));
     while let Some((chunk, _)) = &next {
-        // Changes of counted rows add up, so only the first moment can be copied.
+        // Changes of counted rows add up, so only those at the first timestamp can be copied.
         let end = match table.is_counted {
             true => chunk.timestamps().partition_point(|at| Some(*at) == time),
             false => chunk.len(),
@@ -176,7 +176,7 @@ impl<'t> Staging<'t> {
     ) -> Result<Option<(Chunk, usize)>, Stop> {
         let (table, name) = (self.table, &self.name);
         let next = copy(work, batch, table, name, first, stale, on_violation)?;
-        // Nobody else analyzes a temporary table, and without it the plans would be bad.
+        // Autovacuum does not analyze temporary tables, and the planner needs the statistics.
         work.push(Statement::new(format!("ANALYZE {name}")))?;
         Ok(next)
     }

@@ -126,7 +126,7 @@ impl Table {
         ]
     }
 
-    /// Makes room for the unique values of these rows, if that is possible and needed.
+    /// Releases the unique values of these rows, if that is possible and needed; see [`Room`].
     pub fn make_room(&self, chunk: &Chunk, rows: &[Change]) -> Option<Statement> {
         match &self.room {
             Room::SetNull(columns) => {
@@ -138,7 +138,7 @@ impl Table {
         }
     }
 
-    /// The assignments that take some columns out of the way.
+    /// The assignments that set these columns to NULL.
     pub fn set_null(&self, columns: &[usize]) -> String {
         let columns = columns.iter().map(|at| &self.columns[*at].sql);
         let set: Vec<_> = columns.map(|name| format!("{name} = NULL")).collect();

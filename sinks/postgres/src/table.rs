@@ -14,10 +14,10 @@ use crate::form::Form;
 use crate::names::{self, qualified, quoted};
 use crate::schema_change::Ddl;
 
-/// In the table of a view without a key: how often the row is there.
+/// The column with a row's multiplicity, in the table of a view without a key.
 pub(crate) const COUNT: &str = "mz_count";
 
-/// In the same table: a digest of the row, which finds it again.
+/// The column with a row's digest, which is the primary key of such a table.
 pub(crate) const ROW_ID: &str = "mz_row_id";
 
 /// The columns that PostgreSQL adds to every table.
@@ -31,7 +31,8 @@ pub(crate) struct Table {
     pub name: String,
     /// The full name in SQL.
     pub sql: String,
-    /// The same for reads, updates and deletes, which must not reach tables that inherit from it.
+    /// The name for reads, updates and deletes. It has `ONLY` if other tables inherit from this
+    /// one.
     pub own_rows: String,
     /// The columns that the sink writes.
     pub columns: Vec<Column>,
@@ -45,7 +46,7 @@ pub(crate) struct Table {
     pub is_counted: bool,
     /// See [`OnNul::Replace`].
     pub replaces_nul: bool,
-    /// How unique values can change places between rows.
+    /// How rows release their unique values, so that they can swap them.
     pub room: Room,
     /// Whether the old row stays when its update is rejected, because deleting it could destroy the
     /// application's data: rows that refer to it, or its further columns.
@@ -54,9 +55,9 @@ pub(crate) struct Table {
     pub children: Vec<Reference>,
     /// The deferrable constraints under which a row can collide with a stale one.
     pub deferred: Vec<Deferred>,
-    /// What gives the table this shape, in the transaction of its snapshot.
+    /// The DDL that gives the table this shape. It runs in the transaction of the snapshot.
     pub ddl: Option<Ddl>,
-    /// Each has two columns, after those of the view.
+    /// The embedding transforms. Each adds a vector column and a hash column after the view's.
     pub embedders: Vec<Embedder>,
 }
 
@@ -95,8 +96,8 @@ pub(crate) enum Source {
     RowId,
 }
 
-/// How unique values can change places between rows that are written one after another. A constraint
-/// that can be deferred needs nothing: it is checked at the end.
+/// How rows that are written one after another release their unique values, so that they can swap
+/// them. A deferrable constraint needs none of this, because it is checked at commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Room {
     /// No other column than the key has to be unique.

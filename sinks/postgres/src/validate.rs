@@ -12,7 +12,7 @@ use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{refusal, relation};
 
-/// The changes of some rows, with those that do not fit among the refused ones. This takes two round
+/// Classifies some rows of a chunk, and refuses those whose values do not fit. This takes two round
 /// trips for each column that has a [check](crate::conversion::Conversion::check).
 pub(crate) fn changes<T: Transaction>(
     work: &mut Work<T>,
@@ -23,8 +23,8 @@ pub(crate) fn changes<T: Transaction>(
     checked(work, table, chunk, range, std::iter::empty())
 }
 
-/// The same, and also checks keys that normally fit. A statement fails as a whole on a key that the
-/// server cannot parse, even if it only deletes that key.
+/// Like [`changes`], but also checks keys that normally fit. A statement fails as a whole on a key
+/// that the server cannot parse, even if it only deletes that key.
 pub(crate) fn changes_with_valid_keys<T: Transaction>(
     work: &mut Work<T>,
     table: &Table,

@@ -12,9 +12,9 @@ use crate::schema_change::{Ddl, name_locked};
 /// Statements wait until they have this many bytes, and are then sent together.
 const MOST_BYTES: usize = 4 << 20;
 
-/// Settings that a role or a database may have otherwise, with which the server would change what is
-/// written without an error: it would skip rows that are hidden from the role, and read NULL as a text.
-/// JIT compilation takes longer than the recursive queries whose estimates set it off.
+/// Overrides settings of the role or database that would silently change a write: row security
+/// would skip hidden rows, and `array_nulls = off` would read NULL as a string. JIT is off because
+/// it takes longer than the recursive queries whose estimates trigger it.
 const SETTINGS: &str = "SELECT set_config('row_security', 'off', true), \
      set_config('array_nulls', 'on', true), set_config('jit', 'off', true)";
 
@@ -71,8 +71,8 @@ impl<T: Transaction> Work<T> {
     /// `replace` is the statement that replaces the checkpoint. It changes no row if another worker
     /// was faster.
     pub fn new(transaction: T, replace: Statement, fingerprint: Fingerprint) -> Self {
-        // Values that have to be unique can change places, and tables that refer to each other can
-        // change in any order, where the constraints allow it.
+        // Defer constraints, so that rows can swap unique values, and tables that refer to each
+        // other can change in any order.
         let deferred = Statement::new("SET CONSTRAINTS ALL DEFERRED");
         Work {
             transaction,
@@ -98,13 +98,13 @@ impl<T: Transaction> Work<T> {
         Ok(())
     }
 
-    /// Sends a statement and all that wait, and returns its outcome.
+    /// Sends the queued statements and this one, and returns this one's outcome.
     pub fn run(&mut self, statement: Statement) -> Result<Outcome, Stop> {
         self.waiting.push(statement);
         Ok(self.send()?.pop().unwrap_or_default())
     }
 
-    /// Sends all statements that wait.
+    /// Sends the queued statements.
     pub fn send(&mut self) -> Result<Vec<Outcome>, Stop> {
         if self.waiting.is_empty() {
             return Ok(Vec::new());
@@ -163,8 +163,8 @@ impl<T: Transaction> Work<T> {
         Ok(self.transaction.copy_in(sql)?)
     }
 
-    /// Runs a statement that a row may make impossible. Returns the refusal if so, and the transaction
-    /// goes on as if the statement had not been there.
+    /// Runs a statement in a savepoint. If the server refuses it because of a row, rolls back to
+    /// the savepoint and returns the refusal.
     pub fn attempt(&mut self, statement: Statement) -> Result<Option<Refusal>, Stop> {
         self.send()?;
         self.is_compared = false;
@@ -205,7 +205,7 @@ impl<T: Transaction> Work<T> {
         Ok(result)
     }
 
-    /// Sends what waits, and commits.
+    /// Sends the queued statements, and commits.
     pub fn commit(mut self) -> Result<(), Stop> {
         if !self.waiting.is_empty() || !self.is_compared {
             self.send_and_compare()?;
