@@ -138,7 +138,8 @@ impl<H: Redis + Log> Sink for StreamsSink<H> {
             self.acknowledged
                 .check(store, expected, info.rows == 0 && info.lower < info.upper)?;
             let mut write = Write::begin(store, expected, next)?;
-            // An operator's command must succeed even if another sink owns a stream, or this one could not be retired.
+            // Skip the claim for an operator's command. It must succeed even if another sink owns a
+            // stream, or this sink could never be retired.
             if info.rows > 0 || info.lower != info.upper || !info.snapshot_of.is_empty() {
                 prepare(&mut write, &self.context, &self.streams, info.upper)?;
             }
@@ -287,7 +288,6 @@ fn payload(
     fields
 }
 
-/// Streams stay, because their consumers may not have read them yet.
 impl<H: Redis + Log> Diagnose for StreamsSink<H> {
     fn diagnose(&mut self) -> Result<Vec<String>> {
         self.store
@@ -296,6 +296,7 @@ impl<H: Redis + Log> Diagnose for StreamsSink<H> {
     }
 }
 
+/// Streams stay, because their consumers may not have read them yet.
 impl<H: Redis + Log> Retire for StreamsSink<H> {
     fn belongings(&mut self) -> Result<Vec<String>> {
         Ok(Vec::new())

@@ -191,7 +191,7 @@ impl Layout {
                 let mut out = Vec::with_capacity(bytes + 32 * self.codecs.len());
                 for (column, codec) in chunk.columns().iter().zip(&self.codecs) {
                     let value = column.get(row);
-                    // `null` there is the JSON value.
+                    // Omit a NULL `jsonb` column, because `null` would mean the JSON value.
                     if value.is_some() || codec.ty != ColumnType::Json {
                         out.push(if out.is_empty() { b'{' } else { b',' });
                         codec.push_member(value, &mut out);

@@ -95,7 +95,7 @@ impl<H: Redis + Log> ReadBack for RedisSink<H> {
             };
             let reply = match reply {
                 Reply::Error(error) if error.starts_with("WRONGTYPE") => None,
-                // It was deleted after the SCAN.
+                // The key was deleted after the SCAN.
                 Reply::Nil => continue,
                 Reply::Array(fields) if fields.is_empty() => continue,
                 reply => Some(reply.checked()?),
@@ -191,7 +191,8 @@ fn push_row(
         layout.codecs[column].push_key_read_back(&value, &mut json);
         let copy = stored.as_ref().and_then(|values| values.get(&column));
         match copy.map(|copy| (unquoted(copy), copy)) {
-            // JSON has another spelling for it.
+            // The stored value may spell negative zero differently from the key, so keep its
+            // spelling.
             Some((b"-0" | b"-0.0", copy)) if value == b"-0" => json.clone_from(copy),
             Some((copy, _)) if copy == unquoted(&json) => {}
             Some((_, copy)) if layout.codecs[column].is_typed_copy(&value, copy) => {}

@@ -97,7 +97,8 @@ fn write_batch<H: Redis + Log>(
         .into_iter()
         .map(|(_, layout)| &layout.pattern)
         .collect();
-    // An operator's command must succeed even if another sink has taken over, or this one could not be retired.
+    // Skip the claim for an operator's command. It must succeed even if another sink has taken
+    // over, or this sink could never be retired.
     if info.rows == 0 && info.lower == info.upper && snapshots.is_empty() {
         let mut write = Write::begin(store, expected, next)?;
         write.detect_loss()?;
@@ -105,8 +106,8 @@ fn write_batch<H: Redis + Log>(
     }
     let patterns = Vec::from_iter(layouts.iter().map(|layout| layout.pattern.clone()));
     let mut owner = store.owner()?;
-    // The keys of a removed view go one write after its entry in the checkpoint. Until then, a worker that
-    // still writes it may win.
+    // The keys of a removed view are deleted one write after its entry leaves the checkpoint. Until
+    // then, a worker that still writes the view may win the checkpoint.
     let is_removed = |pattern: &Pattern| {
         let is_stored = |checkpoint| StoredView::find(checkpoint, &pattern.view).is_some();
         layouts

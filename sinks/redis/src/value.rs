@@ -101,7 +101,7 @@ impl Codec {
         }
     }
 
-    /// The same for a result of [`Self::push_plain`].
+    /// Appends a result of [`Self::push_plain`] in the JSON form of the contract.
     pub fn push_key_read_back(&self, stored: &[u8], out: &mut Vec<u8>) {
         match (&self.ty, stored) {
             (ColumnType::Bytes, _) => self.push_bytes(stored, out),
@@ -141,7 +141,7 @@ impl Codec {
         if self.value_type.is_some() {
             text::write_base64(bytes, out);
         } else {
-            // The text begins with a backslash, which this one escapes.
+            // The text form begins with a backslash, which needs escaping in JSON.
             out.push(b'\\');
             text::write_bytes(bytes, out);
         }

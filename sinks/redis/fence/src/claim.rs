@@ -32,7 +32,7 @@ const DISPLACE: &str = include_str!("lua/displace.lua");
 pub struct Claim<'a> {
     /// The patterns or streams of all views.
     pub patterns: &'a [Pattern],
-    /// Those that are written from scratch.
+    /// The patterns that get a snapshot in this write.
     pub snapshots: &'a [&'a Pattern],
     /// Whether a snapshot may take its keys from another sink.
     pub takes_over: bool,
@@ -117,7 +117,8 @@ impl<H: Redis + Log> Write<'_, H> {
     ) -> Result {
         self.refresh()?;
         let mut own = self.store.with_copies(self.store.owner()?)?;
-        // Rows that it wrote before may have been overwritten since.
+        // After a takeover, only a snapshot can resume, because earlier rows may have been
+        // overwritten.
         let continues = |pattern| !claim.snapshots.contains(&pattern) && !pattern.is_stream();
         if let Some(successor) = &own.record.displaced_by
             && claim.patterns.iter().any(continues)
@@ -189,7 +190,8 @@ impl<H: Redis + Log> Write<'_, H> {
         for peer in &peers {
             // A release without this protocol, or a loss of data, can leave two owners.
             let is_outranked = own.patterns().any(|own| peer.overlaps(own)) && !outranks(own, peer);
-            // Such a peer would never stop, and has overwritten this sink's rows.
+            // A peer whose ACL hides this sink would never stop, and has overwritten this sink's
+            // rows.
             let must_yield = peer.has_written_blindly_to(own) && peer.has_authority_over(own);
             if is_outranked || must_yield {
                 own.release(&Vec::from_iter(peer.patterns().cloned()));
@@ -259,8 +261,8 @@ impl<H: Redis + Log> Write<'_, H> {
         Ok(())
     }
 
-    /// Stops a sink, and removes the patterns that overlap `taken` from its state. They go last, so that an
-    /// interrupted takeover is repeated.
+    /// Stops `peer`, and removes the patterns that overlap `taken` from its state. The patterns are
+    /// removed last, so that an interrupted takeover is repeated.
     fn displace(&mut self, peer: &Owner, taken: &[Pattern]) -> Result {
         let mut peer = peer.clone();
         peer.record.displaced_by = Some(self.store.id.clone());

@@ -15,7 +15,7 @@ pub struct Operation {
 /// When a key expires.
 #[derive(Clone, Copy)]
 pub enum Expiry {
-    /// This many milliseconds after it is written.
+    /// This many milliseconds after the key is written.
     After(u64),
     /// At this Unix time in milliseconds. A time in the past deletes the key.
     At(u64),
@@ -23,13 +23,13 @@ pub enum Expiry {
 
 /// What happens to a key.
 pub enum Action {
-    /// It is deleted.
+    /// Deletes the key.
     Delete,
-    /// It becomes a string, whatever it was.
+    /// Replaces the key, whatever its type, with a string.
     Set(Vec<u8>),
-    /// It becomes a hash with exactly these names and values, whatever it was.
+    /// Replaces the key, whatever its type, with a hash of exactly these names and values.
     Hash(Vec<Vec<u8>>),
-    /// Its stream gets an entry. These are the arguments of XADD after the key.
+    /// Appends an entry to the stream. These are the arguments of XADD after the key.
     Append(Vec<Vec<u8>>),
 }
 

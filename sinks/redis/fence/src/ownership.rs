@@ -92,7 +92,7 @@ impl Owner {
         self.patterns().any(|own| !own.is_disjoint(pattern))
     }
 
-    /// Whether it writes keys of `other`, and cannot find that out.
+    /// Whether this sink writes keys of `other`, and its ACL keeps it from noticing.
     pub(crate) fn has_written_blindly_to(&self, other: &Self) -> bool {
         let is_shared = |own: &Pattern| other.overlaps(own) && !self.vacant().contains(own);
         self.record.is_blind && self.record.displaced_by.is_none() && self.patterns().any(is_shared)

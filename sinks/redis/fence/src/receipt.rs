@@ -8,7 +8,7 @@ use mz_sink_guest::redis::{Command, Redis, Reply};
 use crate::operation::Operation;
 use crate::store::Store;
 
-/// The entries that a write has appended, by stream. They are always the first ones that it was given.
+/// The entries that a write has appended, by stream. They are a prefix of those that it has queued.
 #[derive(Clone, Default)]
 pub struct Receipt(BTreeMap<Vec<u8>, Appended>);
 

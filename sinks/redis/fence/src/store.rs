@@ -11,7 +11,7 @@ use crate::ownership::Record;
 use crate::slots::{self, HashingPolicy, SLOTS, Tags};
 use crate::watch::Watch;
 
-/// The keys of the sinks' own begin with this.
+/// The prefix of the keys in which sinks store their own state.
 pub const KEY_PREFIX: &str = "mz-wasm-sink:";
 
 /// Nothing in a sink id may act as a hash tag, a pattern or a separator.
@@ -38,8 +38,8 @@ pub(crate) const READ_PEERS: &str = "%R~mz-wasm-sink:*";
 /// How many keys the server examines in one SCAN.
 pub const SCAN_COUNT: usize = 1000;
 
-/// The same in a scan of the whole database, which takes a round trip for each page. A page blocks the server
-/// for about as long as a piece.
+/// [`SCAN_COUNT`] for a scan of the whole database, which takes a round trip for each page. A page
+/// blocks the server for about as long as a piece.
 pub const FULL_SCAN_COUNT: usize = 5000;
 
 /// The position of a SCAN; `None` at its end.
@@ -85,7 +85,7 @@ impl State {
         }
     }
 
-    /// Takes over what `lua/piece.lua` or `lua/refresh.lua` has returned.
+    /// Updates the ownership fields from the reply of `lua/piece.lua` or `lua/refresh.lua`.
     pub(crate) fn update(&mut self, reply: Reply) -> Result {
         let mut fields = outcome(reply)?.into_iter();
         self.owned = fields.next().flatten();
@@ -94,7 +94,7 @@ impl State {
     }
 }
 
-/// The place of one sink in Redis.
+/// One sink's connection to Redis, and its state there.
 pub struct Store<H> {
     /// The capabilities.
     pub host: H,
@@ -103,16 +103,16 @@ pub struct Store<H> {
     /// The escaped sink id.
     pub(crate) id: String,
     pub(crate) key: String,
-    /// As of the last call.
+    /// The state as of the last call to Redis.
     pub(crate) state: State,
     /// Whether a claim has succeeded, perhaps without access to the other sinks.
     pub(crate) has_claimed: bool,
-    /// Whether the lack of that access has been logged.
+    /// Whether the warning about sinks that the ACL hides has been logged.
     pub(crate) has_warned: bool,
     pub(crate) watch: Watch,
     /// Only in a cluster, which includes a sharded server behind a proxy.
     pub(crate) tags: Option<Tags>,
-    /// Unknown until a key needs it.
+    /// Detected when a key is first written that the policies would hash differently.
     hashing_policy: Option<HashingPolicy>,
     /// Whether the write in progress is the repeat of one that `maxmemory` has refused.
     pub(crate) is_full: bool,

@@ -40,7 +40,7 @@ impl<H: Redis + Log> Store<H> {
         );
         self.watch.cursor = cursor;
         let peers = match peers {
-            // That stops claims, but must not stop a running sink.
+            // An unreadable ownership record fails claims, but must not stop a running sink.
             Err(Error::Permanent(failure)) if failure.code == UNREADABLE => return Ok(false),
             peers => peers?,
         };

@@ -18,7 +18,7 @@ use crate::store::{SLOTS_PER_CALL, Store, not_committed, outcome, state_key, sup
 const PIECE_WORDS: usize = 2000;
 const PIECE_BYTES: usize = 512 << 10;
 
-/// Pieces in flight. The server needs longer for them than a round trip between regions takes.
+/// The most pieces in flight: enough to keep the server busy for a round trip between regions.
 const WINDOW: usize = 24;
 
 const PIECE: &str = concat!(
@@ -43,7 +43,7 @@ const FORGET: &str = concat!(
 
 /// Collects operations, and sends them in fenced pieces.
 pub struct Write<'a, H> {
-    /// The place that is written to.
+    /// The store that is written to.
     pub store: &'a mut Store<H>,
     expected: &'a str,
     /// Identifies the attempt: its ticket in a cluster, and otherwise a digest of its checkpoint.
@@ -55,9 +55,9 @@ pub struct Write<'a, H> {
     pieces: u64,
     /// In a cluster, the last piece that had operations in each slot.
     written: BTreeMap<u16, u64>,
-    /// Whether it has had an operation, or a snapshot.
+    /// Whether this attempt has had an operation, or a snapshot.
     has_changes: bool,
-    /// Whether it has run a claim.
+    /// Whether this attempt has run a claim.
     pub(crate) has_claimed: bool,
     /// Why a full server has refused some operations. The others are still sent, since they can free memory.
     refusal: Option<Error>,
@@ -352,7 +352,8 @@ impl<'a, H: Redis> Write<'a, H> {
     pub fn commit(&mut self, next: &str, owned: Option<&[Pattern]>) -> Result {
         self.finish_pieces(0)?;
         if self.store.tags.is_some() {
-            // After the probes, so that the next batch detects a later loss.
+            // Confirm after the probes of `detect_loss`, so that the next batch detects any later
+            // loss.
             self.confirm()?;
         }
         if let Some(refusal) = self.refusal.take() {
