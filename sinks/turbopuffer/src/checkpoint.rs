@@ -269,7 +269,7 @@ impl ControlDocument {
         let deleted = deleted.map_err(Trouble::of_idempotent)?;
         match deleted.rows_deleted.unwrap_or(0) {
             0 => match self.read(client)? {
-                // An earlier request has done it.
+                // The document is gone, so an earlier attempt has already deleted it.
                 None => Ok(()),
                 found => Err(Error::Conflict(found.map(|stored| stored.text))),
             },

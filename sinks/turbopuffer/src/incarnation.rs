@@ -13,7 +13,8 @@ const MAX_NAME_LEN: usize = 128;
 /// The longest base of a name, in bytes.
 const MAX_BASE_LEN: usize = MAX_NAME_LEN - Names::MAX_SUFFIX_LEN;
 
-/// The same with a tenant's digest. This leaves ten digits each for generation and epoch.
+/// The longest base that is followed by a tenant's digest. This leaves ten digits each for
+/// generation and epoch.
 const MAX_ROUTED_BASE_LEN: usize = 47;
 
 /// Whether turbopuffer accepts a namespace with this name.

@@ -28,7 +28,8 @@ impl<H: Http + Clock + Log> Maintain for Turbopuffer<H> {
 }
 
 impl<H: Http + Clock + Log> Turbopuffer<H> {
-    /// Applies `pinning` to a namespace, once. Readers can search it without, so a failure is a warning.
+    /// Applies `pinning` to a namespace, once. A failure is only a warning, because searches still
+    /// work.
     pub(crate) fn apply_pinning(&mut self, namespace: &str) {
         let Some(pinning) = self
             .config

@@ -74,7 +74,7 @@ impl Positions {
 #[serde(untagged)]
 enum Cell {
     Value(Value),
-    /// Parsing it would round its numbers.
+    /// Raw JSON, because parsing would round its numbers.
     Json(Box<RawValue>),
 }
 
@@ -126,7 +126,7 @@ fn page_json(table: &Table, rows: &[PageRow]) -> Result<String, Error> {
     let mut json = b"[".to_vec();
     for (index, row) in rows.iter().enumerate() {
         json.push(b'{');
-        // The host looks for this member only in the first place.
+        // The host recognizes `mz:extra` only as the first member of a row.
         if !row.extra.is_empty() {
             json.extend(format!(r#""mz:extra":{},"#, json!(row.extra)).bytes());
         }
@@ -203,7 +203,7 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
             .get(MAX_TENANTS - 1)
             .map(|last| json!([last.tenant(), null]));
         if next.is_none() {
-            // The registrations of a deleted incarnation end early.
+            // The registrations may have ended early because the incarnation was deleted meanwhile.
             self.confirm_active(incarnation)?;
         }
         Ok((documents, next))

@@ -105,7 +105,7 @@ fn send_chunks<H: Http + Clock + Log, B: Batch>(
         return send_rows(writes, table, &input, &rows, sources, batch);
     };
     if is_new {
-        // There is nothing to hide, so these rows need no namespace.
+        // A new incarnation has no older documents to hide, so rejected rows need no namespace.
         rows.keyed.clear();
     }
     let groups = routing::by_tenant(table, &chunk.columns()[column], &rows)?;

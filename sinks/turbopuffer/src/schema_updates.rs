@@ -75,8 +75,9 @@ impl Progress {
 }
 
 impl SchemaState {
-    /// Lets a namespace that has rejected the schema keep its attributes unfilterable, so that its rows and
-    /// those of other tenants are still written. Returns false if that is not what it rejects.
+    /// Lets a namespace that has rejected the schema keep its attributes unfilterable, so that its
+    /// rows and those of other tenants are still written. Returns false if `filterable` is not the
+    /// cause.
     pub(crate) fn fall_back<H: Http + Clock + Log>(
         &self,
         client: &Client<H>,
@@ -275,7 +276,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
         let tenants = Vec::from_iter(page.iter().map(|it| it.tenant()));
         let name = |tenant: &str| template::namespace(incarnation, tenant);
         let start = |tenant: &&str| client.start_declare(&name(tenant), table);
-        // By tenant, whether it has rejected the schema. A throttled one is answered after later ones.
+        // Whether each tenant has rejected the schema. A map, because throttled requests finish out
+        // of order.
         let mut outcomes = BTreeMap::new();
         let declared = client.pipeline(&tenants, false, start, |tenant, writing| {
             let is_rejected = match writing.wait() {

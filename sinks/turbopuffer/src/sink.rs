@@ -1,4 +1,4 @@
-//! The sink itself. It calls the other modules in the right order.
+//! Implements [`Sink`]: opens the namespaces, and coordinates the steps of a write.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ pub struct Turbopuffer<H> {
     pub(crate) vector_sources: Vec<Vec<String>>,
     /// A view has lost the sources of a transform. Only writes of data fail, so that `retire` works.
     lost_source: Option<Error>,
-    /// The same for a view that has lost its tenant column.
+    /// A view has lost its tenant column. As with `lost_source`, only writes of data fail.
     pub(crate) unroutable: Option<Error>,
 }
 

@@ -117,7 +117,8 @@ impl Trouble {
         }
     }
 
-    /// The failure, if waiting may help. It does not against a size limit of the host.
+    /// Like [`Self::transient`], but excludes the host's size limits, against which waiting is
+    /// useless.
     pub(crate) fn passing(&self) -> Option<&Failure> {
         self.transient()
             .filter(|failure| failure.code != "http-limit")
@@ -142,7 +143,7 @@ impl Trouble {
         }
     }
 
-    /// For requests that can be sent again without harm, and whose namespace must exist.
+    /// Converts the error of an idempotent request to a namespace that must exist.
     pub(crate) fn of_idempotent(self) -> Error {
         match self {
             Trouble::NotProcessed(failure) | Trouble::MaybeProcessed(failure) => {

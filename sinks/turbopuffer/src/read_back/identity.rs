@@ -26,7 +26,7 @@ pub(super) fn identified(table: &Table, id: &Value, mut row: PageRow) -> Option<
         Cell::Json(json) => Some(json.get().to_owned()),
     });
     let parts: Option<Vec<String>> = parts.collect();
-    // Only these are read back as they are spelled in an id.
+    // Only these encodings are read back with the same spelling that they have in an id.
     let is_comparable = key.iter().all(|it| {
         !it.is_lossy()
             && matches!(

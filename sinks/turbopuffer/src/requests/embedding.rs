@@ -27,7 +27,7 @@ pub(super) struct Embeddings<'a, H: Http> {
     paced_ns: u64,
 }
 
-/// Where the vector of a text belongs. A part is complete when the last of these is gone.
+/// Where the vector of a text belongs. A part is complete when its last `Destination` is dropped.
 pub(super) struct Destination<'a> {
     part: Rc<RefCell<Part<'a>>>,
     row: u32,

@@ -73,7 +73,7 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         };
         send(Document::Tombstone)?;
         let live = send(Document::Live);
-        // Otherwise the tombstone stays, so that a late request cannot store the live document.
+        // If a request for the live document may still arrive, keep the tombstone, which blocks it.
         if !may_arrive_late {
             let remove = || self.client.write(&place.name, delete(table));
             if live.as_ref().is_ok_and(|live| live.rows_upserted > Some(0)) {

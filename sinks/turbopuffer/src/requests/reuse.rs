@@ -180,7 +180,7 @@ impl<'a, H: Http + Clock + Log> RequestLoop<'a, H, Queues<'a>> for Lookups<'a, H
         self.requests.throttle.succeeded();
         match page {
             Ok(page) => lookup.record(&page.rows),
-            // It was deleted, or written with other settings.
+            // The source namespace was deleted, or written with other settings.
             Err(Trouble::NoNamespace(_) | Trouble::BadRequest(_)) => lookup.unsearched.clear(),
             Err(trouble) => return Err(trouble.of_idempotent()),
         }

@@ -31,11 +31,11 @@ const MAX_RUN: usize = 1000;
 pub(super) struct Suspects {
     /// Live rows that were rejected since the server last accepted one.
     run: Vec<Suspect>,
-    /// Those that need no further evidence than a probe.
+    /// Suspects that need no further evidence than a probe.
     confirmed: Vec<Suspect>,
 }
 
-/// It does not refer to its chunk, because a run can span many chunks.
+/// A row that failed alone. It does not refer to its chunk, because a run can span many chunks.
 struct Suspect {
     position: u64,
     place: Place,
@@ -108,7 +108,8 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
         if is_live {
             suspects.run.push(suspect);
         } else {
-            // Its document must disappear, whoever is at fault.
+            // A delete or tombstone needs no more evidence: its document must disappear in any
+            // case.
             suspects.confirmed.push(suspect);
         }
         Ok(())

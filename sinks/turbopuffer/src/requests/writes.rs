@@ -23,8 +23,8 @@ use crate::vector::ColumnVectors;
 /// The memory for each write that may be in flight. Larger ones leave room for fewer.
 const BYTES_PER_WRITE: usize = 4 << 20;
 
-/// The least memory for the requests of one kind in flight. It is also the most with transforms, whose
-/// vectors stay in the guest.
+/// The minimum memory budget for the requests of one kind in flight. With transforms, whose vectors
+/// stay in the guest, it is also the maximum.
 const IN_FLIGHT_BYTES: usize = 64 << 20;
 
 /// What a snapshot has written, by namespace.

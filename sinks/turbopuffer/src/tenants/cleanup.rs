@@ -63,7 +63,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 incarnation,
                 &Vec::from_iter(removed.iter().map(|it| it.tenant())),
             )?;
-            // A stale worker cleans up only if it finds its registration gone, which was not yet so.
+            // Delete pending namespaces again. A stale worker may have created one since the first
+            // deletion, and cleans up only if it finds its registration gone.
             let pending = removed.iter().filter(|it| it.pending_since.is_some());
             existed |= self.delete_tenants(incarnation, pending.map(|it| it.tenant()))?;
             for registration in &page {
@@ -75,7 +76,8 @@ impl<H: Http + Clock + Log> Turbopuffer<H> {
                 Some(last) => after = last.tenant().to_owned(),
             }
         }
-        // The sink could not open without the document of an active incarnation, to repeat `retire`.
+        // Keep the document of an active incarnation, which the sink needs to open and repeat
+        // `retire`.
         if is_complete && !is_active {
             registry.remove_incarnation(incarnation)?;
         }

@@ -171,8 +171,8 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
         Ok(response["aggregations"]["count"].as_u64().unwrap_or(0))
     }
 
-    /// Adds the documents that are missing. That of the incarnation is always among them, so that cleanup
-    /// also finds what a stale worker registers in a deleted one.
+    /// Adds the documents that are missing. The incarnation's own document is always included, so
+    /// that cleanup also finds what a stale worker registers in a deleted incarnation.
     pub(super) fn register(
         &self,
         incarnation: &str,
@@ -249,7 +249,8 @@ impl<H: Http + Clock + Log> Registry<'_, H> {
         self.write(json!({ "patch_rows": [row] })).map(drop)
     }
 
-    /// Keeps sink and readers from taking the tenants that an interrupted `retire` removed to be empty.
+    /// Clears the template, so that neither the sink nor readers mistake the tenants that an
+    /// interrupted `retire` has removed for empty ones.
     pub(super) fn mark_retiring(&self, incarnation: &str) -> Result<(), Error> {
         self.state.templates.borrow_mut().remove(incarnation);
         let row = json!({ "id": self.snapshot_id(incarnation), "template": "" });

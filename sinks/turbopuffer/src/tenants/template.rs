@@ -82,7 +82,7 @@ impl TenantType {
     }
 }
 
-/// Tells `char(n)` from `text`, which only the checkpoint of a write does.
+/// Tells `char(n)` from `text`, which only the checkpoint of a write distinguishes.
 pub(crate) fn detect_padding(table: &mut Table, checkpoint: &str) {
     if let Some(column) = table.tenant_column
         && let Some(ty @ (TenantType::Text | TenantType::Char)) = &mut table.tenant_type
