@@ -101,7 +101,8 @@ impl Settings {
         }
     }
 
-    /// Subscribers rely on its order across restarts, so the derivation must never change.
+    /// Subscribers rely on the order within a key across restarts, so its derivation must never
+    /// change.
     fn ordering_key(&self, change: &Change) -> String {
         let (view, digest) = (&change.view.name, key_digest(change));
         let hash = u64::from_be_bytes(std::array::from_fn(|index| digest[index]));
@@ -114,7 +115,7 @@ impl Settings {
     /// Interprets an error response. Only an error about size rejects a message.
     fn failure(&self, response: &Response) -> Outcome {
         let body: Value = response.json().unwrap_or_default();
-        // It may quote a message's data.
+        // The server's message may quote the published data.
         let message = body["error"]["message"].as_str().unwrap_or_default();
         let status = response.status;
         let failure = |code: &str, advice: &str| {
@@ -232,7 +233,7 @@ impl Queue for Settings {
         let group = self.ordering_key(change);
         let (view, op, key) = (&change.view.name, change.op_name(), &change.idempotency_key);
         let (view, ordering_key) = (serde_json::to_string(view)?, serde_json::to_string(&group)?);
-        // Without it, the CloudEvents binding reads the message in binary mode.
+        // Without this attribute, the CloudEvents binding reads the message in binary mode.
         let content_type = match self.event_format {
             EventFormat::Cloudevents => r#","content-type":"application/cloudevents+json""#,
             _ => "",
@@ -277,7 +278,7 @@ impl Queue for Settings {
             _ if response.status == 200 => {}
             outcome => outcome.into_result()?,
         }
-        // Pub/Sub may refuse it before it looks at the topic. The emulator has no IAM.
+        // Pub/Sub may refuse that request before it checks the topic. The emulator has no IAM.
         match self.signing {
             Some(_) => self.test_permission(host),
             None => Ok(Vec::new()),

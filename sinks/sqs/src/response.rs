@@ -53,7 +53,7 @@ pub(crate) fn outcomes(response: &Response, positions: &[u64]) -> Outcomes {
 /// The error of a request, or of one entry.
 pub(crate) struct ServiceError {
     code: String,
-    /// It may quote the message's body.
+    /// The server's message, which may quote the body of the SQS message.
     message: String,
     status: u16,
     is_transient: bool,

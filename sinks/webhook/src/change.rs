@@ -294,7 +294,7 @@ fn text_example(column: &Column) -> Value {
         ColumnType::Timestamp => "2026-01-31 12:00:00".into(),
         ColumnType::TimestampTz => "2026-01-31 12:00:00+00".into(),
         ColumnType::Interval => "01:00:00".into(),
-        // It can be used as a string, a number and JSON.
+        // `1` is valid as a string, as a number and as JSON.
         ColumnType::Text => "1".into(),
         _ => Value::Number(1.0),
     }

@@ -26,12 +26,12 @@ pub(crate) struct Event<'a> {
 }
 
 enum Header {
-    /// Has a placeholder that the host fills in.
+    /// A value with a placeholder that the host fills in.
     ForHost(String),
     Template(Template),
 }
 
-/// Where one kind of change goes: all of them, or only deletions.
+/// Where changes are sent: either all changes, or only deletions.
 pub(crate) struct Endpoint {
     method: Method,
     url: Template,
@@ -345,8 +345,8 @@ impl Endpoint {
             .filter(is_blank)
             .map(|(name, _)| name)
             .collect();
-        // One at a time, since a default for one column says nothing about another. Then all, for
-        // conditions such as `a and b`.
+        // Fill the blank columns one at a time, since a default for one says nothing about another.
+        // Then fill all at once, for conditions such as `a and b`.
         for names in blank
             .chunks(1)
             .chain((blank.len() > 1).then_some(&blank[..]))

@@ -17,7 +17,8 @@ use crate::endpoint::Event;
 /// How many bytes of rows are searched for several changes of a key.
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 
-/// Collects events of one view and one time, because a batch can begin and end at any time.
+/// Groups events of the same view and timestamp, because a batch can begin and end at any
+/// timestamp.
 #[derive(Default)]
 pub(crate) struct Grouper<'a> {
     events: Vec<Event<'a>>,

@@ -35,9 +35,10 @@ pub(crate) fn splits(config: &Config, status: u16, op: Op) -> bool {
 }
 
 pub(crate) fn action(config: &Config, status: u16, op: Op) -> Action {
-    // These concern the endpoint and not a change, so a setting for `4xx` does not include them.
+    // These statuses concern the endpoint and not a change, so a setting for `4xx` does not include
+    // them.
     let specific = match status {
-        // Some endpoints answer 409 while they still process the request that is repeated.
+        // Some endpoints respond with 409 to a repeated request that they are still processing.
         407 | 408 | 409 | 421 | 425 | 429 => Some(Action::Retry),
         401 | 403 | 410 | 411 | 426 => Some(Action::Stop),
         _ => None,

@@ -96,7 +96,8 @@ impl Template {
         })
     }
 
-    /// It has no reason, because that could contain a row value.
+    /// The failure for a row that cannot be rendered. It omits the reason, which could quote the
+    /// row.
     pub fn rejection(&self) -> Failure {
         Failure::new(
             "template",

@@ -53,8 +53,8 @@ impl<'a, H: Log> WebhookTransport<'a, H> {
             .map(|event| event.change.idempotency_key.as_str())
             .collect();
         match keys[..] {
-            // After a crash, the last change of a key can be an earlier one than before. A receiver
-            // must not ignore what follows it.
+            // After a crash, a smaller batch can send an earlier change of the key than before. The
+            // suffix keeps a receiver from deduplicating the later change that must then follow.
             [key] if self.config.request_per == RequestPer::Key => {
                 format!("{key}-{}-{}", self.info.epoch, self.info.lower)
             }

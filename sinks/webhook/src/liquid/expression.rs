@@ -26,7 +26,7 @@ pub(super) enum Operator {
     Or,
 }
 
-/// With their precedence. Equal ones associate to the right.
+/// The operators with their precedence. Those of equal precedence associate to the right.
 const OPERATORS: [(&str, Operator, u8); 10] = [
     ("==", Operator::Equal, 2),
     ("!=", Operator::NotEqual, 2),

@@ -29,7 +29,8 @@ fn deeper(depth: usize) -> Result<usize> {
     Ok(depth + 1)
 }
 
-/// The start of the source at which an error is. It ends before the next value, which may be a credential.
+/// The start of `source`, to quote in an error. It ends before the next value, which may be a
+/// credential.
 fn snippet(source: &str) -> &str {
     let mut characters = source.char_indices().skip(1);
     let end = characters.find(|&(at, character)| at >= 32 || "\"'}&=:,".contains(character));

@@ -70,7 +70,7 @@ enum Flow {
 }
 
 impl Context<'_> {
-    /// Fails if so many more bytes would exceed the limit.
+    /// Fails if allocating `bytes` more would exceed the limit.
     pub fn check_space(&self, bytes: usize) -> Result<()> {
         if bytes > MAX_BYTES - self.bytes {
             return Err("memory alloc limit exceeded".into());

@@ -106,7 +106,8 @@ fn strip_html(mut text: &str) -> String {
         if let Some((_, rest)) = text[open.len()..].split_once(close) {
             text = rest;
         } else {
-            // No later one is closed either, and searching again would take quadratic time.
+            // This kind of block is never closed from here on. Searching again would take quadratic
+            // time.
             blocks.remove(index);
         }
     }

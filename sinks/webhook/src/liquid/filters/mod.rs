@@ -95,11 +95,12 @@ fn general(name: &str) -> Option<Filter> {
         "to_integer" => |input, _, _| Ok(Value::Number(input.number())),
         "as_json" => |input, _, context| match input.joined(",") {
             _ if matches!(input, Value::Null) => Ok(Value::Null),
-            // It would turn the `jsonb` string "123" into a number.
+            // On a typed value, `as_json` would turn the `jsonb` string "123" into a number.
             _ if matches!(input, Value::Placeholder) => {
                 Err("a typed value is already JSON: remove as_json".into())
             }
-            // The examples at the start do not reach every branch of a template.
+            // Pass typed values through, because the examples that `open` renders may miss this
+            // branch.
             text if context.is_typed && !(matches!(input, Value::String(_)) && is_json(&text)) => {
                 Ok(input.clone())
             }
