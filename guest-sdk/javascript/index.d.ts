@@ -88,7 +88,7 @@ type Awaitable<T> = T | Promise<T>;
  * `src/sink.js`.
  */
 export interface Sink<Config = Record<string, unknown>> {
-  /** Describes the sink. Called while the component is built. */
+  /** Describes the sink. Called when the sink is loaded, without a host. */
   describe(): Description;
   /**
    * Prepares the target and returns the stored checkpoint, if any. Called again after a failure.

@@ -126,7 +126,7 @@ test('a world file is kept, except for the http that fetch needs', async () => {
 test('a frame of the bundle is shown with its line in the source', async () => {
   const { code } = await bundled({ 'sink.js': '// One.\n\nexport default function encode() {\n\n  return marker();\n}' });
   const line = code.split('\n').findIndex((text) => text.includes('marker()')) + 1;
-  (0, eval)(code.trimEnd().split('\n').at(-1));
+  (0, eval)(code);
   assert.deepEqual(framesOf(`encode@sink.js:${line}:10\nother@initializer.js:1:1`), ['encode (sink.js:5)']);
 });
 

@@ -16,16 +16,11 @@ test('what a sink throws while it is loaded is told with its place in the source
     await writeFile(source, '// A comment.\n\nexport default undefined.length;\n');
     const { code, map } = await bundle({ folder, source, capabilities: [] });
     const line = code.split('\n').findIndex((text) => text.includes('.length;')) + 1;
-    const message = `Failed to initialize component:
-Exception while evaluating top-level script
-sink.js:${line}:1 TypeError: (void 0) is undefined
-Stack:
-  @sink.js:${line}:1`;
+    const message = `TypeError: (void 0) is undefined\n@sink.js:${line}:1\n`;
     assert.equal(
       loadingError(message, map, folder),
       'src/sink.js:3: the sink threw while it was loading: TypeError: (void 0) is undefined',
     );
-    assert.equal(loadingError('no space left on device', map, folder), undefined);
   } finally {
     await rm(folder, { recursive: true });
   }

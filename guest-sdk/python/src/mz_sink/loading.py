@@ -92,8 +92,9 @@ class LoadRecord:
         def observed(path: Any = ".", **options: Any) -> Any:
             result = function(path, **options)
             if self._is_recording and (own := self._own_path(path)):
-                is_listing = function.__name__ in ("listdir", "scandir")
-                self._inspected.update([own / name for name in listdir(own)] * is_listing + [own])
+                self._inspected.add(own)
+                if function.__name__ in ("listdir", "scandir"):
+                    self._inspected.update(own / name for name in listdir(own))
             return result
 
         return observed

@@ -90,7 +90,7 @@ class Sink(Protocol):
     arguments."""
 
     def describe(self) -> Description:
-        """Describes the sink. Called while the component is built."""
+        """Describes the sink. Called when the sink is loaded, without a host."""
         ...
 
     def open(self, context: Context) -> str | None:

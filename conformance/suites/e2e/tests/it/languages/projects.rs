@@ -97,6 +97,21 @@ const IN_JAVASCRIPT: &[Mistake] = &[
         ("write(batch", "writes(batch"),
         "the default export has no method write",
     ),
+    (
+        "src/sink.js",
+        ("import {", "\nawait null; JSON.parse('{');\nimport {"),
+        "the sink threw while it was loading: SyntaxError",
+    ),
+    (
+        "src/sink.js",
+        ("import {", "console.log('loaded');\nimport {"),
+        "uses log while it is loading",
+    ),
+    (
+        "src/sink.js",
+        ("import {", "await new Promise(() => {});\nimport {"),
+        "never resolves",
+    ),
 ];
 
 const IN_TYPESCRIPT: &[Mistake] = &[
@@ -128,6 +143,12 @@ const IN_PYTHON: &[Mistake] = &[
         "sink.py",
         ("def write(", "def writes("),
         "has no method write",
+    ),
+    // Only the engine lacks the variable, so the host reports this one.
+    (
+        "sink.py",
+        ("import json", "import json, os\nos.environ['PATH']"),
+        "while it was loading: sink.py:",
     ),
 ];
 
