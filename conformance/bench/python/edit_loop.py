@@ -35,8 +35,7 @@ EDIT = {
 }
 AWS_FOR_JAVASCRIPT = (
     "npm install @aws-sdk/client-s3@3.1194.0",
-    "import { PutObjectCommand, S3Client } from '@aws-sdk/client-s3';\n"
-    "Object.assign(globalThis, { PutObjectCommand, S3Client });",
+    "import { PutObjectCommand, S3Client } from '@aws-sdk/client-s3'; Object.assign(globalThis, { PutObjectCommand, S3Client });",
 )
 CLIENTS = {
     "typescript": AWS_FOR_JAVASCRIPT,

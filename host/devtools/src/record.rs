@@ -6,19 +6,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use mz_sink_core::catalog::{Object, ObjectName};
-use mz_sink_core::decode::Fields as _;
-use mz_sink_core::release::Start;
-use mz_sink_core::session::SessionError;
+use mz_sink_core::decode::Fields;
+use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
 use mz_sink_core::typed::catalog_name;
-use mz_sink_core::types::{ColumnType, Envelope};
-use mz_sink_driver::{BlockEnd, RowBlock as _, Source as _, look_up};
+use mz_sink_core::types::{ColumnType, Envelope, Timestamp};
+use mz_sink_driver::{Consumer, Source as _, look_up, read_from_now};
 use mz_sink_kit::{Mask, ResultColumn, StreamColumn, StreamHeader};
 use mz_sink_runtime::Failure;
-use mz_sink_runtime::materialize::{Block, Materialize};
-
-/// A dataflow can need this long for the first row of a snapshot.
-const SILENCE: Duration = Duration::from_secs(600);
+use mz_sink_runtime::materialize::Materialize;
 
 /// What to record, and where.
 pub struct RecordOptions<'a> {
@@ -40,6 +36,10 @@ fn failed(error: SessionError) -> Failure {
     Failure::failed_with(error.code(), error.message())
 }
 
+fn unwritable(out: &Path, error: &io::Error) -> Failure {
+    Failure::failed("output", format!("{}: {error}", out.display()))
+}
+
 /// Records an object, and returns the number of rows.
 ///
 /// # Errors
@@ -50,9 +50,10 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     let found = async {
         let name = ObjectName::parse(options.object)?.with_element_types(true);
         let mut results = look_up::look_up_all(&mut source, &[name], &cluster).await?;
-        Ok::<_, SessionError>(results.remove(0)?.object)
+        Ok::<_, SessionError>(results.remove(0)?)
     };
-    let mut object = found.await.map_err(failed)?;
+    let mut found = found.await.map_err(failed)?;
+    let object = &mut found.object;
     // The keys of a map are masked only as part of its text, which then no longer has its type.
     for (column, sql) in &mut object.columns {
         if options.mask.is_some() && sql.contains("map[") {
@@ -64,73 +65,41 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     let view = object.view(options.object, options.key, Envelope::Upsert);
     let view = view.map_err(|error| failed(error.into()))?;
     let key = view.key_names();
-    let cannot =
-        |error: io::Error| Failure::failed("output", format!("{}: {error}", options.out.display()));
+    let cannot = |error| unwritable(options.out, &error);
     let file = File::create(options.out).map_err(cannot)?;
-    let mut file = BufWriter::new(file);
     let columns = format!(
         "SELECT name, type, type_oid, type_mod, nullable FROM mz_catalog.mz_columns WHERE id = {} \
          ORDER BY position",
         statements::literal(&object.id)
     );
     let columns = look_up::run(&mut source, &columns).await.map_err(failed)?;
-    let [begin, declare] = statements::subscribe(
-        &object.id,
-        &object.full_name,
-        Envelope::Upsert,
-        &key,
-        Start::Snapshot,
-        None,
-    );
-    for statement in [begin, declare] {
-        look_up::run(&mut source, &statement)
-            .await
-            .map_err(failed)?;
-    }
-    let server = source.version().unwrap_or_default().to_owned();
     let mut recording = Recording {
-        object: &object,
+        object: &found.object,
         columns: columns.rows,
         key: &key,
-        server,
-        mask: options.mask,
+        server: source.version().unwrap_or_default().to_owned(),
+        options: &options,
+        file: BufWriter::new(file),
+        names: Vec::new(),
         types: Vec::new(),
         rows: 0,
         progress: 0,
+        until: None,
     };
-    let mut until = None;
-    while until.is_none_or(|until| Instant::now() < until) {
-        let fetch = until.map_or_else(statements::fetch_or_end, |_| {
-            statements::fetch(Duration::from_secs(1))
-        });
-        let before = recording.rows + recording.progress;
-        let server_error = |error| {
-            failed(
-                look_up::server_error(mz_sink_core::classify::Phase::Fetch, error)
-                    .in_relation(&object.sql_name()),
-            )
-        };
-        source.fetch(&fetch).await.map_err(server_error)?;
-        loop {
-            let mut block = Block::default();
-            let end = source.next_block(&mut block, SILENCE).await;
-            let end = end.map_err(server_error)?;
-            recording.block(&block, &mut file).map_err(cannot)?;
-            if end == BlockEnd::Complete {
-                break;
-            }
-        }
-        if until.is_none() && recording.rows + recording.progress == before {
-            let error = io::Error::other("a view of constants has no changes to record");
-            return Err(cannot(error).advise("put its rows into a scenario"));
-        }
-        // The second progress closes the snapshot.
-        if recording.progress > 1 && until.is_none() {
-            until = Some(Instant::now() + options.duration);
-        }
+    let mut config = SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);
+    config.cluster = options.cluster.map(String::from);
+    source.memory_budget.get_or_insert_default();
+    let mut side = source.unconnected();
+    let is_done = |it: &Recording<'_>| it.until.is_some_and(|until| Instant::now() >= until);
+    let sources = [&mut source, &mut side];
+    let read = read_from_now(sources, &found, &view, &config, &mut recording, is_done);
+    read.await.map_err(|RecordError(failure)| failure)?;
+    if recording.until.is_none() {
+        let error = io::Error::other("a view of constants has no changes to record");
+        return Err(cannot(error).advise("put its rows into a scenario"));
     }
     source.disconnect().await;
-    file.flush().map_err(cannot)?;
+    recording.file.flush().map_err(cannot)?;
     Ok(recording.rows)
 }
 
@@ -140,48 +109,68 @@ struct Recording<'a> {
     columns: Vec<Vec<Option<String>>>,
     key: &'a [String],
     server: String,
-    mask: Option<&'a Mask>,
+    options: &'a RecordOptions<'a>,
+    file: BufWriter<File>,
+    /// The columns of the subscription.
+    names: Vec<String>,
     /// The type of each column of the rows; `None` for those of the protocol.
     types: Vec<Option<ColumnType>>,
     rows: u64,
     progress: u64,
+    /// When the recording ends, once the snapshot is complete.
+    until: Option<Instant>,
 }
 
-impl Recording<'_> {
-    fn block(&mut self, block: &Block, out: &mut impl Write) -> io::Result<()> {
-        for row in block.rows() {
-            let texts: Vec<_> = (0..row.len())
-                .map(|at| {
-                    row.get(at)
-                        .map(|text| String::from_utf8_lossy(text).into_owned())
-                })
-                .collect();
-            if self.types.is_empty() {
-                // The first row is progress, and has the time.
-                let header = self.header(block.names(), texts[0].clone().unwrap_or_default());
-                writeln!(out, "{}", serde_json::to_string(&header)?)?;
-            }
-            match texts[1].as_deref() {
-                Some("t") => self.progress += 1,
-                _ => self.rows += 1,
-            }
-            let values = texts.into_iter().zip(&self.types).map(|(text, ty)| {
-                let (text, mask) = (text?, self.mask);
-                Some(match (mask, ty) {
-                    (Some(mask), Some(ty)) => mask.value(ty, &text),
-                    _ => text,
-                })
-            });
-            writeln!(
-                out,
-                "{}",
-                serde_json::to_string(&values.collect::<Vec<_>>())?
-            )?;
-        }
+struct RecordError(Failure);
+
+impl From<SessionError> for RecordError {
+    fn from(error: SessionError) -> Self {
+        Self(failed(error))
+    }
+}
+
+impl Consumer for Recording<'_> {
+    type Error = RecordError;
+
+    fn columns(&mut self, names: &[String], _: Timestamp) -> Result<(), RecordError> {
+        self.names = names.to_vec();
         Ok(())
     }
 
-    fn header(&mut self, names: &[String], as_of: String) -> StreamHeader {
+    fn row(&mut self, row: &impl Fields) -> Result<(), RecordError> {
+        (self.write(row)).map_err(|error| RecordError(unwritable(self.options.out, &error)))
+    }
+}
+
+impl Recording<'_> {
+    fn write(&mut self, row: &impl Fields) -> io::Result<()> {
+        let text = |at| Some(String::from_utf8_lossy(row.get(at)?).into_owned());
+        if self.types.is_empty() {
+            // The first row is progress, and has the time.
+            let header = self.header(text(0).unwrap_or_default());
+            writeln!(self.file, "{}", serde_json::to_string(&header)?)?;
+        }
+        match row.get(1) {
+            Some(b"t") => self.progress += 1,
+            _ => self.rows += 1,
+        }
+        // The second progress closes the snapshot.
+        if self.progress > 1 && self.until.is_none() {
+            self.until = Some(Instant::now() + self.options.duration);
+        }
+        let values = self.types.iter().enumerate().map(|(at, ty)| {
+            let text = text(at)?;
+            Some(match (self.options.mask, ty) {
+                (Some(mask), Some(ty)) => mask.value(ty, &text),
+                _ => text,
+            })
+        });
+        let line = serde_json::to_string(&values.collect::<Vec<_>>())?;
+        writeln!(self.file, "{line}")
+    }
+
+    fn header(&mut self, as_of: String) -> StreamHeader {
+        let names = &self.names;
         let type_of = |name: &String| {
             let columns = self.object.columns.iter();
             columns.clone().find(|(column, _)| column.name == *name)

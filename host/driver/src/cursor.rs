@@ -1,23 +1,28 @@
 //! Reads a subscription of any size for an operator's command, on one connection and without
 //! retries. A result that is too large is read in *pieces*, each with its own `SUBSCRIBE`.
 
+mod plan;
+
 use std::time::Duration;
 
 use mz_sink_core::budget::MemoryBudget;
-use mz_sink_core::catalog::Table;
+use mz_sink_core::catalog::{ResolvedObject, Table};
 use mz_sink_core::classify::{ErrorClass, Phase};
 use mz_sink_core::decode::Fields;
 use mz_sink_core::scan::Scan;
 use mz_sink_core::server_error::ServerError;
-use mz_sink_core::session::SessionError;
+use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
-use mz_sink_core::types::Timestamp;
+use mz_sink_core::types::{Timestamp, View};
 use tokio::time::Instant;
 
 use crate::budget::{BudgetShare, Reserved};
 use crate::disk::blocking;
-use crate::look_up::{run, server_error};
+use crate::look_up::{connect, run, server_error};
 use crate::source::{BlockEnd, RowBlock, Source};
+#[doc(hidden)]
+pub use plan::plan_ranges;
+pub(crate) use plan::{ReadPlan, estimate, hold_present};
 
 /// How long a FETCH waits for rows.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,24 +30,65 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The connection counts as dead if the server sends nothing during a FETCH for this long.
 const SILENCE: Duration = Duration::from_secs(600);
 
-/// Receives the rows that a [`Cursor`] reads.
-pub(crate) trait Consumer {
+/// Receives the rows of a subscription. Internal.
+#[doc(hidden)]
+pub trait Consumer {
+    /// Why the read ends early.
     type Error: From<SessionError>;
 
     /// Called before the first row, and when the columns change.
+    ///
+    /// # Errors
+    /// An error ends the read.
     fn columns(&mut self, names: &[String], constant_time: Timestamp) -> Result<(), Self::Error>;
 
     /// Handles one row. May block.
+    ///
+    /// # Errors
+    /// An error ends the read.
     fn row(&mut self, row: &impl Fields) -> Result<(), Self::Error>;
+}
+
+/// Reads a view's current rows and then its changes, until `is_done` or the view ends. `side` connects
+/// only if the snapshot needs slices. Internal.
+///
+/// # Errors
+/// Returns the first error of the server or of `consumer`.
+#[doc(hidden)]
+pub async fn read_from_now<S: Source, C: Consumer>(
+    [source, side]: [&mut S; 2],
+    found: &ResolvedObject,
+    view: &View,
+    config: &SessionConfig,
+    consumer: &mut C,
+    is_done: impl Fn(&C) -> bool,
+) -> Result<(), C::Error> {
+    let plan = ReadPlan::measure(source, found, view, config).await?;
+    let mut is_held = plan.is_sliced();
+    if is_held {
+        connect(side, config.cluster.as_deref()).await?;
+    }
+    let scan = plan.scan(plan.present(side).await?, None);
+    let mut cursor = Cursor::open(source, scan).await?;
+    while !is_done(consumer) && cursor.step(consumer).await? {
+        // The last `SUBSCRIBE` holds its own history once it has delivered a row.
+        if is_held && cursor.is_last_piece() && cursor.has_piece_started {
+            side.disconnect().await;
+            is_held = false;
+        }
+    }
+    Ok(())
 }
 
 /// How much memory to reserve for each `SUBSCRIBE` that reads part of a snapshot, and from which
 /// budget.
 pub(crate) struct SnapshotCost {
-    pub(crate) share: BudgetShare,
-    pub(crate) environment: String,
-    pub(crate) budget: MemoryBudget,
-    pub(crate) memory: u64,
+    share: BudgetShare,
+    environment: String,
+    budget: MemoryBudget,
+    memory: u64,
+    /// Whether delivery waits for the read, so that it goes ahead of new snapshots.
+    is_urgent: bool,
 }
 
 pub(crate) struct Cursor<'a, S: Source> {
@@ -56,6 +102,7 @@ pub(crate) struct Cursor<'a, S: Source> {
     /// When the running FETCH began.
     since: Instant,
     has_rows: bool,
+    has_piece_started: bool,
     proves_end: bool,
     /// A query to run before the next `SUBSCRIBE`, while the connection is not in a transaction.
     pub(crate) pending_query: Option<String>,
@@ -84,6 +131,7 @@ impl<'a, S: Source> Cursor<'a, S> {
             opened: Instant::now(),
             since: Instant::now(),
             has_rows: false,
+            has_piece_started: false,
             proves_end: false,
             pending_query: None,
             query_result: None,
@@ -113,9 +161,11 @@ impl<'a, S: Source> Cursor<'a, S> {
     async fn declare(&mut self) -> Result<(), SessionError> {
         // Release the previous reservation first, so that workers can read between two slices.
         self.reserved = None;
+        self.has_piece_started = false;
         if let Some(cost) = self.cost.as_ref().filter(|_| self.scan.is_at_snapshot()) {
             let share = &cost.share;
-            let reserve = share.reserve(&cost.environment, cost.budget, cost.memory, false);
+            let reserve =
+                share.reserve(&cost.environment, cost.budget, cost.memory, cost.is_urgent);
             self.reserved = Some(reserve.await);
         }
         self.scan.fit(self.opened.elapsed(), true);
@@ -168,7 +218,7 @@ impl<'a, S: Source> Cursor<'a, S> {
         };
 
         if block.rows().next().is_some() {
-            self.has_rows = true;
+            (self.has_rows, self.has_piece_started) = (true, true);
             if self.names != block.names() {
                 self.names = block.names().to_vec();
                 consumer.columns(&self.names, self.scan.constant_time())?;

@@ -56,6 +56,8 @@ pub use command::CommandFailure;
 #[allow(deprecated, reason = "released API")]
 pub use compat::{SourceOptions, check_spill_folder, run, run_with, sink_error};
 #[doc(hidden)]
+pub use cursor::{Consumer, plan_ranges, read_from_now};
+#[doc(hidden)]
 pub use dead_letter::RejectionLog;
 pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError, LogDeadLetters};
 pub use holds::{HistoryHolds, HoldLease};
@@ -86,4 +88,4 @@ pub use steer::standing_with_cause;
 pub use steer::{Standing, SteerFailure, standing, steer, steer_with};
 pub use verify::{Verified, VerifyFailure, VerifyOptions, VerifyProgress, count_rows, verify};
 #[doc(hidden)]
-pub use verify::{VerifyLimits, overlapping_views, plan_ranges, verify_within};
+pub use verify::{VerifyLimits, overlapping_views, verify_within};

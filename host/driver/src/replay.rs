@@ -16,6 +16,7 @@ use mz_sink_core::replay::{ReplayError, Replayed, Writes};
 use mz_sink_core::session::{SessionConfig, SessionError};
 use tokio::sync::Mutex;
 
+use crate::budget::BudgetShare;
 use crate::command::{Claim, CommandFailure, MAX_ATTEMPTS, release, write};
 use crate::command_rows::Rows;
 use crate::dead_letter::DeadLetters;
@@ -103,6 +104,8 @@ pub struct RepairHooks<'a, C> {
     /// Further sources, one for each view, which connect only if they are used. A small repair
     /// reads its rows from them before it pauses the worker.
     pub prefetch_sources: Vec<C>,
+    /// The share of the memory budget for reading whole views, if workers use the same budget.
+    pub budget: Option<BudgetShare>,
 }
 
 impl<C> Default for RepairHooks<'_, C> {
@@ -111,6 +114,7 @@ impl<C> Default for RepairHooks<'_, C> {
             dead_letters: None,
             pause: None,
             prefetch_sources: Vec::new(),
+            budget: None,
         }
     }
 }
@@ -240,16 +244,18 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
         dead_letters,
         pause,
         mut prefetch_sources,
+        budget,
     } = hooks;
+    let share = budget.as_ref();
     if options.prepares_rows && !options.is_rehearsal {
-        prepare::<S, R>(source, sink, config, entries.clone(), options).await?;
+        prepare::<S, R>(source, sink, config, entries.clone(), options, share).await?;
     }
     let mut shared = Mutex::new(Writer::for_command(sink, config, seed));
     let writer = shared.get_mut();
     if options.is_rehearsal {
         let opened = open(source, writer, config).await?;
         let opened = opened.ok_or(ReplayError::NothingCommitted)?;
-        return read_all::<S, R>(source, &shared, config, &opened, entries, options).await;
+        return read_all::<S, R>(source, &shared, config, &opened, entries, options, share).await;
     }
     let inspection = inspect_any_environment(source, writer, config).await?;
     let prefetches =
@@ -266,7 +272,8 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
             for prefetch in prefetches {
                 replayed.extend(prefetch.finish(&opened, &mut entries).await);
             }
-            let remaining = read_all::<S, R>(source, &shared, config, &opened, entries, options);
+            let remaining =
+                read_all::<S, R>(source, &shared, config, &opened, entries, options, share);
             replayed.extend(remaining.await?);
             Ok::<_, ReplayFailure>(replayed)
         };

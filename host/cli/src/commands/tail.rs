@@ -245,7 +245,8 @@ impl Connection {
             let config = Config::load(path, |name| std::env::var(name).ok())?;
             let cluster = self.cluster.clone().or(config.materialize.cluster.clone());
             let password_file = config.materialize.password_file.clone();
-            let source = Materialize::new(connect_options(&config)?, password_file);
+            let mut source = Materialize::new(connect_options(&config)?, password_file);
+            source.memory_budget = Some(config.memory_budget());
             return Ok((source, cluster));
         }
         let url = self.url.as_deref().ok_or_else(|| {

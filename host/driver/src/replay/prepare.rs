@@ -9,6 +9,7 @@ use tokio::sync::Mutex;
 
 use super::read::{PageReader, read_all};
 use super::{ReplayFailure, ReplayOptions};
+use crate::budget::BudgetShare;
 use crate::command::{CommandFailure, write};
 use crate::command_rows::Rows;
 use crate::open::open;
@@ -28,12 +29,14 @@ pub(super) async fn prepare<S: Sink, R: PageReader<S>>(
     config: &SessionConfig,
     entries: Vec<Entry>,
     options: ReplayOptions,
+    share: Option<&BudgetShare>,
 ) -> Result<(), ReplayFailure> {
     let mut writer = Mutex::new(Writer::new(sink, None).with_intent(Intent::Repair));
     let Some(opened) = open(source, writer.get_mut(), config).await? else {
         return Ok(());
     };
-    let replayed = read_all::<S, R>(source, &writer, config, &opened, entries, options).await;
+    let replayed =
+        read_all::<S, R>(source, &writer, config, &opened, entries, options, share).await;
     // The connection would be idle for as long as the sink takes.
     source.disconnect().await;
     // A running worker can let this frontier leave the history. The read after the claim reports

@@ -4,8 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
-use mz_sink_core::budget::MemoryBudget;
-use mz_sink_core::catalog::{self, CatalogError, ResolvedObject};
+use mz_sink_core::catalog::{CatalogError, ResolvedObject};
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION};
 use mz_sink_core::decode::{Decoder, Fields};
@@ -14,18 +13,17 @@ use mz_sink_core::replay::{CountedReplay, FirstRows, ReplayError, Replayed, View
 use mz_sink_core::scan::Scan;
 use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::slice::Relation;
-use mz_sink_core::statements::{self, Isolation};
 use mz_sink_core::types::{CLOSED, Envelope, Frontier, Guarantee, Timestamp, View};
 use mz_sink_core::verify::PageError;
 use tokio::sync::Mutex;
 
 use super::{ReplayFailure, ReplayOptions};
-use crate::cursor::{Consumer, Cursor};
+use crate::budget::BudgetShare;
+use crate::cursor::{Consumer, Cursor, ReadPlan, SnapshotCost, hold_present};
 use crate::look_up::run;
 use crate::open::Opened;
 use crate::sink::Page;
 use crate::source::Source;
-use crate::verify::estimate;
 use crate::writer::Writer;
 
 /// The lead over the server's clock that [`present`] adds to its timestamp, in milliseconds.
@@ -48,6 +46,7 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
     opened: &Opened,
     entries: Vec<Entry>,
     options: ReplayOptions,
+    share: Option<&BudgetShare>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     let frontier = opened.found.frontier.ok_or(ReplayError::NothingCommitted)?;
     let sends_events = config.guarantee == Guarantee::AtLeastOnce && !options.stores_state;
@@ -90,23 +89,16 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
         } else {
             CLOSED
         };
-        // Ignore the memory budget when reading at the current time (`latest != CLOSED`). Such a
-        // read cannot be split into several subscriptions, because no hold keeps its timestamp
-        // readable between them.
-        let budget = source.memory_budget().filter(|_| latest == CLOSED);
         let end = Some(frontier).filter(|end| *end != CLOSED);
-        let scan_with = |config: &SessionConfig, as_of: Timestamp, slices: u64| {
-            let relation = Relation::new(&found.object, view, config);
-            let mut scan = Scan::new(relation, Start::SnapshotAt(as_of), end);
-            scan.slice_snapshot(slices);
-            if let Some(budget) = budget {
-                scan.pace(budget, found, Duration::ZERO, None);
-            }
-            scan
+        let piece = |plan: &ReadPlan<'_>, as_of| {
+            (
+                plan.scan(Start::SnapshotAt(as_of), end),
+                plan.cost(share, true),
+            )
         };
         if config.envelope == Envelope::Diff && !sends_events {
-            let slices = count_slices(source, found, budget).await;
-            let scan = |as_of| scan_with(config, as_of, slices);
+            let plan = plan(source, found, view, config, latest).await?;
+            let scan = |as_of| piece(&plan, as_of);
             let page = R::page(&mut *sink.lock().await, index as u32, None)
                 .await
                 .map_err(read_back_error)?;
@@ -159,15 +151,21 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
             let mut replay = new_replay(entries)?;
             replay.read_no_later_than(latest);
             if let Some(as_of) = replay.reads_at() {
-                let slices = count_slices(source, found, budget).await;
-                let scan = scan_with(config, as_of, slices);
-                read_view(source, scan, view, config.envelope, &mut replay).await?;
+                let plan = plan(source, found, view, config, latest).await?;
+                read_view(
+                    source,
+                    piece(&plan, as_of),
+                    view,
+                    config.envelope,
+                    &mut replay,
+                )
+                .await?;
                 if options.writes_first_rows
                     && let Some(mut first) = replay.duplicates()
                 {
                     let mut diff = config.clone();
                     diff.envelope = Envelope::Diff;
-                    let scan = scan_with(&diff, as_of, slices);
+                    let scan = piece(&plan.with_config(view, &diff), as_of);
                     read_view(source, scan, view, Envelope::Diff, &mut first).await?;
                     replay.add_first_rows(first);
                 }
@@ -178,17 +176,19 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
     Ok(replayed)
 }
 
-/// Returns how many slices a view's snapshot needs to fit the memory budget, or 0 without a budget.
-async fn count_slices(
+/// A read at the current time (`latest != CLOSED`) cannot be split into several subscriptions, because
+/// no hold keeps its timestamp readable between them.
+async fn plan<'a>(
     source: &mut impl Source,
-    found: &ResolvedObject,
-    budget: Option<MemoryBudget>,
-) -> u64 {
-    match budget {
-        // Ignore an error from the size estimate. The subscription will either work without an
-        // estimate, or report the same error.
-        Some(_) => estimate(source, &found.object).await.unwrap_or_default().1,
-        None => 0,
+    found: &'a ResolvedObject,
+    view: &View,
+    config: &SessionConfig,
+    latest: Timestamp,
+) -> Result<ReadPlan<'a>, SessionError> {
+    if latest == CLOSED && source.memory_budget().is_some() {
+        ReadPlan::measure(source, found, view, config).await
+    } else {
+        Ok(ReadPlan::whole(found, view, config))
     }
 }
 
@@ -206,7 +206,7 @@ async fn read_keys(
     // On any error, fall back to reading the whole view. For example, a key that was found only in
     // the target may be an invalid SQL literal. The error is not reported, because it could quote
     // that key.
-    if read_view(source, scan, view, Envelope::Upsert, &mut replay)
+    if read_view(source, (scan, None), view, Envelope::Upsert, &mut replay)
         .await
         .is_err()
     {
@@ -262,12 +262,12 @@ async fn read_target<S, R: PageReader<S>>(
 
 async fn read_view(
     source: &mut impl Source,
-    scan: Scan,
+    (scan, cost): (Scan, Option<SnapshotCost>),
     view: &View,
     envelope: Envelope,
     replay: &mut impl AcceptsRows,
 ) -> Result<(), ReplayFailure> {
-    let mut cursor = Cursor::open(source, scan).await?;
+    let mut cursor = Cursor::open_within(source, scan, cost).await?;
     let mut rows = CurrentRows::new(view, envelope, replay);
     while cursor.step(&mut rows).await? {}
     Ok(())
@@ -279,11 +279,7 @@ async fn present(
     source: &mut impl Source,
     found: &ResolvedObject,
 ) -> Result<Timestamp, SessionError> {
-    for statement in statements::snapshot_hold(&found.hold_targets(), Isolation::default()) {
-        let held = run(source, &statement).await;
-        held.map_err(|error| error.in_relation(&found.object.sql_name()))?;
-    }
-    let now = catalog::timestamp(&run(source, &statements::held_timestamp()).await?)?;
+    let now = hold_present(source, found).await?;
     run(source, "COMMIT").await?;
     Ok(now.saturating_add(LEAD_MS))
 }

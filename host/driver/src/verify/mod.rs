@@ -29,6 +29,7 @@ use mz_sink_core::verify::{Counts, Difference, Form, PageError, Rejections};
 use tokio::sync::watch;
 
 use crate::budget::BudgetShare;
+use crate::cursor::estimate;
 use crate::open::{Opened, inspect, open};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
@@ -37,9 +38,6 @@ use columns::ListedColumns;
 pub use failure::VerifyFailure;
 pub use overlap::overlapping_views;
 use parts::{Expired, Listing, Parts, Sample};
-pub(crate) use view::estimate;
-#[doc(hidden)]
-pub use view::plan_ranges;
 use view::{End, Reading, ViewRows};
 
 /// How often the checkpoint is polled while waiting for the worker's next commit.

@@ -1,17 +1,11 @@
 //! Reads a view as it was at the committed frontier, and its changes since.
 
-use std::time::Duration;
-
-use mz_sink_core::budget::memory_of;
-use mz_sink_core::catalog::{self, Object, ResolvedObject, Table};
+use mz_sink_core::catalog::{self, ResolvedObject, Table};
 use mz_sink_core::chunk::Chunk;
-use mz_sink_core::classify::{ErrorClass, Phase};
+use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::decode::{Decoded, Decoder, Fields};
 use mz_sink_core::release::{Start, StreamError};
-use mz_sink_core::scan::Scan;
 use mz_sink_core::session::{SessionConfig, SessionError};
-use mz_sink_core::slice::ranges::{RangePlanner, Ranges};
-use mz_sink_core::slice::{self, Relation, Size};
 use mz_sink_core::statements;
 use mz_sink_core::types::{CLOSED, Envelope, Frontier, Op, Timestamp, View};
 use mz_sink_core::verify::{Change, Form, Row};
@@ -20,9 +14,9 @@ use tokio::sync::watch;
 use super::parts::Parts;
 use super::{VerifyFailure, VerifyProgress, before};
 use crate::budget::BudgetShare;
-use crate::cursor::{Consumer, Cursor, SnapshotCost};
-use crate::look_up::{connect, run, server_error};
-use crate::source::{BlockEnd, RowBlock, Source};
+use crate::cursor::{Consumer, Cursor, ReadPlan};
+use crate::look_up::{connect, run};
+use crate::source::Source;
 
 /// An open subscription to a view, whose first row has arrived.
 pub(super) struct Reading<'a, S: Source> {
@@ -80,42 +74,13 @@ impl<'a, S: Source> Reading<'a, S> {
     ) -> Result<Self, VerifyFailure> {
         // Reconnecting also ends any subscription left over from the previous view.
         connect(source, config.cluster.as_deref()).await?;
-        // Ignore an error from the size estimate. The subscription will either work without an
-        // estimate, or report the same error.
-        let (size, slices) = estimate(source, &found.object).await.unwrap_or_default();
-        let relation = Relation::new(&found.object, rows.view, config);
-        let is_sliced = slices > 1;
-        let ranges =
-            match plan_ranges(source, RangePlanner::new(&relation, size, slices, None)).await {
-                Ok(ranges) => ranges,
-                // Key ranges are only an optimisation, so continue without them. The error is not
-                // reported, because it may quote keys.
-                Err(_) => connect(source, config.cluster.as_deref())
-                    .await
-                    .map(|_| None)?,
-            };
-        let cost = share.zip(source.memory_budget());
-        let cost = cost.map(|(share, budget)| SnapshotCost {
-            share: share.clone(),
-            environment: found.environment.clone().unwrap_or_default(),
-            budget,
-            memory: memory_of(size.bytes / slices.max(1)),
-        });
+        let mut plan = ReadPlan::measure(source, found, rows.view, config).await?;
+        let (is_sliced, cost) = (plan.is_sliced(), plan.cost(share, false));
         // Staying within the memory budget splits the read into time windows, so the history must
         // stay readable from one window to the next. A sliced read always holds that history.
-        let has_history = is_sliced || found.resumable_for() >= config.commit_lag();
-        let budget = source.memory_budget().filter(|_| has_history);
-        let scan = |start| {
-            let mut scan = Scan::new(relation.clone(), start, None);
-            match &ranges {
-                Some(ranges) => scan.slice_snapshot_by(ranges.clone()),
-                None => scan.slice_snapshot(slices),
-            }
-            if let Some(budget) = budget {
-                scan.pace(budget, found, Duration::ZERO, None);
-            }
-            scan
-        };
+        if !is_sliced && found.resumable_for() < config.commit_lag() {
+            plan.budget = None;
+        }
 
         // If the view has ended or awaits its next refresh, its present rows are also those at the
         // committed frontier.
@@ -126,14 +91,14 @@ impl<'a, S: Source> Reading<'a, S> {
             is_sliced && !is_worker_idle && found.resumable_for() < config.commit_lag();
         let reads_present = is_ahead || is_fleeting;
         let start = if reads_present {
-            present(side, found, is_sliced).await?
+            plan.present(side).await?
         } else {
             Start::SnapshotAt(before(committed))
         };
         let mut reading = Self {
-            cursor: Cursor::open_within(source, scan(start), cost).await?,
+            cursor: Cursor::open_within(source, plan.scan(start, None), cost).await?,
             rows,
-            estimated_rows: size.rows,
+            estimated_rows: plan.size.rows,
             is_held: is_sliced && reads_present,
         };
         match reading.first_row().await {
@@ -143,7 +108,7 @@ impl<'a, S: Source> Reading<'a, S> {
             })) if !reading.is_held => {
                 reading
                     .cursor
-                    .reopen(scan(present(side, found, is_sliced).await?))
+                    .reopen(plan.scan(plan.present(side).await?, None))
                     .await?;
                 reading.is_held = is_sliced;
                 reading.first_row().await?;
@@ -290,92 +255,6 @@ impl Consumer for ViewRows<'_> {
         Ok(self
             .parts
             .change(&self.scratch, change, chunk.timestamps[at])?)
-    }
-}
-
-/// Returns the `Start` for a snapshot at the current time. If `is_sliced`, opens a transaction on
-/// `side` that keeps the timestamp readable for all slices.
-async fn present(
-    side: &mut impl Source,
-    found: &ResolvedObject,
-    is_sliced: bool,
-) -> Result<Start, SessionError> {
-    if !is_sliced {
-        return Ok(Start::Snapshot);
-    }
-    for statement in statements::snapshot_hold(&found.hold_targets(), Default::default()) {
-        let held = run(side, &statement).await;
-        held.map_err(|error| error.in_relation(&found.object.sql_name()))?;
-    }
-    let held = run(side, &statements::held_timestamp()).await?;
-    Ok(Start::SnapshotAt(catalog::timestamp(&held)?))
-}
-
-/// Estimates the object's size, and how many slices its snapshot needs.
-pub(crate) async fn estimate<S: Source>(
-    source: &mut S,
-    object: &Object,
-) -> Result<(Size, u64), SessionError> {
-    let limit = slice::result_limit(&run(source, statements::RESULT_LIMIT).await?)?;
-    let sql = statements::size(&statements::by_id(&object.id, &object.full_name), None);
-    let mut size: Option<Size> = None;
-    select(source, &sql, |block: &S::Block| {
-        size = size.or_else(|| Size::parse(&block.rows().next()?));
-    })
-    .await?;
-    let size = size.unwrap_or_default();
-    let fitting = source
-        .memory_budget()
-        .map_or(0, |budget| budget.slices(size));
-    Ok((size, size.slices(limit).max(fitting)))
-}
-
-/// Runs the planner's queries to split a snapshot into key ranges. Returns `None` if slicing by
-/// hash is as good. Internal.
-///
-/// # Errors
-/// Returns the server's error, which may quote a key.
-#[doc(hidden)]
-pub async fn plan_ranges<S: Source>(
-    source: &mut S,
-    planner: Option<RangePlanner>,
-) -> Result<Option<Ranges>, SessionError> {
-    let Some(mut planner) = planner else {
-        return Ok(None);
-    };
-    loop {
-        let (sql, mut is_valid) = (planner.statement(), true);
-        select(source, &sql, |block: &S::Block| {
-            is_valid &= block.rows().all(|row| planner.push(&row).is_some());
-        })
-        .await?;
-        if !is_valid {
-            return Ok(None);
-        }
-        if !planner.advance() {
-            return Ok(planner.finish());
-        }
-    }
-}
-
-/// Runs a query that may scan a whole object.
-async fn select<S: Source>(
-    source: &mut S,
-    sql: &str,
-    mut each: impl FnMut(&S::Block),
-) -> Result<(), SessionError> {
-    let failed = |error| server_error(Phase::Declare, error);
-    source.fetch(sql).await.map_err(failed)?;
-    loop {
-        let mut block = S::Block::default();
-        let end = source
-            .next_block(&mut block, statements::SIZE_TIMEOUT)
-            .await
-            .map_err(failed)?;
-        each(&block);
-        if end == BlockEnd::Complete {
-            return Ok(());
-        }
     }
 }
 

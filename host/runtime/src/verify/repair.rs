@@ -8,6 +8,7 @@ use mz_sink_core::message::{Message, short_command};
 use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::verification::Unrepaired;
 use mz_sink_core::verify::Fault;
+use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{
     DeadLetters, PauseWorker, RepairHooks, ReplayOptions, Verified, VerifyProgress,
     overlapping_views,
@@ -155,7 +156,7 @@ pub(super) async fn write_rows(
     deployment: &Deployment,
     wrong: Vec<Entry>,
     dry_run: bool,
-    pause: Option<PauseWorker<'_>>,
+    worker: Option<(PauseWorker<'_>, BudgetShare)>,
 ) -> Result<Vec<Replayed>, Failure> {
     let mut options = ReplayOptions::default();
     options.is_rehearsal = dry_run;
@@ -170,7 +171,9 @@ pub(super) async fn write_rows(
         let state = deployment.state()?.clone();
         Some(Arc::new(WorkerDeadLetters::new(&deployment.config, state)?))
     };
+    let (pause, budget) = worker.unzip();
     let hooks = RepairHooks {
+        budget,
         dead_letters: letters,
         pause,
         prefetch_sources: session.views.iter().map(|_| deployment.source()).collect(),

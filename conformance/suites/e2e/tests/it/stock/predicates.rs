@@ -96,6 +96,22 @@ mod simulated {
         let before = splits();
         s.command("verify", 0).await;
         assert!(splits() > before, "`verify` has not read by range");
+        let per_read = splits() - before;
+
+        // Too many keys differ for a filtered read, so the repair reads the whole view.
+        s.corrupt("r").await;
+        let before = splits();
+        s.command("verify --repair --yes", 0).await;
+        assert!(
+            splits() >= before + 3 * per_read,
+            "the repair has not read by range"
+        );
+
+        let before = splits();
+        let recorded = s.record("$a.r --key id,tenant").await;
+        assert!(recorded.contains("recorded 231 rows"), "{recorded}");
+        assert!(splits() > before, "`record` has not read by range");
+        assert!(control.take_peak_buffered_bytes() <= 384 << 10);
         for refused in ["seahash", "FILTER PUSHDOWN", "IS NULL)) ENVELOPE"] {
             control.fail_statements(refused, Some(Failure::new("42601", "near 'confidential'")));
             s.corrupt("r").await;

@@ -189,6 +189,16 @@ impl Scenario {
         exits(command.unwrap(), 0).await
     }
 
+    /// Records a second of changes with the sink's connection settings, and returns the output.
+    pub async fn record(&self, arguments: &str) -> String {
+        let line = self.expand(&format!(
+            "record {arguments} --for 1s -o r.jsonl -c sink.toml"
+        ));
+        let words: Vec<_> = line.split(' ').map(AsRef::as_ref).collect();
+        let folder = self.folder.path();
+        exits(Host::start_from(folder, &words, folder, &[]).unwrap(), 0).await
+    }
+
     /// Runs a command, checks its exit code, and returns its output.
     pub async fn command(&self, command: &str, code: i32) -> String {
         exits(self.spawn(command), code).await
