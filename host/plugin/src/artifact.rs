@@ -1,5 +1,5 @@
-//! Compiled components as bytes. They are machine code that runs in the host, so their origin must
-//! be known.
+//! Serialized compiled components. They are machine code that runs in the host, so each carries a
+//! checksum (the *seal*) that ties it to its origin.
 //!
 //! ```text
 //!   seal: XXH3 of origin and code (16 bytes) | code
@@ -14,7 +14,8 @@ use xxhash_rust::xxh3::xxh3_128;
 /// Length of the seal before the code.
 const SEAL: usize = 16;
 
-/// What code is made from: the digest of a component, and the compiler with its settings.
+/// Identifies the inputs of a compilation: the component's digest, and the compiler with its
+/// settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Origin(String);
 
@@ -23,13 +24,14 @@ impl Origin {
     pub(crate) fn new(engine: &Engine, digest: &str) -> Self {
         let mut hasher = std::hash::DefaultHasher::new();
         engine.precompile_compatibility_hash().hash(&mut hasher);
-        // Releases with another seal can share the cache directory.
+        // Hash the seal's length, so that releases with different seals can share a cache
+        // directory.
         SEAL.hash(&mut hasher);
         let digest = digest.trim_start_matches("sha256:");
         Self(format!("{digest}-{:016x}", hasher.finish()))
     }
 
-    /// As a part of a file's name.
+    /// Returns the origin in a form that can be part of a file name.
     pub(crate) fn name(&self) -> &str {
         &self.0
     }
@@ -65,12 +67,12 @@ impl Artifact {
         (origin.seal(code).as_slice() == seal).then_some(Self(bytes))
     }
 
-    /// With the seal, to be kept or handed on.
+    /// Returns the seal and the code, for the cache or for the parent process.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The component, ready to run.
+    /// Deserializes the code into a component that is ready to link.
     pub(crate) fn load(&self, engine: &Engine) -> wasmtime::Result<Component> {
         // SAFETY: `deserialize` demands bytes that wasmtime's compiler made. `compile` above is
         // the only maker of artifacts. `of_own_bytes` is called in two places: by the cache, for

@@ -11,7 +11,7 @@ use crate::script;
 use crate::structure::{self, ComponentLimits, Refusal, Structure};
 use crate::text::clean;
 
-/// A component as it is in its file, until its script is detached.
+/// The bytes of a component's file. `detach_script` removes an engine's script from them.
 pub(crate) struct Binary {
     path: PathBuf,
     pub(crate) bytes: Vec<u8>,
@@ -42,7 +42,7 @@ impl Binary {
         Self::new(path, bytes, limits, pinned)
     }
 
-    /// The same for bytes in memory, which `path` names in errors.
+    /// Like `read`, for bytes that are already in memory. `path` only names them in errors.
     pub(crate) fn new(
         path: &Path,
         bytes: Vec<u8>,
@@ -68,7 +68,7 @@ impl Binary {
         }
     }
 
-    /// Checks its structure, without compiling it.
+    /// Checks the component's structure against `limits`, without compiling it.
     pub(crate) fn structure(&self, limits: &ComponentLimits) -> Result<Structure, LoadError> {
         self.check_header()?;
         structure::read(&self.bytes, limits).map_err(|refusal| match refusal {
@@ -100,7 +100,7 @@ impl Binary {
         Ok(script)
     }
 
-    /// Recognises frequent mistakes.
+    /// Checks the header, to give specific errors for a core module or a file that is not Wasm.
     fn check_header(&self) -> Result<(), LoadError> {
         let path = self.path.clone();
         let Some(header) = self.bytes.strip_prefix(b"\0asm") else {
@@ -123,10 +123,10 @@ impl Binary {
         }
     }
 
-    /// The error for a component that the compiler refuses. It has been parsed to its end, so it is
-    /// not truncated.
+    /// The error for a component that the compiler rejects. `structure` has already parsed the
+    /// whole file, so the error does not suggest truncation.
     pub(crate) fn refused(&self, reason: &str) -> LoadError {
-        // Only text comes back from a compiler process.
+        // A compiler process returns only a string, so classify the error by its wording.
         let words = [
             "feature",
             "proposal",

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crate::limits::{Exceeded, Limit, Usage};
 
-/// What the host may hold for one sink. Clones share it.
+/// The host memory that may be held for one sink. Clones share the budget.
 #[derive(Clone, Debug)]
 pub struct Budget(Arc<Account>);
 
@@ -25,7 +25,7 @@ struct Account {
 }
 
 impl Budget {
-    /// A budget of so many bytes.
+    /// Creates a budget of `allowed` bytes, which records its peak in `usage`.
     pub fn new(allowed: usize, usage: Arc<Usage>) -> Self {
         Self(Arc::new(Account {
             allowed,
@@ -34,10 +34,10 @@ impl Budget {
         }))
     }
 
-    /// A permit for so many bytes.
+    /// Reserves `bytes` bytes and returns the permit for them.
     ///
     /// # Errors
-    /// When less than that is left.
+    /// Returns an error if fewer than `bytes` bytes are available.
     pub fn take(&self, bytes: usize) -> Result<Permit, Exceeded> {
         let mut permit = self.nothing();
         permit.resize(bytes)?;
@@ -52,18 +52,18 @@ impl Budget {
         }
     }
 
-    /// The largest amounts that the sink has used, of this and of all other limits.
+    /// Returns the sink's peak usage of host memory and of all other limits.
     pub fn usage(&self) -> &Usage {
         &self.0.usage
     }
 
-    /// The bytes that have no permit now. Internal.
+    /// Returns the number of bytes that can still be reserved. Internal.
     #[doc(hidden)]
     pub fn available(&self) -> usize {
         self.0.allowed.saturating_sub(self.held())
     }
 
-    /// Bytes that have a permit now.
+    /// Returns the number of bytes that are currently reserved.
     pub fn held(&self) -> usize {
         self.0.held.load(Relaxed)
     }
@@ -81,7 +81,7 @@ impl Permit {
     /// Changes the number of bytes.
     ///
     /// # Errors
-    /// When it would grow by more than is left. The permit is then unchanged.
+    /// Returns an error, and leaves the permit unchanged, if the budget cannot cover the growth.
     pub fn resize(&mut self, bytes: usize) -> Result<(), Exceeded> {
         let Account {
             allowed,
@@ -113,7 +113,7 @@ impl Drop for Permit {
     }
 }
 
-/// Something in the host's memory, with the permit for it.
+/// A value in host memory, together with the permit that accounts for it.
 #[derive(Debug)]
 pub struct Held<T> {
     value: T,
@@ -121,18 +121,18 @@ pub struct Held<T> {
 }
 
 impl<T> Held<T> {
-    /// Puts the two together.
+    /// Pairs `value` with the permit that accounts for it.
     pub fn new(permit: Permit, value: T) -> Self {
         Self { value, permit }
     }
 
-    /// The bytes of its permit. Internal.
+    /// Returns the number of bytes that are reserved for the value. Internal.
     #[doc(hidden)]
     pub fn charged(&self) -> usize {
         self.permit.bytes
     }
 
-    /// Takes them apart again. The permit has to live for as long as the value.
+    /// Returns the value and its permit. The caller must keep the permit as long as the value.
     pub fn into_parts(self) -> (T, Permit) {
         (self.value, self.permit)
     }
@@ -153,7 +153,7 @@ impl AsRef<[u8]> for Held<Vec<u8>> {
 }
 
 impl Held<Vec<u8>> {
-    /// Nothing yet.
+    /// Creates an empty buffer that is charged to `budget` as it grows.
     pub fn empty(budget: &Budget) -> Self {
         Self::new(budget.nothing(), Vec::new())
     }
@@ -162,7 +162,7 @@ impl Held<Vec<u8>> {
     /// arrived, and not for a length that was announced.
     ///
     /// # Errors
-    /// When the budget does not allow it; nothing is appended then.
+    /// Returns an error, and appends nothing, if the budget is exhausted.
     pub fn extend(&mut self, bytes: &[u8]) -> Result<(), Exceeded> {
         let needed = self.value.len().saturating_add(bytes.len());
         if needed > self.value.capacity() {
@@ -181,7 +181,7 @@ impl Held<Vec<u8>> {
         Ok(())
     }
 
-    /// Removes so many bytes at the beginning. Their memory stays reserved for others.
+    /// Removes the first `bytes` bytes. The capacity stays reserved for later appends.
     pub fn remove_front(&mut self, bytes: usize) {
         self.value.drain(..bytes);
     }

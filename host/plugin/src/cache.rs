@@ -19,9 +19,9 @@ use wasmtime::component::Component;
 use crate::artifact::{Artifact, Origin};
 use crate::error::LoadError;
 
-/// How the names of entries end.
+/// The file name suffix of cache entries.
 const SUFFIX: &str = ".cwasm";
-/// How the names of files begin while they are written.
+/// The file name prefix of entries that are still being written.
 const PARTIAL: &str = ".partial-";
 /// A partial file that is older than this was left by a crash.
 const STALE: Duration = Duration::from_secs(60 * 60);
@@ -30,7 +30,7 @@ const STALE: Duration = Duration::from_secs(60 * 60);
 #[derive(Clone, Debug)]
 pub(crate) struct Cache {
     dir: PathBuf,
-    /// Bytes of all entries together, at most.
+    /// The maximum total size of the entries, in bytes.
     size: u64,
 }
 
@@ -79,8 +79,8 @@ impl Cache {
             tracing::warn!(path = %path.display(), "recompiling a corrupt cache entry");
             return None;
         };
-        // The time shows which entries are the least recently used. If it cannot be set, this entry
-        // may be removed too early.
+        // The modification time drives LRU eviction. If it cannot be set, this entry may be evicted
+        // too early.
         let _ = file.set_modified(SystemTime::now());
         artifact
             .load(engine)
@@ -90,7 +90,7 @@ impl Cache {
             .ok()
     }
 
-    /// Keeps the compiled form. A failure only costs time, so it is only logged.
+    /// Stores an artifact. A failure is only logged, because it merely costs a recompilation.
     pub(crate) fn put(&self, origin: &Origin, artifact: &Artifact) {
         let path = self.entry(origin);
         let kept = match artifact.as_bytes().len() as u64 > self.size {
@@ -107,7 +107,7 @@ impl Cache {
             .prefix(PARTIAL)
             .tempfile_in(&self.dir)?;
         file.write_all(artifact.as_bytes())?;
-        // This needs no sync: an entry that a crash has damaged has a wrong seal.
+        // No fsync is needed: an entry that a crash has damaged fails the seal check.
         file.persist(path)?;
         Ok(())
     }
@@ -118,7 +118,7 @@ impl Cache {
         let mut entries = Vec::new();
         for entry in std::fs::read_dir(&self.dir)? {
             let entry = entry?;
-            // Another process may have removed it.
+            // Another process may have removed the entry.
             let Ok(found) = entry.metadata() else {
                 continue;
             };
@@ -151,7 +151,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The user who runs this.
+/// Returns the effective user id of this process.
 fn user() -> u32 {
     rustix::process::geteuid().as_raw()
 }

@@ -6,13 +6,13 @@
 //! | idle | the guest makes no progress with its rows | `limits.idle_timeout` |
 //! | call | the call lasts | `limits.call_timeout` |
 //!
-//! The idle and call clocks stand still while a request waits in the host's queue.
+//! The idle and call clocks are paused while a request waits in the host's queue.
 //!
 //! Progress in a snapshot also restarts the CPU and call clocks, unless their limits were lowered.
 //!
-//! They are checked whenever the guest yields, which is every [`TICK`](crate::TICK) while it
-//! computes, and also while it waits. A sink of `serve` also waits for its turn at the processor
-//! each time, so that tenants get equal shares.
+//! The clocks are checked whenever the guest yields, which is every [`TICK`](crate::TICK) while it
+//! computes, and also while it waits. Under `serve`, a sink also acquires a CPU permit each time it
+//! resumes, so that tenants get equal shares.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -31,22 +31,22 @@ use mz_sink_scheduler::Share;
 pub(crate) struct Clocks {
     limits: [(Limit, Duration); 3],
     usage: Arc<Usage>,
-    /// The other fields are nanoseconds since this.
+    /// The reference point of the timestamps below, which are in nanoseconds.
     start: Instant,
     /// When the call began and when it last made progress, by [`Self::unqueued`].
     began: AtomicU64,
     progress: AtomicU64,
-    /// What rates had made the sink wait until then.
+    /// The value of `Usage::waited` when the call last made progress.
     waited: AtomicU64,
     /// The time that requests of earlier instances were queued.
     queued_before: Duration,
-    /// When a thread last began to work on the call; 0 while the call waits.
+    /// When the current poll of the call began; 0 between polls.
     taken_up: AtomicU64,
-    /// CPU time before that.
+    /// The call's CPU time in nanoseconds, excluding the current poll.
     cpu: AtomicU64,
     /// Whether the guest is waiting for the source, which is not idleness.
     is_starved: AtomicBool,
-    /// Where a turn at the processor comes from; `None` if the sink need not wait for one.
+    /// The tenant's share of the CPU permits; `None` if the sink runs without a permit.
     processor: Option<Share>,
 }
 
@@ -71,12 +71,12 @@ impl Clocks {
         }
     }
 
-    /// At least 1, because 0 means "not yet".
+    /// Returns the nanoseconds since `start`, but at least 1, because 0 means "not set".
     fn now(&self) -> u64 {
         (self.start.elapsed().as_nanos() as u64).max(1)
     }
 
-    /// Like [`Self::now`], on a clock that stands still while a request is queued.
+    /// Like [`Self::now`], but excludes the time during which a request was queued.
     fn unqueued(&self) -> u64 {
         let queued = self
             .usage
@@ -86,19 +86,19 @@ impl Clocks {
         self.now().saturating_sub(queued.as_nanos() as u64).max(1)
     }
 
-    /// Nanoseconds since some start.
+    /// Returns the guest's monotonic clock: nanoseconds since an arbitrary point.
     pub(crate) fn monotonic(&self) -> u64 {
         self.now()
     }
 
-    /// The guest has made progress with its rows.
+    /// Records that the guest has made progress with its rows, which restarts the idle clock.
     pub(crate) fn progress(&self) {
         self.progress.store(self.unqueued(), Relaxed);
         self.waited.store(self.usage.waited(), Relaxed);
     }
 
-    /// A snapshot has advanced. It may be of any size, so only limits that an operator has lowered
-    /// apply to the whole of it.
+    /// Restarts the CPU and call clocks when a snapshot advances, because a snapshot can have any
+    /// size. A limit that the operator has lowered still applies to the whole call.
     pub(crate) fn renew(&self) {
         let ([(_, cpu), _, (_, call)], default) = (self.limits, Limits::default());
         if cpu >= default.cpu_timeout {
@@ -122,7 +122,7 @@ impl Clocks {
         self.progress.swap(0, Relaxed) != 0
     }
 
-    /// What each clock shows.
+    /// Returns the elapsed time on the CPU, idle and call clocks, in that order.
     fn times(&self) -> [Duration; 3] {
         let now = self.now();
         let working = match self.taken_up.load(Relaxed) {
@@ -131,7 +131,8 @@ impl Clocks {
         };
         let unqueued = self.unqueued();
         let since = |then: &AtomicU64| unqueued.saturating_sub(then.load(Relaxed));
-        // A sink cannot help it that it waits for a rate. But it must not go on like this for ever.
+        // Backoff after a 429 is not idle time, but at most one `idle_timeout` of it is excused, so
+        // that a sink cannot back off forever.
         let [_, (_, idle), _] = self.limits;
         let waited = self.usage.waited() - self.waited.load(Relaxed);
         let waited = waited.min(idle.as_nanos() as u64);
@@ -147,7 +148,7 @@ impl Clocks {
         .map(Duration::from_nanos)
     }
 
-    /// Whether the call may go on.
+    /// Returns an error if any clock has exceeded its limit.
     pub(crate) fn check(&self) -> Result<(), Exceeded> {
         for ((limit, allowed), time) in self.limits.into_iter().zip(self.times()) {
             let (time, allowed) = (time.as_millis() as u64, allowed.as_millis() as u64);
@@ -156,8 +157,8 @@ impl Clocks {
         Ok(())
     }
 
-    /// How long the call may wait before the clocks must be checked again. This leaves out the CPU
-    /// clock, which stands still while the call waits.
+    /// Returns how long the call may wait before the clocks must be checked again. Ignores the CPU
+    /// clock, which does not run while the call waits.
     fn left(&self) -> Duration {
         let left = self.limits.into_iter().zip(self.times()).skip(1);
         left.map(|((_, allowed), time)| allowed.saturating_sub(time))
@@ -202,7 +203,7 @@ impl Clocks {
             if polled.is_ready() {
                 return polled;
             }
-            // If there was progress since the alarm was set, it is set again.
+            // Progress may have moved the deadline since the timer was set. If so, set it again.
             while alarm.as_mut().poll(context).is_ready() {
                 if let Err(exceeded) = self.check() {
                     return Poll::Ready(Err(exceeded.into()));

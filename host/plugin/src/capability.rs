@@ -23,7 +23,7 @@ pub trait Capability: Clone + Send + Sync + 'static {
     const NOT_GRANTED: &'static str;
     /// The warning of `check` if the capability is granted but not imported.
     const NOT_IMPORTED: &'static str;
-    /// Whether it reads `[capabilities.NAME]`. If not, that section is refused.
+    /// Whether the capability reads `[capabilities.NAME]`. If not, that section is refused.
     const HAS_SECTION: bool = true;
 
     /// Per-instance state, such as open transactions.
@@ -38,7 +38,7 @@ pub trait Capability: Clone + Send + Sync + 'static {
     /// The capability with nothing granted.
     fn deny_all() -> Self;
 
-    /// Whether it implements an import, given by its full name and version.
+    /// Whether the capability implements an import, given by its full name and version.
     fn provides(import: &str) -> bool {
         import.starts_with(&format!("materialize:sink/{}@", Self::NAME))
     }
@@ -46,7 +46,7 @@ pub trait Capability: Clone + Send + Sync + 'static {
     /// Defines the host functions.
     ///
     /// # Errors
-    /// Returns an error if one is already defined.
+    /// Returns an error if one of the functions is already defined.
     fn add_to_linker<T: StoreData>(linker: &mut Linker<T>) -> wasmtime::Result<()>;
 
     /// Creates the state of an instance.
@@ -98,7 +98,7 @@ pub trait StoreData: Send + 'static {
     fn capability<C: Capability>(&mut self) -> (&C, &mut C::State, &mut HostState);
 }
 
-/// The configured capabilities of one sink. One that is absent denies everything.
+/// The configured capabilities of one sink. An absent capability denies everything.
 #[derive(Clone, Default)]
 pub struct Capabilities(BTreeMap<TypeId, Arc<dyn AnyCapability>>);
 

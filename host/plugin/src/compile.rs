@@ -30,21 +30,21 @@ use crate::runtime;
 /// A compiler process that has not ended after this many times its CPU limit is stuck.
 const PATIENCE: u32 = 5;
 
-/// What the system sends to a process that has used up its time (SIGXCPU).
+/// SIGXCPU, which the kernel sends to a process that has reached its CPU time limit.
 const TIME_IS_UP: i32 = 24;
 
-/// Most threads of a compiler process. Each takes memory, so their number must not grow with the
-/// machine.
+/// The maximum number of threads in a compiler process. Each takes memory, so their number must not
+/// grow with the machine.
 const THREADS: usize = 8;
 
 /// The exit code of a compiler process that says on standard output why it refuses a component.
 const REFUSED: u8 = 3;
 
-/// The longest such reason, in bytes.
+/// The maximum length of a compiler process's error message, in bytes.
 const REASON: usize = 4 << 10;
 
-/// Set for a compiler process that is to use Winch. Its arguments are fixed, because programs that
-/// embed the runtime parse them.
+/// The environment variable that makes a compiler process use Winch. It is not an argument, because
+/// programs that embed the runtime parse a fixed list of arguments.
 const USE_WINCH: &str = "MZ_WASM_SINK_WINCH";
 
 /// Where components are compiled.
@@ -57,13 +57,13 @@ pub enum Compiler {
     Process(CompilerProcess),
 }
 
-/// A program that calls [`compile_for_parent`], and what it may use.
+/// A program that calls [`compile_for_parent`], and its resource limits.
 #[derive(Clone, Debug)]
 pub struct CompilerProcess {
-    /// The program: this one, since it must have the same compiler.
+    /// The executable. It must be the current program, so that the compiler is the same.
     pub program: PathBuf,
-    /// The arguments that make it call that function. The two arguments of the function follow
-    /// them.
+    /// The arguments that make the program call `compile_for_parent`. That function's two
+    /// arguments, `memory` and `seconds`, are appended to them.
     pub arguments: Vec<OsString>,
     /// Bytes of memory. Set by the operator as `limits.component.compile_memory`.
     pub memory: u64,
@@ -95,7 +95,7 @@ impl Compiler {
 struct Ended {
     status: ExitStatus,
     output: Vec<u8>,
-    /// The beginning of what it said on standard error.
+    /// The beginning of the process's standard error.
     errors: String,
 }
 
@@ -172,7 +172,7 @@ impl CompilerProcess {
             .spawn()
     }
 
-    /// Sends it the component and reads its output; `None` when that took too long.
+    /// Sends the component to `child` and collects its output. Returns `None` on a timeout.
     fn wait(&self, mut child: Child, component: &[u8]) -> io::Result<Option<Ended>> {
         let (input, output, errors) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
@@ -184,7 +184,7 @@ impl CompilerProcess {
             // The output ends with the process, or is cut off at `most` bytes.
             scope.spawn(move || tell.send(read(output, most)));
             let output = told.recv_timeout(self.timeout.saturating_mul(PATIENCE));
-            // Does nothing to a process that has ended; after it, both threads end.
+            // Killing a process that has exited is a no-op. Its pipes close, so both threads end.
             child.kill()?;
             let status = child.wait()?;
             let Ok(output) = output else {
@@ -200,7 +200,7 @@ impl CompilerProcess {
     }
 }
 
-/// At most so many bytes of a stream.
+/// Reads at most `most` bytes from `stream`.
 fn read(stream: Option<impl Read>, most: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if let Some(stream) = stream {
@@ -209,14 +209,15 @@ fn read(stream: Option<impl Read>, most: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Whether a program has run out of memory, by the messages of Rust and of the system.
+/// Whether `errors` has the out-of-memory message of Rust's allocator or of the operating system.
 fn is_out_of_memory(errors: &str) -> bool {
     errors.contains("memory allocation of") || errors.contains("Cannot allocate memory")
 }
 
-/// What a [`CompilerProcess`] does: compiles the component on standard input to standard output.
+/// The entry point of a [`CompilerProcess`]: compiles the component on standard input, and writes
+/// the result to standard output.
 ///
-/// First it limits itself to so many bytes of memory and seconds of CPU time.
+/// The process first limits itself to `memory` bytes and to `seconds` of CPU time.
 pub fn compile_for_parent(memory: u64, seconds: u64) -> ExitCode {
     let compiled = limit(memory, seconds)
         .map_err(|error| format!("cannot set resource limits for the compiler: {error}"))
@@ -233,23 +234,23 @@ pub fn compile_for_parent(memory: u64, seconds: u64) -> ExitCode {
     }
 }
 
-/// Makes the system end this process when it takes more.
+/// Sets the resource limits of this process, which dies if it exceeds them.
 fn limit(memory: u64, seconds: u64) -> io::Result<()> {
-    // A parent that is killed cannot end its compiler, so the system does it.
+    // A parent that is killed cannot stop its compiler process, so have the kernel do so.
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
-    // This counts private writable memory, but not address space that is only reserved. macOS
-    // counts both, and rejects any useful limit with EINVAL.
+    // `RLIMIT_DATA` counts private writable memory, but not address space that is only reserved.
+    // macOS counts both, and rejects any useful limit with EINVAL.
     if !cfg!(target_os = "macos") {
         lower(Resource::Data, memory, memory)?;
     }
-    // At the first limit the system sends SIGXCPU, which shows the reason. At the second it kills
-    // the process.
+    // At the soft limit the kernel sends SIGXCPU, from which the parent recognises a timeout. At
+    // the hard limit it kills the process.
     lower(Resource::Cpu, seconds, seconds.saturating_add(1))?;
     lower(Resource::Core, 0, 0)
 }
 
-/// Sets a limit, unless there is a lower one.
+/// Sets the soft and hard limits of `resource`, both capped at the existing hard limit.
 fn lower(resource: Resource, current: u64, maximum: u64) -> io::Result<()> {
     let now = getrlimit(resource).maximum.unwrap_or(u64::MAX);
     let limit = Rlimit {

@@ -29,10 +29,10 @@ use crate::text::{clean, shown};
 
 /// The longest name and version in a description, in bytes.
 const NAME: usize = 256;
-/// All of a description, in bytes.
+/// The maximum size of a whole description, in bytes.
 const DESCRIPTION: usize = 1 << 20;
-/// Limits of an instance that only describes itself: its memory, its CPU time, and the time that
-/// this may take on a busy machine.
+/// The limits of an instance that only runs `describe`: its memory, its CPU time, and its
+/// wall-clock time, which allows for a busy machine.
 const DESCRIBE_MEMORY: usize = 256 << 20;
 const DESCRIBE_CPU: Duration = Duration::from_secs(3);
 const DESCRIBE_TIME: Duration = Duration::from_secs(60);
@@ -69,11 +69,11 @@ pub struct Inspection {
     pub name: String,
     /// The sink's own version.
     pub version: String,
-    /// What it promises about its target.
+    /// The sink's delivery guarantee.
     pub guarantee: Guarantee,
-    /// How it wants changes expressed.
+    /// The envelope in which the sink receives changes.
     pub envelope: Envelope,
-    /// Whether it wants only the last change per key of a batch.
+    /// Whether the sink receives only the last change per key of a batch.
     pub netted: bool,
     /// JSON Schema of its configuration, as text; not checked here.
     pub config_schema: String,
@@ -83,9 +83,9 @@ pub struct Inspection {
     pub digest: String,
     /// See [`SinkComponent::size`].
     pub size: u64,
-    /// Its imports, sorted: what it may ask the host for.
+    /// The component's imports, sorted. They bound what it can request from the host.
     pub imports: Vec<String>,
-    /// Its exports, sorted.
+    /// The component's exports, sorted.
     pub exports: Vec<String>,
 }
 
@@ -109,7 +109,8 @@ impl SinkComponent {
         Self::load_pinned(engine, path, None)
     }
 
-    /// The same for a file that must have a certain digest, as [`Self::digest`] gives it.
+    /// Like `load`, but requires the file to have the `pinned` digest, in the format of
+    /// [`Self::digest`].
     ///
     /// # Errors
     /// As [`Self::load`]; [`LoadError::Digest`] before anything in the file is looked at.
@@ -121,7 +122,7 @@ impl SinkComponent {
         Self::link(engine, path, Binary::read(path, &engine.limits, pinned)?)
     }
 
-    /// The same for a component in memory, which `name` stands for in errors.
+    /// Like `load_pinned`, for a component in memory. `name` identifies it in errors.
     ///
     /// # Errors
     /// As [`Self::load_pinned`].
@@ -140,7 +141,7 @@ impl SinkComponent {
 
     fn link(engine: &Engine, path: &Path, mut binary: Binary) -> Result<Self, LoadError> {
         let mut structure = binary.structure(&engine.limits)?;
-        // Reading its own script is no permission, so the import is not shown.
+        // An engine's import of its own script grants nothing, so omit it from the listed imports.
         let imports = &mut structure.imports;
         let is_engine = imports
             .extract_if(.., |name| name == script::INTERFACE)
@@ -194,26 +195,27 @@ impl SinkComponent {
         self.size
     }
 
-    /// Whether it exports `maintenance`.
+    /// Whether the component exports `maintenance`.
     pub fn has_maintenance(&self) -> bool {
         self.maintenance.is_some()
     }
 
-    /// Whether it exports `read-back`. Internal.
+    /// Whether the component exports `read-back`. Internal.
     #[doc(hidden)]
     pub fn has_read_back(&self) -> bool {
         self.read_back.is_some()
     }
 
-    /// Whether it exports `retirement`.
+    /// Whether the component exports `retirement`.
     pub fn has_retirement(&self) -> bool {
         self.retirement.is_some()
     }
 
-    /// Asks the component what it is, in an instance that is granted nothing.
+    /// Calls the component's `describe`, in an instance that is granted nothing.
     ///
     /// # Errors
-    /// [`LoadError::Describe`] when it fails, loops, says too much or takes too much memory.
+    /// [`LoadError::Describe`] if the call traps, times out, returns too large a description or
+    /// uses too much memory.
     pub async fn inspect(&self) -> Result<Inspection, LoadError> {
         let cpu_timeout = if self.script.is_some() {
             DESCRIBE_SCRIPT_CPU
@@ -300,8 +302,8 @@ impl std::fmt::Debug for SinkComponent {
     }
 }
 
-/// Why a component did not describe itself. The limits for this are fixed, so the text names no
-/// setting.
+/// Converts a failure of `describe` into an error. The limits of that call are fixed, so the
+/// message names no setting.
 fn not_described(error: wasmtime::Error, cpu_timeout: Duration) -> LoadError {
     let exceeded = error.downcast_ref::<Exceeded>();
     LoadError::Describe(match exceeded.map(|exceeded| exceeded.limit) {
@@ -321,7 +323,7 @@ fn not_described(error: wasmtime::Error, cpu_timeout: Duration) -> LoadError {
     })
 }
 
-/// The compiled form of a component: from the cache, or made now and kept.
+/// Returns the compiled component from the cache, or compiles and caches it.
 fn compiled(engine: &Engine, binary: &Binary, is_engine: bool) -> Result<Component, LoadError> {
     let cached = |wasm| {
         engine
@@ -329,7 +331,7 @@ fn compiled(engine: &Engine, binary: &Binary, is_engine: bool) -> Result<Compone
             .as_ref()?
             .get(wasm, &Origin::new(wasm, &binary.digest))
     };
-    // An edit does not change a script's engine, so optimising it pays off.
+    // Editing a script does not change its engine, so optimising the engine pays off.
     let is_rebuilt_often = !is_engine && binary.bytes.len() >= BASELINE_SIZE;
     let baseline = engine.baseline.as_ref().filter(|_| is_rebuilt_often);
     let lookup = || cached(&engine.wasm).or_else(|| cached(baseline?));
@@ -362,7 +364,7 @@ fn compiled(engine: &Engine, binary: &Binary, is_engine: bool) -> Result<Compone
     compile(&engine.wasm, Strategy::Cranelift)
 }
 
-/// Everything that the host offers. What a guest does not import costs nothing.
+/// Creates a linker with all host functions. Those that a guest does not import cost nothing.
 fn linker(engine: &Engine, component: &Component) -> wasmtime::Result<Linker<State>> {
     type Own = HasSelf<State>;
     let mut linker = Linker::new(component.engine());

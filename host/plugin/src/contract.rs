@@ -1,4 +1,4 @@
-//! Whether the names that a component imports and exports are those of the contract.
+//! Checks the names of a component's imports and exports against the contract.
 
 use std::path::Path;
 
@@ -61,7 +61,7 @@ pub(crate) fn check(
     }
 }
 
-/// Whether one of these exports is this interface of the contract.
+/// Whether `exports` contains the contract's `interface`, in any version.
 pub(crate) fn has(exports: &[String], interface: &str) -> bool {
     let mut interfaces = exports.iter().filter_map(|name| parse(name));
     interfaces.any(|(found, _)| found == interface)

@@ -145,7 +145,7 @@ pub(crate) fn pull_error(error: PullError) -> changes::PullError {
     }
 }
 
-/// A guest's error, its texts made safe to log.
+/// Converts a guest's error, and sanitises its strings for logging.
 pub(crate) fn sink_error(error: wit::Error) -> SinkError {
     match error {
         wit::Error::Retryable(f) => SinkError::Retryable(failure(f)),
@@ -158,7 +158,8 @@ pub(crate) fn sink_error(error: wit::Error) -> SinkError {
     }
 }
 
-/// The error of a call in which the host has denied something: probably, this is the reason.
+/// Adds the host's `report` on a failed call to the call's error. A denial or failed request that
+/// the host has recorded is probably the cause.
 pub(crate) fn with_report(error: SinkError, report: &Report) -> SinkError {
     let mut error = match (error, report.permanent) {
         (SinkError::Retryable(failure) | SinkError::Unknown(failure), Some(code)) => {
@@ -191,7 +192,7 @@ pub(crate) fn with_report(error: SinkError, report: &Report) -> SinkError {
     error
 }
 
-/// A checkpoint text as a guest gives it.
+/// Checks that a checkpoint which the guest has returned is within the contract's size limit.
 pub(crate) fn checkpoint(text: Option<String>) -> Result<Option<String>, SinkError> {
     match text {
         Some(text) if text.len() > MAX_BYTES => Err(SinkError::Permanent(host_failure(

@@ -1,4 +1,4 @@
-//! The compiler and the clock that keeps guests from running for ever.
+//! The WebAssembly engine, and the epoch thread that interrupts long-running guests.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub const TICK: Duration = Duration::from_millis(10);
 /// Default size of the cache of compiled components, in bytes.
 const CACHE_SIZE: u64 = 1 << 30;
 
-/// How an [`Engine`] is made.
+/// The settings of an [`Engine`].
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
     /// Where compiled components are kept; `None` compiles each time.
@@ -31,10 +31,10 @@ pub struct EngineOptions {
     pub compiler: Compiler,
     /// Limits on the structure of a component.
     pub limits: ComponentLimits,
-    /// For a process with many sinks: reserves address space for so many instances at the same
-    /// time, about 17 GiB each. More instances fail, as do components with more memories, tables or
-    /// table elements than [`ComponentLimits::default`]. Identical components also share their
-    /// machine code. `None` maps memory for each instance.
+    /// Enables the pooling allocator, for a process with many sinks: reserves address space for
+    /// this many concurrent instances, about 17 GiB each. Further instances fail, as do components
+    /// with more memories, tables or table elements than [`ComponentLimits::default`]. Identical
+    /// components also share their machine code. `None` maps memory for each instance.
     pub pool: Option<u32>,
 }
 
@@ -57,18 +57,18 @@ pub struct Engine {
     /// Winch, for large components without a script that are not in the cache as optimised code.
     pub(crate) baseline: Option<wasmtime::Engine>,
     pub(crate) cache: Option<Cache>,
-    /// `None` only takes components from the cache.
+    /// `None` disables compilation, so that only cached components can be loaded.
     pub(crate) compiler: Option<Compiler>,
     pub(crate) compilations: Arc<Compilations>,
     pub(crate) limits: ComponentLimits,
     pub(crate) capabilities: CapabilityRegistry,
-    /// `None` unless the engine is for many sinks.
+    /// The components in use, whose machine code sinks share. `None` disables the sharing.
     pub(crate) loaded: Option<LoadedComponents>,
 }
 
 impl Engine {
-    /// An engine with a thread that advances its epoch until the last clone, component and
-    /// sink of it is dropped.
+    /// Creates an engine, and a thread that advances its epoch until the engine's last clone,
+    /// component and sink are dropped.
     ///
     /// # Errors
     /// [`LoadError::CacheDirectory`] when the cache directory cannot be made or trusted, and

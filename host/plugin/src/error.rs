@@ -8,7 +8,7 @@ use mz_sink_core::message::{Message, quoted_setting, text};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// The compiler or its ticker could not be set up.
+    /// The wasmtime engine or its epoch thread could not be set up.
     #[error("cannot set up the WebAssembly engine: {0}")]
     Engine(String),
     /// The cache directory cannot be trusted: whoever can write to it can run code in the host.
@@ -24,7 +24,7 @@ pub enum LoadError {
     Read {
         /// The file.
         path: PathBuf,
-        /// The operating system's answer.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// The file is not the one that the operator chose.
@@ -42,15 +42,15 @@ pub enum LoadError {
     Limit {
         /// The file.
         path: PathBuf,
-        /// What it has or needs, such as `has 9500 memories`.
+        /// How the component exceeds the limit, such as `has 9500 memories`.
         found: String,
         /// The name of the setting under `limits.component`.
         setting: &'static str,
-        /// Its value, with the unit.
+        /// The setting's value, with its unit.
         allowed: String,
     },
-    /// The component instantiates something that is passed to it, so the number of its instances is
-    /// not known.
+    /// The component instantiates a module or component that is passed to it, so its instances
+    /// cannot be counted in advance.
     #[error("{}", self.message())]
     HandedOn {
         /// The file.
@@ -59,12 +59,12 @@ pub enum LoadError {
     /// The component is not in the cache, and the engine may not compile it.
     #[error("the component is not compiled yet")]
     NotCompiled,
-    /// The compiler ended without an answer.
+    /// The compiler process could not be run, or ended without a usable result.
     #[error("the compiler failed on {path}: {reason}", path = path.display())]
     Compiler {
         /// The file.
         path: PathBuf,
-        /// How it ended.
+        /// The process's exit status, or what else went wrong.
         reason: String,
     },
     /// The file is not WebAssembly at all.
@@ -96,7 +96,7 @@ pub enum LoadError {
         /// What the validator says.
         reason: String,
     },
-    /// A component made for something else.
+    /// The component is valid, but does not export the sink interface.
     #[error("{path} is not a sink: it does not export `{missing}`", path = path.display())]
     NotASink {
         /// The file.
@@ -114,12 +114,12 @@ pub enum LoadError {
         /// What this host supports.
         supported: &'static str,
     },
-    /// The component wants something that the host does not offer.
+    /// The component has imports that the host does not provide.
     #[error("{}", self.message())]
     UnknownImports {
         /// The file.
         path: PathBuf,
-        /// Their names, sorted.
+        /// The names of the unknown imports, sorted.
         imports: Vec<String>,
     },
     /// The names match the contract, but the types do not.
@@ -189,7 +189,7 @@ impl LoadError {
         }
     }
 
-    /// A stable word for the kind of error.
+    /// Returns the stable error code.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Limit { .. } => "component-limit",
@@ -199,7 +199,7 @@ impl LoadError {
     }
 }
 
-/// The first names of a list that can be of any length.
+/// Joins the first few `names` and counts the rest, because the list can have any length.
 fn some(names: &[String]) -> String {
     const SHOWN: usize = 10;
     let shown = names[..names.len().min(SHOWN)].join(", ");

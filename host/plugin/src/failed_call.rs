@@ -1,5 +1,5 @@
-//! Hands the details of a failed call to a recorder. They can quote rows, so the call's error gets only
-//! the origin and a pointer to them.
+//! Passes the details of a failed call to a recorder. The details can quote rows, so the call's
+//! error gets only the target's origin and the command that shows them.
 
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,7 +23,7 @@ pub struct CallFailure {
     pub code: String,
     /// The message of its error.
     pub message: String,
-    /// The response that caused it.
+    /// The target's response that caused the failure.
     pub response: Option<TargetResponse>,
     /// The guest's exception and trace, and the stack of a trap.
     pub trace: Option<String>,
@@ -69,7 +69,7 @@ pub(crate) fn stack(error: &wasmtime::Error) -> Option<String> {
     Some(stack)
 }
 
-/// What a call has left behind besides its result.
+/// The diagnostic data that was collected during a call, apart from its result.
 #[derive(Default)]
 pub(crate) struct Evidence {
     pub(crate) responses: Responses,
@@ -78,7 +78,8 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// Records the error of a call, and adds to it where the rest can be seen.
+    /// Records a failed call, and appends to `error` the target's origin or the command that shows
+    /// the details.
     pub(crate) fn record(
         self,
         recorder: &dyn FailureRecorder,
@@ -122,7 +123,8 @@ impl Evidence {
             _ => return,
         };
         let message = failure.message.trim_end_matches(['.', ' ']);
-        // After a semicolon, it would look like the next statement of advised SQL.
+        // Use a full stop: after a semicolon, the pointer would look like another statement of any
+        // SQL that the message suggests.
         failure.message = format!("{message}. {pointer}");
     }
 }

@@ -95,7 +95,8 @@ impl HostState {
         self.handles.dropped();
     }
 
-    /// Unwraps a host call's result, which stays charged to the budget until the next one.
+    /// Unwraps a host call's result, which stays charged to the budget until the next result
+    /// replaces it.
     pub fn hand_over<T>(&mut self, held: Held<T>) -> T {
         let (value, permit) = held.into_parts();
         self.result_permit = permit;
@@ -107,7 +108,7 @@ impl HostState {
         self.reporter.deny(code, message);
     }
 
-    /// Reports failures from a task that outlives the host call.
+    /// Returns a reporter, with which a task that outlives the host call can report failures.
     pub fn reporter(&self) -> Reporter {
         self.reporter.clone()
     }

@@ -1,18 +1,18 @@
-//! Stands between a sink and its targets, to test what the sink does when something fails there.
+//! Intercepts a sink's calls to its targets, so that tests can inject faults.
 //!
 //! ```text
 //!   guest ── call ──> before: FaultAction ──> target, or not ──> after ── answer, or a failure ──> guest
 //! ```
 //!
-//! Without an [`Interposer`], nothing of this runs. An interposer decides, and the capabilities do
-//! what it says: each turns a [`FaultAction`] into what the guest would see of the real failure.
+//! Without an [`Interposer`], none of this runs. The interposer chooses a [`FaultAction`], and each
+//! capability turns that into what the guest would see of the real failure.
 
 use std::pin::Pin;
 use std::sync::Arc;
 
 use crate::Hazard;
 
-/// Something that an interposer lets a call wait for. If it never ends, the call never returns.
+/// A future with which an interposer delays a call. If it never completes, the call never returns.
 pub type Pause<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A call that would reach a target.
@@ -48,40 +48,40 @@ pub enum Call<'a> {
 
 /// The fault to inject into a call.
 pub enum FaultAction {
-    /// It reaches the target, and the answer comes back.
+    /// The call reaches the target, and the response comes back.
     Passes,
-    /// It certainly does not reach the target, and the sink knows that.
+    /// The call does not reach the target, and the sink knows that.
     Refused,
-    /// It does not reach the target, but the sink cannot know that.
+    /// The call does not reach the target, but the sink cannot know that.
     Lost,
-    /// It reaches the target, but no answer comes back.
+    /// The call reaches the target, but no response comes back.
     AnswerLost,
-    /// The sink gets no answer, and the call reaches the target when the pause ends. What the pause
-    /// gives is dropped as soon as the target has answered. For PostgreSQL, it is like
-    /// [`FaultAction::Lost`].
+    /// The sink gets no response, and the call reaches the target when the pause ends. The pause's
+    /// output is a guard, which is dropped as soon as the target has responded. For PostgreSQL,
+    /// this acts like [`FaultAction::Lost`].
     Late(Pause<Box<dyn Send>>),
-    /// It reaches the target twice, and the second answer comes back. For PostgreSQL, it
-    /// passes.
+    /// The call reaches the target twice, and the second response comes back. For PostgreSQL, no
+    /// fault is injected.
     Twice,
-    /// It does not reach the target, and this HTTP status comes back, with `retry-after: 0`.
-    /// PostgreSQL reports that the transaction could not be serialized, and Redis that it is loading.
+    /// The call does not reach the target, and this HTTP status comes back, with `retry-after: 0`.
+    /// PostgreSQL reports a serialization failure instead, and Redis that it is loading.
     Status(u16),
 }
 
 /// How a call ended.
 #[derive(Clone, Copy, Debug)]
 pub enum CallOutcome<'a> {
-    /// With this HTTP status.
+    /// The call got a response with this HTTP status.
     Status(u16),
-    /// As it should.
+    /// A call other than an HTTP request succeeded.
     Done,
-    /// Without an answer, with this failure.
+    /// The call failed with this message. For HTTP, there was no response.
     Failed(&'a str),
-    /// The host has not allowed it.
+    /// The host refused the call.
     Refused,
 }
 
-/// Decides what becomes of the calls of one sink.
+/// Decides which faults to inject into the calls of one sink.
 pub trait Interposer: Send + Sync + 'static {
     /// Called for each call, in the order in which the sink makes them. Returns a number for
     /// [`Self::after`], and what to wait for before the call is made.

@@ -13,8 +13,8 @@ const VALUE: usize = 4;
 /// Bytes that a chunk has per row in addition to the columns: time, operation, ordinal.
 const FIXED: usize = 13;
 
-/// JSON of this view's rows is at most about this many times as long as their columns. That is
-/// for rows as short as they can be; with long texts it is less.
+/// Estimates an upper bound on the ratio of JSON size to columnar size for the rows of `view`. It
+/// assumes the shortest possible rows, because long strings lower the ratio.
 pub(crate) fn factor(view: &View) -> usize {
     let shortest = FIXED + view.columns.iter().map(width).sum::<usize>();
     let names = view.columns.iter().map(|c| c.name.len() + NAME);
@@ -25,7 +25,7 @@ pub(crate) fn factor(view: &View) -> usize {
     VALUE + longest_field.unwrap_or(0) / 2 + (ROW + names.sum::<usize>()).div_ceil(shortest)
 }
 
-/// The least that a value takes in a chunk, in bytes. A NULL keeps its place.
+/// Returns the minimum size of a value in a chunk, in bytes. A NULL takes the same space.
 fn width(column: &Column) -> usize {
     match ColumnData::for_type(&column.ty).values {
         Values::Booleans(_) => 1,

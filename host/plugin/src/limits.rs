@@ -17,11 +17,11 @@ pub struct Limits {
     pub host_memory: usize,
     /// CPU time of one call, in the guest's code and in the host's code for it.
     pub cpu_timeout: Duration,
-    /// How long a call may take without progress. Progress is a row that the guest reads or rejects
-    /// for the first time in this `write`. Rows that it reads again after a rewind also count, but
-    /// only for the first 16 rewinds. Nothing else counts: not the end of the rows, responses of a
-    /// server, log lines, clocks or random bytes. Time in the host's request queue is left out, and
-    /// so are the guest's own pauses after a 429, up to this limit.
+    /// How long a call may take without progress. Progress is a row that the guest reads,
+    /// acknowledges or rejects for the first time in this `write`. Rows that it reads again after a
+    /// rewind also count, but only for the first 16 rewinds. Nothing else counts: not the end of
+    /// the rows, responses of a server, log lines, clocks or random bytes. Time in the host's
+    /// request queue is left out, and so are the guest's own pauses after a 429, up to this limit.
     pub idle_timeout: Duration,
     /// How long one call may take, apart from time in the host's request queue.
     pub call_timeout: Duration,
@@ -67,7 +67,7 @@ impl Default for Limits {
     }
 }
 
-/// A limit that a running sink can meet.
+/// A limit that a running sink can exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Limit {
@@ -168,7 +168,7 @@ impl Limit {
         self.about().0
     }
 
-    /// The name of the setting without its table.
+    /// The name of the setting without the prefix of its TOML table, such as `component.`.
     fn name(self) -> &'static str {
         let setting = self.setting();
         setting.rsplit_once('.').map_or(setting, |(_, name)| name)
@@ -198,7 +198,7 @@ impl Limit {
     }
 }
 
-/// A sink wanted more than it may have.
+/// The error when a sink exceeds a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{}: {} requested, but `limits.{}` allows {}; {}",
@@ -211,13 +211,13 @@ impl Limit {
 pub struct Exceeded {
     /// The limit.
     pub limit: Limit,
-    /// What the sink wanted, in all: bytes, milliseconds or a number.
+    /// The total that the sink requested: bytes, milliseconds or a count.
     pub wanted: u64,
-    /// What it may have.
+    /// The limit's value, in the same unit.
     pub allowed: u64,
 }
 
-/// The most that a sink has used, or wanted, of each limit since it was made.
+/// The peak amount of each limit that a sink has used or requested since it was created.
 #[derive(Debug, Default)]
 pub struct Usage {
     most: [AtomicU64; Limit::ALL.len()],
@@ -236,24 +236,24 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The most so far: bytes, milliseconds or a number.
+    /// Returns the peak usage of `limit`: bytes, milliseconds or a count.
     pub fn most(&self, limit: Limit) -> u64 {
         self.most[limit as usize].load(Relaxed)
     }
 
-    /// Limits of which more than half was used, with the most so far and what is allowed.
+    /// Returns each limit whose peak usage exceeds half of its value, with the peak and the value.
     pub fn near_limit(&self) -> Vec<(Limit, u64, u64)> {
         let used = Limit::ALL.map(|limit| (limit, self.most(limit), self.allowed(limit)));
         let is_near = |&(_, most, allowed): &(Limit, u64, u64)| most > allowed / 2;
         used.into_iter().filter(is_near).collect()
     }
 
-    /// What is allowed of a limit; 0 before the sink has used any of it.
+    /// Returns the value of `limit`, or 0 if it has not been checked yet.
     pub fn allowed(&self, limit: Limit) -> u64 {
         self.allowed[limit as usize].load(Relaxed)
     }
 
-    /// A counter that rises whenever a call exceeds a limit that less data could have met.
+    /// Returns how often a size or CPU limit was exceeded, which less data could have avoided.
     pub(crate) fn overruns(&self) -> u64 {
         self.overruns.load(Relaxed)
     }
@@ -263,7 +263,7 @@ impl Usage {
         Duration::from_nanos(self.computed.load(Relaxed))
     }
 
-    /// Notes that a call has computed for so many nanoseconds.
+    /// Adds `nanos` nanoseconds to the sink's CPU time.
     pub(crate) fn has_computed(&self, nanos: u64) {
         self.computed.fetch_add(nanos, Relaxed);
     }
@@ -280,7 +280,8 @@ impl Usage {
         self.throttling.is_throttled()
     }
 
-    /// Returns how long ago a row last got through, if the sink is throttled.
+    /// Returns the time since the sink last acknowledged a row or finished a write, if it is
+    /// throttled.
     #[doc(hidden)]
     pub fn since_throttled_progress(&self) -> Option<Duration> {
         self.throttling.since_progress()
@@ -295,17 +296,18 @@ impl Usage {
         }
     }
 
-    /// Nanoseconds for which rates have made the sink wait so far. Waits at the same time add up.
+    /// Returns the total nanoseconds of the sink's own backoff after a 429. Overlapping waits each
+    /// count in full.
     pub fn waited(&self) -> u64 {
         self.waited.load(Relaxed)
     }
 
-    /// Notes that a rate makes the sink wait.
+    /// Records that the sink backs off for `time` after a 429.
     pub fn has_waited(&self, time: Duration) {
         self.waited.fetch_add(time.as_nanos() as u64, Relaxed);
     }
 
-    /// Notes that `wanted` is used, or refuses it when it is more than `allowed`.
+    /// Records `wanted` in the peak usage of `limit`, and checks it against `allowed`.
     ///
     /// # Errors
     /// Returns the exceeded limit.

@@ -31,7 +31,7 @@ impl LoadedComponents {
         if let Some(linked) = self.lock().get(&key).and_then(Weak::upgrade) {
             return Ok(linked);
         }
-        // Without the lock, because compiling one component must not delay the others.
+        // Link without the lock, because compiling one component must not delay the others.
         let linked = Arc::new(link()?);
         let mut entries = self.lock();
         entries.retain(|_, entry| entry.strong_count() > 0);

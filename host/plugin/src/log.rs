@@ -1,4 +1,4 @@
-//! A guest's log lines, made safe and counted.
+//! Sanitises and rate-limits a guest's log lines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const FRAME: u64 = 100;
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Shortest time between two lines about lines that were dropped, or about the same hazard.
+/// The minimum interval between two reports of dropped lines, or two warnings about one hazard.
 const TELL: Duration = Duration::from_secs(60);
 
 /// Writes a sink's lines to the log under the target `sink`. All instances of a sink share it, so
@@ -34,7 +34,7 @@ pub(crate) struct GuestLog {
     warned: BTreeMap<&'static str, Instant>,
 }
 
-/// A log that allows nothing yet.
+/// The default log drops every line until `limit` sets its quotas.
 impl Default for GuestLog {
     fn default() -> Self {
         Self {
@@ -91,8 +91,8 @@ impl GuestLog {
         self.tell_dropped(now);
     }
 
-    /// Tells the operator what was denied. This counts as a line of the sink, which decides how often
-    /// it happens.
+    /// Logs a denial for the operator. It counts against the sink's log quotas, because the sink
+    /// controls how often denials happen.
     pub(crate) fn denied(&mut self, now: Instant, code: &str, message: &str) {
         if !self.has_room(now) {
             return;
@@ -112,7 +112,7 @@ impl GuestLog {
         }
     }
 
-    /// Whether there may be a line now. Otherwise it counts as dropped.
+    /// Whether the quotas allow another line now. If not, counts the line as dropped.
     fn has_room(&mut self, now: Instant) -> bool {
         let has_room = self.lines.has(now, 1) && self.bytes.has(now, FRAME);
         if !has_room {
@@ -122,7 +122,7 @@ impl GuestLog {
         has_room
     }
 
-    /// Counts a line with so many bytes of text.
+    /// Charges a line with `text` bytes of text to the quotas.
     fn count(&mut self, text: usize) {
         self.lines.used += 1;
         self.bytes.used += FRAME + text as u64;
@@ -149,7 +149,7 @@ impl GuestLog {
     }
 }
 
-/// Logs the last dropped lines when the sink ends.
+/// Reports any dropped lines that are still unreported when the sink ends.
 impl Drop for GuestLog {
     fn drop(&mut self) {
         if self.dropped > 0 {
@@ -158,7 +158,7 @@ impl Drop for GuestLog {
     }
 }
 
-/// An amount that is allowed in each period. A period begins with the first use.
+/// A fixed-window quota. A window begins with the first use after the previous one has ended.
 #[derive(Debug)]
 struct Allowance {
     allowed: u64,
@@ -177,7 +177,7 @@ impl Allowance {
         }
     }
 
-    /// Whether there is room for so much now.
+    /// Whether `wanted` more fits in the current window. Starts a new window if that has expired.
     fn has(&mut self, now: Instant, wanted: u64) -> bool {
         let is_over = |began: Instant| now.duration_since(began) >= self.period;
         if self.began.is_none_or(is_over) {

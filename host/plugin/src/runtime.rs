@@ -8,9 +8,9 @@ use crate::structure::ComponentLimits;
 /// Stack of a guest, in bytes. Interpreters inside guests recurse deeply.
 const GUEST_STACK: usize = 2 << 20;
 
-/// The compiler and runtime alone. Compiled components fit every process of this program, because
-/// all have the same settings. Only the places of instances differ, and code does not depend on
-/// those: with `pool` there are places for so many instances at the same time.
+/// Creates a wasmtime engine, without an epoch thread. Every process of this program uses the same
+/// settings, so they can share compiled components. Only instance allocation differs, which does
+/// not affect the code: `pool` enables the pooling allocator for that many concurrent instances.
 pub(crate) fn new(strategy: Strategy, pool: Option<u32>) -> Result<wasmtime::Engine, LoadError> {
     let mut config = wasmtime::Config::new();
     config
@@ -26,9 +26,9 @@ pub(crate) fn new(strategy: Strategy, pool: Option<u32>) -> Result<wasmtime::Eng
     wasmtime::Engine::new(&config).map_err(|e| LoadError::Engine(format!("{e:#}")))
 }
 
-/// Places for instances that have at most the memories and tables of `limits`. They take address
-/// space only: what an instance has used goes back to the system at its end, so its successor finds
-/// zeros.
+/// Configures a pool of slots for `instances` instances, each with at most the memories and tables
+/// of `limits`. A slot takes only address space: its pages are returned to the operating system
+/// when its instance ends, so the next instance finds them zeroed.
 fn places(instances: u32, limits: &ComponentLimits) -> PoolingAllocationConfig {
     let number = |limit: u64| u32::try_from(limit).unwrap_or(u32::MAX);
     let (memories, tables) = (number(limits.memories), number(limits.tables));
@@ -43,7 +43,7 @@ fn places(instances: u32, limits: &ComponentLimits) -> PoolingAllocationConfig {
         .max_tables_per_component(tables)
         .max_tables_per_module(tables)
         .table_elements(usize::try_from(limits.table_elements).unwrap_or(usize::MAX))
-        // These take no place before they are used. `structure` limits them for each component.
+        // The pool reserves nothing for core instances. `structure` limits them for each component.
         .total_core_instances(u32::MAX)
         .max_core_instance_size(isize::MAX as usize)
         .max_component_instance_size(isize::MAX as usize);

@@ -28,24 +28,24 @@ use crate::text::shown;
 use mz_sink_scheduler::Share;
 use page_size::PageSize;
 
-/// The longest text about a trap in the log, in bytes. It has a line for each function on the
-/// stack.
+/// The maximum length of a trap's description in the log, in bytes. The description has a line for
+/// each stack frame.
 const TRAP: usize = 16 << 10;
 
 /// The maximum number of warnings from `diagnostics`, and the length of each in bytes.
 const MAX_WARNINGS: usize = 100;
 const WARNING: usize = 2 << 10;
 
-/// What a sink is given and allowed.
+/// The identity, configuration, limits and grants of a sink.
 #[derive(Clone)]
 pub struct PluginOptions {
-    /// What it may use.
+    /// The sink's resource limits.
     pub limits: Limits,
     /// What the operator granted.
     pub capabilities: Capabilities,
     /// The sink's identity, also in its log lines.
     pub sink_id: String,
-    /// Its own configuration as JSON, already valid against its schema.
+    /// The sink's own configuration as JSON, already validated against its schema.
     pub config_json: String,
 }
 
@@ -60,14 +60,14 @@ pub struct Page {
 
 /// A sink component with at most one instance.
 ///
-/// After a trap, an exceeded limit or a call that was given up, the instance is gone and
-/// [`open`](Self::open) makes a new one. Must be used within a Tokio runtime.
+/// After a trap, an exceeded limit or a cancelled call, the instance is dropped and
+/// [`open`](Self::open) creates a new one. Must be used within a Tokio runtime.
 pub struct PluginSink {
     component: SinkComponent,
     options: PluginOptions,
     account: Account,
     instance: Option<Instance>,
-    /// What the instance was opened for.
+    /// The views with which the instance was opened.
     views: Vec<View>,
     /// The size of `read-back` pages, by view.
     page_sizes: HashMap<u32, PageSize>,
@@ -95,20 +95,20 @@ impl PluginSink {
         }
     }
 
-    /// Sets what keeps the details of failed calls. Internal.
+    /// Sets the recorder that stores the details of failed calls. Internal.
     #[doc(hidden)]
     pub fn set_recorder(&mut self, recorder: Arc<dyn FailureRecorder>) {
         self.recorder = Some(recorder);
     }
 
-    /// Lets the sink go on with the counts of earlier workers, and take turns at the processor with the
-    /// sinks of other tenants.
+    /// Makes the sink continue with the `counts` of earlier workers, and share the CPU fairly with
+    /// the sinks of other tenants.
     pub fn join_others(&mut self, counts: Counts, processor: Share) {
         self.account.set_counts(&self.options.sink_id, counts);
         self.account.processor = Some(processor);
     }
 
-    /// Lets an interposer decide what becomes of the calls to targets.
+    /// Routes the sink's calls to targets through `interposer`, which can inject faults.
     pub fn interpose(&mut self, interposer: Arc<dyn Interposer>) {
         self.account.interposer = Some(interposer);
         // Injected faults and emulated targets must not replace the failure of a real run.
@@ -129,7 +129,7 @@ impl PluginSink {
     /// none.
     ///
     /// # Errors
-    /// What the sink says, or [`SinkError::Trapped`] and [`SinkError::Limit`].
+    /// The sink's own error, or [`SinkError::Trapped`] or [`SinkError::Limit`] from the host.
     pub async fn open(&mut self, views: &[View]) -> Result<Option<String>, SinkError> {
         let sink_views = self.sink_views(views)?;
         let mut instance = match self.instance.take() {
@@ -321,7 +321,8 @@ impl PluginSink {
             .collect())
     }
 
-    /// What the sink has put into its target. `None` when the component cannot tell.
+    /// Lists what the sink has created in its target. Returns `None` if the component does not
+    /// export `retirement`.
     ///
     /// # Errors
     /// As [`checkpoint`](Self::checkpoint).
@@ -336,8 +337,8 @@ impl PluginSink {
         self.end_call("belongings", instance, result).map(Some)
     }
 
-    /// Removes this, unless `keep_data` is true, and the checkpoint `expected`. Returns `false` when
-    /// the component cannot do it.
+    /// Removes the checkpoint `expected` and, unless `keep_data` is true, what `belongings` lists.
+    /// Returns `false` if the component does not export `retirement`.
     ///
     /// # Errors
     /// As [`checkpoint`](Self::checkpoint).
@@ -384,7 +385,7 @@ impl PluginSink {
         match self.open(&views).await {
             Ok(found) if found.as_deref() == expected => Ok(()),
             Ok(found) => Err(SinkError::Conflict(found)),
-            // There is no instance that could write, as after a trap.
+            // The new instance is not open and cannot write, so drop it and report a trap.
             Err(SinkError::Retryable(failure) | SinkError::Unknown(failure)) => {
                 self.instance = None;
                 Err(SinkError::Trapped(failure))
@@ -432,7 +433,7 @@ impl std::fmt::Debug for PluginSink {
     }
 }
 
-/// The error of the sink when its instance was stopped.
+/// Converts the error that stopped an instance, such as a trap or a limit, into a `SinkError`.
 fn stopped(error: wasmtime::Error) -> SinkError {
     let account = shown(&format_args!("{error:?}"), TRAP);
     tracing::debug!(target: "sink", error = account, "the instance was dropped");
@@ -456,8 +457,8 @@ fn stopped(error: wasmtime::Error) -> SinkError {
     }
 }
 
-/// The error when the engine stopped an instance. The engine's own limits have no error type, only
-/// a text.
+/// Converts an error with which wasmtime stopped an instance. wasmtime's own limits have no error
+/// type, so they are recognised by their messages.
 fn of_engine(cause: &(dyn std::error::Error + 'static)) -> SinkError {
     let text = shown(cause, TRAP);
     if text.starts_with("too much data is being copied") {

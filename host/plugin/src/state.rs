@@ -43,7 +43,7 @@ use rows::Lent;
 pub(crate) enum Stop {
     #[error("the sink violated the contract: {0}")]
     Contract(String),
-    /// A rejected row could not be kept, so it would be lost.
+    /// A rejected row could not be stored as a dead letter, so continuing would lose it.
     #[error("{0}")]
     NotKept(String),
     #[error("the script failed while it was loading: {0}")]
@@ -53,7 +53,7 @@ pub(crate) enum Stop {
 /// The host's side of one instance.
 pub(crate) struct State {
     pub(crate) host: HostState,
-    /// The script of the instance's component, if that is an engine.
+    /// The attached script, if the instance's component is a JavaScript or Python engine.
     pub(crate) script: Option<Arc<[u8]>>,
     wasi: Option<Box<WasiContext>>,
     clocks: Arc<Clocks>,
@@ -62,13 +62,13 @@ pub(crate) struct State {
     batch: Option<Lent>,
     /// The checkpoint of the current write, which identifies the objects that its rows come from.
     next_checkpoint: String,
-    /// JSON is this many times as long as the columns: an estimate from the views, then measured.
+    /// The ratio of JSON size to columnar size: first estimated from the views, then measured.
     json_factor: usize,
     pub(crate) required_columns: RequiredColumns,
     pub(crate) growth: Growth,
     /// Random bytes that this call has taken.
     random: u64,
-    /// For the arguments of a host call, which are in memory before the host's function runs.
+    /// Reserves memory for a host call's arguments, which are copied before the host function runs.
     _brought: Permit,
 }
 
@@ -76,7 +76,8 @@ impl State {
     /// The state of a new instance.
     ///
     /// # Errors
-    /// When other instances of the sink and their requests leave no memory in the host.
+    /// Returns an error if the sink's other instances and requests have exhausted the memory
+    /// budget.
     pub(crate) fn new(account: &Account, capabilities: Capabilities) -> Result<Self, Exceeded> {
         let limits = account.limits;
         Ok(Self {
@@ -125,14 +126,14 @@ impl State {
         self.host.account.limits.handles.saturating_add(1000)
     }
 
-    /// Starts a call, which then has to run under these clocks.
+    /// Resets the per-call state, and returns the clocks under which the call must run.
     pub(crate) fn begin_call(&mut self) -> Arc<Clocks> {
         self.random = 0;
         self.host.reporter.take();
         self.clocks.clone()
     }
 
-    /// Why requests failed in this call. It must not reach the guest.
+    /// Takes the report on why requests failed in this call. The guest must not see it.
     pub(crate) fn take_report(&mut self) -> Report {
         self.host.reporter.take()
     }
@@ -148,7 +149,7 @@ impl State {
         self.host.account.tell_dropped_lines();
     }
 
-    /// Whether the call may go on; asked at every tick of running time.
+    /// Checks the WASI limits and the clocks. Called at every epoch tick while the guest runs.
     pub(crate) fn tick(&mut self) -> Result<(), Exceeded> {
         self.host.wasi.check()?;
         self.clocks.check()

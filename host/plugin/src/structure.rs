@@ -1,9 +1,9 @@
 //! Counts what a component consists of, before anything is compiled.
 //!
-//! A component is instantiated as its file says and never otherwise, so the file tells how many
-//! instances, memories and tables there will be. Components can be instantiated within each other:
-//! a file of 4 KB can ask for a million instances. Each definition is therefore counted once, at
-//! its end, with everything that one instance of it creates:
+//! Instantiation is fully determined by the file, so the file tells how many instances, memories
+//! and tables there will be. Nested components multiply: a file of 4 KB can ask for a million
+//! instances. Each definition is therefore summed up once, when it has been parsed, with everything
+//! that one instance of it creates:
 //!
 //! ```text
 //!   component A: 1 instance    component B: A + A = 2    component C: B + B = 4    ...
@@ -20,8 +20,8 @@ use crate::text::clean;
 
 /// Limits on the structure of a component. Set by the operator under `limits.component`.
 ///
-/// Each field is the largest allowed number. Things that are counted "in all" count again each time
-/// that the component around them is instantiated.
+/// Each field is a maximum. Items that are counted "in all" count once for each instantiation of
+/// the component that contains them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ComponentLimits {
     /// Bytes of the file.
@@ -38,7 +38,7 @@ pub struct ComponentLimits {
     pub imports: u64,
     /// Exports of all modules and components.
     pub exports: u64,
-    /// Imports, exports, aliases, functions across the boundary, types and arguments in all.
+    /// Imports, exports, aliases, canonical functions, types and instantiation arguments in all.
     pub definitions: u64,
     /// Instances of modules and components in all.
     pub instances: u64,
@@ -80,7 +80,7 @@ const NAME: usize = 256;
 
 /// Bytes of host memory that an instance takes for each function or import of its module.
 const FUNCTION: u64 = 32;
-/// The same for each global, and for each element of an element list.
+/// Bytes of host memory that an instance takes for each global, and each element of a segment.
 const VALUE: u64 = 16;
 
 /// What is known about a component without compiling it.
@@ -95,16 +95,17 @@ pub(crate) struct Structure {
 /// Why a component is refused.
 #[derive(Debug)]
 pub(crate) enum Refusal {
-    /// It is damaged.
+    /// The component is malformed.
     Invalid(String),
-    /// It has more of something than a setting under `limits.component` allows.
+    /// The component exceeds a setting under `limits.component`.
     Over {
         found: u64,
         what: &'static str,
         setting: &'static str,
         allowed: u64,
     },
-    /// It instantiates something that is passed to it, so the number of its instances is not known.
+    /// The component instantiates a module or component that is passed to it, so its instances
+    /// cannot be counted in advance.
     HandedOn,
 }
 
@@ -131,7 +132,7 @@ pub(crate) fn read(bytes: &[u8], limits: &ComponentLimits) -> Result<Structure, 
     Ok(reader.structure)
 }
 
-/// What is counted once, wherever in the file it is.
+/// The totals over the whole file, which do not depend on how often anything is instantiated.
 #[derive(Default)]
 struct Counted {
     modules: u64,
@@ -141,14 +142,14 @@ struct Counted {
     exports: u64,
 }
 
-/// What one instance makes, with everything that is instantiated within it. Sums stop at the
-/// highest number instead of overflowing.
+/// The resources that one instantiation creates, including its nested instances. Sums saturate
+/// instead of overflowing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Makes {
-    /// Imports, exports, aliases, functions across the boundary, and arguments of instances.
+    /// Imports, exports, aliases, canonical functions, types and instantiation arguments.
     definitions: u64,
     instances: u64,
-    /// Bytes of the host, beside those of memories and tables.
+    /// Bytes of host memory, excluding linear memories and tables.
     instance_size: u64,
     memories: u64,
     tables: u64,
@@ -167,8 +168,8 @@ impl Makes {
     }
 }
 
-/// A component or module that is being read, with the definitions that it can refer to by index;
-/// `None` is one that is passed to it.
+/// A component or module that is being parsed, with its index spaces of modules and components. An
+/// entry is `None` if its definition is unknown, because it is imported or is an instance's export.
 #[derive(Default)]
 struct Scope {
     makes: Makes,
@@ -180,7 +181,7 @@ struct Scope {
 struct Reader<'a> {
     limits: &'a ComponentLimits,
     counted: Counted,
-    /// What is being read, and the components around it, the outermost first.
+    /// The scope that is being parsed. `around` holds the enclosing scopes, the outermost first.
     scope: Scope,
     around: Vec<Scope>,
     structure: Structure,
@@ -303,13 +304,13 @@ impl Reader<'_> {
         }
     }
 
-    /// Goes through a section of which each item is a definition.
+    /// Counts each item of `section` as a definition, and calls `item` for it.
     fn each<'a, T: wasmparser::FromReader<'a>>(
         &mut self,
         section: SectionLimited<'a, T>,
         item: impl Fn(&mut Self, T) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        // This comes first, so that a section that is too long is not read.
+        // Check the count first, so that an oversized section is not parsed.
         self.defines(section.count())?;
         for read in section {
             item(self, read?)?;
@@ -349,7 +350,8 @@ impl Reader<'_> {
         self.check()
     }
 
-    /// The definition is complete, and the component around it can instantiate it from now on.
+    /// Ends the current scope, and registers it in the enclosing component, which can then
+    /// instantiate it.
     fn end(&mut self) {
         if let Some(outer) = self.around.pop() {
             let scope = std::mem::replace(&mut self.scope, outer);
@@ -370,7 +372,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The module with this index, `outward` components further out.
+    /// Looks up the module `index` in the scope that is `outward` levels above the current one.
     fn module(&self, outward: u32, index: u32) -> Result<Option<Makes>, Refusal> {
         let scope = self.outer(outward)?;
         found(scope.modules.get(index as usize), "module", index)
@@ -411,7 +413,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Each instance of the module has so many things, of which each takes so many bytes.
+    /// Adds `count` items of `size` bytes to the size of each instance of the current module.
     fn holds(&mut self, count: u32, size: u64) -> Result<(), Refusal> {
         self.makes(Makes {
             instance_size: u64::from(count) * size,

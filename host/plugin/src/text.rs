@@ -1,16 +1,16 @@
-//! Making a guest's texts safe to print.
+//! Sanitises a guest's strings for printing.
 
 use std::fmt::{self, Write};
 
-/// `text` without control characters, cut to at most `max` bytes between characters.
-/// The characters that change the direction of writing count as control characters: they can
-/// make a log line read differently from what it says.
+/// Returns `text` without control characters, truncated to at most `max` bytes at a character
+/// boundary. Bidirectional formatting characters are removed too, because they can make a log line
+/// read differently from what it says.
 pub(crate) fn clean(text: &str, max: usize) -> String {
     shown(&text, max)
 }
 
-/// What `value` displays, made safe like a text. Formatting stops at `max` bytes, because a trap
-/// can quote names of any length.
+/// Formats `value` and sanitises it as `clean` does. Formatting stops at `max` bytes, because a
+/// trap can quote names of any length.
 pub(crate) fn shown(value: &(impl fmt::Display + ?Sized), max: usize) -> String {
     let mut out = Clean {
         text: String::new(),

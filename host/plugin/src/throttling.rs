@@ -45,7 +45,7 @@ impl Throttling {
         state.total.saturating_sub(state.remaining(Instant::now()))
     }
 
-    /// The sink has acknowledged a new row, or finished a write.
+    /// Records that the sink has acknowledged a new row, or finished a write.
     pub(crate) fn record_progress(&self) {
         let mut state = self.state();
         state.progressed_at = state.resumes_at.map(|_| Instant::now());

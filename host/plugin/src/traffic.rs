@@ -12,14 +12,15 @@ pub enum RequestOutcome {
     Rejected,
     /// A status from 500 on.
     ServerError,
-    /// No answer, or only a part of it.
+    /// No response, or an incomplete one.
     NoAnswer,
-    /// The host refused to send it, because of a grant, a limit or a mistake in it.
+    /// The host refused to send the request, because it was denied, exceeded a limit or was
+    /// invalid.
     NotSent,
 }
 
 impl RequestOutcome {
-    /// All of them.
+    /// Every outcome.
     pub const ALL: [Self; 5] = [
         Self::Accepted,
         Self::Rejected,
@@ -51,7 +52,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// How many requests ended like this.
+    /// Returns how many requests ended with `outcome`.
     pub fn requests(&self, outcome: RequestOutcome) -> u64 {
         self.outcomes[outcome as usize].load(Relaxed)
     }

@@ -17,7 +17,7 @@ use crate::resources::{SharedResources, TenantShares};
 pub struct Launcher {
     /// The sink.
     pub name: SinkName,
-    /// Its tenant's shares of the resources.
+    /// The shares of the process-wide resources that belong to the sink's tenant.
     pub shares: TenantShares,
     /// The process-wide resources.
     pub resources: Arc<SharedResources>,
@@ -28,8 +28,8 @@ pub struct Launcher {
 }
 
 impl Launcher {
-    /// Prepares a worker on a blocking thread. With `standby`, it takes over only after the active
-    /// process has not committed for that long.
+    /// Prepares a worker on a blocking thread. With `standby`, the worker takes over only after the
+    /// active process has not committed for that long.
     ///
     /// # Errors
     /// Returns an error if the component, the configuration or a secret cannot be used, or if the
@@ -40,7 +40,8 @@ impl Launcher {
         loaded: Option<LoadedComponent>,
         standby: Option<Duration>,
     ) -> Result<Box<Worker>, Failure> {
-        // A version that has already run continues after a revocation, until a request is denied.
+        // Check the grants only for a newly loaded component. A version that has already run may
+        // restart after a grant is revoked, and runs until one of its requests is denied.
         let is_new = loaded.is_none();
         let loaded = match loaded {
             Some(loaded) => loaded,
@@ -80,8 +81,8 @@ impl Launcher {
         .await
     }
 
-    /// Loads the component, and compiles it if nobody has done that before. Compilers can be busy for
-    /// minutes, so a component that needs none does not wait for them.
+    /// Loads the component, and compiles it on a cache miss. Compilers can be busy for minutes, so
+    /// the first attempt runs without one, and a cached component never waits for them.
     async fn load(&self, sink: &Arc<TenantSink>) -> Result<LoadedComponent, Failure> {
         // Fetch without a permit, because a registry can be slow. Loading then hits the cache.
         fetch::scoped(&sink.component, Some(&sink.config)).await?;

@@ -17,15 +17,15 @@ const SUFFIX: &str = ".launch";
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Launch {
-    /// `serve`, with its directory.
+    /// A `serve` process, with the directory that it serves.
     Serve(PathBuf),
-    /// `run`.
+    /// A `run` process, with its one sink.
     Run {
         /// The sink's id.
         sink_id: String,
-        /// Its component, as an argument names it.
+        /// The component in the form of a command-line argument: a file, built-in sink or image.
         component: PathBuf,
-        /// Its configuration file.
+        /// The sink's configuration file.
         file: PathBuf,
         /// A derived configuration, which stands in for the file, or the edits that flags made to it.
         derived: Option<String>,
@@ -33,10 +33,11 @@ pub enum Launch {
 }
 
 impl Launch {
-    /// Publishes this until the result is dropped. A failure is only logged, since sinks run without it.
+    /// Publishes this launch record until the returned file is dropped. A failure is only logged,
+    /// because sinks can run without the record.
     #[must_use]
     pub fn publish(&self) -> Option<NamedTempFile> {
-        // Removes what killed processes have left.
+        // Listing the records also removes the stale ones that killed processes have left.
         Self::running();
         self.write()
             .inspect_err(|error| tracing::warn!("`status NAME` cannot find this process: {error}"))
@@ -68,7 +69,7 @@ impl Launch {
     }
 
     fn read(path: PathBuf) -> Option<Self> {
-        // A record is locked before it is written, so a complete one without a lock is stale.
+        // A record is locked before it is written, so a complete record without a lock is stale.
         let launch = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
         match File::open(&path).ok()?.try_lock_shared() {
             Err(TryLockError::WouldBlock) => Some(launch),

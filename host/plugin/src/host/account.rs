@@ -1,5 +1,5 @@
-//! Counts for all instances of a sink together, so that a new instance after a trap does not reset
-//! them. [`Counts`] also outlast a worker.
+//! Usage accounting that all instances of a sink share, so that a new instance after a trap does
+//! not reset it. [`Counts`] also outlive a worker.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,16 +18,16 @@ use crate::text::clean;
 use mz_sink_core::message::foreign;
 use mz_sink_scheduler::Share;
 
-/// One host call may have at least so many bytes of arguments, even if requests must be smaller.
-/// Log lines and pages of `read-back` need it. Only `limits.host_memory` can lower this.
+/// The floor of the limit on one host call's arguments, in bytes, even if requests must be smaller.
+/// Log lines and pages of `read-back` need this much. Only `limits.host_memory` can lower it.
 const LEAST_BROUGHT: usize = 16 << 20;
 
 /// The field of a log line that holds an exception's message and traceback.
 const TRACEBACK: &str = "mz:traceback";
 const TRACEBACK_LINES: usize = 100;
 
-/// What a sink has used of the limits that last longer than one worker: those for a day, and those
-/// since the start. Clones share the counts.
+/// A sink's usage of the limits that outlive a worker: the log quotas, and the rows rejected since
+/// the start. Clones share the counts.
 #[derive(Clone, Debug, Default)]
 pub struct Counts {
     log: Arc<Mutex<GuestLog>>,
@@ -35,7 +35,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Whether both are the same counts.
+    /// Whether `self` and `other` are clones that share the same counters.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.refused, &other.refused)
     }
@@ -49,23 +49,24 @@ pub(crate) struct Account {
     pub(crate) budget: Budget,
     pub(crate) interposer: Interposed,
     pub(crate) trace: GuestTrace,
-    /// Its share of the processor, if it has to take turns with other sinks.
+    /// The tenant's share of the CPU permits, if the sink competes with other sinks for them.
     pub(crate) processor: Option<Share>,
-    /// Largest size of the arguments of one host call, in bytes, if the host may hold twice as
-    /// much.
+    /// The maximum size of one host call's arguments, in bytes, before `brought_along` caps it at
+    /// half of `limits.host_memory`.
     largest_call: usize,
     counts: Counts,
 }
 
 impl Account {
-    /// For a sink whose requests have at most `request_bytes`.
+    /// Creates the account of a sink whose requests have at most `request_bytes` bytes.
     pub(crate) fn new(limits: Limits, request_bytes: usize, sink_id: &str) -> Self {
         let usage = Arc::<Usage>::default();
         let mut account = Self {
             limits,
             budget: Budget::new(limits.host_memory, usage.clone()),
             usage,
-            // A request that is too large must reach the host, so that the host can say so.
+            // Allow twice the request limit, so that an oversized request gets an error, not a
+            // trap.
             largest_call: request_bytes.saturating_mul(2).max(LEAST_BROUGHT),
             processor: None,
             interposer: None,
@@ -76,7 +77,7 @@ impl Account {
         account
     }
 
-    /// Goes on with the counts of earlier workers.
+    /// Continues with the `counts` of earlier workers, under this account's log limits.
     pub(crate) fn set_counts(&mut self, sink_id: &str, counts: Counts) {
         self.counts = counts;
         let limits = &self.limits;
@@ -89,7 +90,7 @@ impl Account {
         self.largest_call.min(self.limits.host_memory / 2)
     }
 
-    /// The log of the sink. No step under the lock leaves it half changed.
+    /// Locks the sink's log. Ignores poisoning, because no operation leaves the log inconsistent.
     pub(crate) fn log(&self) -> MutexGuard<'_, GuestLog> {
         self.counts
             .log
@@ -97,7 +98,8 @@ impl Account {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Logs a line of the guest. Without the `responses` of its call, none of it is taken for advice.
+    /// Logs a line of the guest. Passages copied from the call's `responses` are quoted, so that
+    /// they cannot become advice. Without `responses`, the whole line is treated as foreign text.
     pub(crate) fn emit(
         &self,
         level: Level,
@@ -105,7 +107,7 @@ impl Account {
         fields: &[(String, String)],
         responses: Option<&Responses>,
     ) {
-        // It may quote rows, so it is never logged.
+        // A traceback may quote rows, so it is never logged.
         if fields.iter().any(|(name, _)| name == TRACEBACK) {
             self.trace.set(message);
             if let Some(interposer) = &self.interposer {
@@ -118,7 +120,7 @@ impl Account {
         if let Some(interposer) = &self.interposer {
             interposer.logged(message);
         }
-        // Only commands are advice in a log line, and they are in backticks.
+        // The only advice in a log line is commands, so a line without backticks needs no quoting.
         let message = match responses {
             _ if !message.contains('`') => message.into(),
             Some(responses) => responses.quote_in(&clean(message, TEXT)).into(),

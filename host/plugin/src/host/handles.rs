@@ -1,4 +1,4 @@
-//! Handles that the guest holds: numbers in a table of the engine.
+//! Accounts for the guest's resource handles, which are entries in a table of the engine.
 
 use crate::budget::Permit;
 use crate::limits::Exceeded;
@@ -6,11 +6,11 @@ use crate::limits::Exceeded;
 /// About how many bytes a handle takes in the engine's table.
 const ENTRY: usize = 32;
 
-/// Gives out numbers, and counts those that the guest has not dropped.
+/// Allocates handles, and counts those that the guest has not dropped.
 pub(crate) struct Handles {
     last: u32,
     live: usize,
-    /// For the engine's table, which never shrinks.
+    /// Covers the memory of the engine's handle table, which never shrinks.
     table: Permit,
     most: usize,
 }
@@ -25,12 +25,12 @@ impl Handles {
         }
     }
 
-    /// How many the guest has not dropped.
+    /// Returns the number of handles that the guest has not dropped.
     pub(crate) fn live(&self) -> usize {
         self.live
     }
 
-    /// The next one.
+    /// Allocates the next handle. Fails if the memory budget cannot cover a larger table.
     pub(crate) fn give(&mut self) -> Result<u32, Exceeded> {
         if self.live == self.most {
             // The permit grows in steps, because this function runs for every request.
@@ -43,7 +43,7 @@ impl Handles {
         Ok(self.last)
     }
 
-    /// The guest has dropped one.
+    /// Records that the guest has dropped a handle.
     pub(crate) fn dropped(&mut self) {
         self.live = self.live.saturating_sub(1);
     }

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use super::requests::{Hazard, OpenRequest, Requests};
 use super::{Account, Responses};
 
-/// Clones share a [`Report`], which the host adds to the error of the running call. The guest never
-/// sees it.
+/// Collects the reasons for failed requests in a [`Report`], which the host adds to the error of
+/// the running call. Clones share the report, and the guest never sees it.
 #[derive(Clone)]
 pub struct Reporter {
     account: Account,
@@ -43,7 +43,7 @@ impl Reporter {
         }
     }
 
-    /// Logs a denial, and keeps it as the reason.
+    /// Logs a denial, and records it as the reason why the last request failed.
     pub fn deny(&self, code: &str, message: String) {
         if let Some(interposer) = &self.account.interposer {
             interposer.denied(&message);
@@ -58,8 +58,8 @@ impl Reporter {
         self.report().reason = Some(message);
     }
 
-    /// With a code, a retryable or unknown error of the running call becomes permanent. This is for
-    /// guests that cannot tell a denial from a network failure.
+    /// If `code` is set, makes a retryable or unknown error of the running call permanent, with
+    /// that code. This is for guests that cannot distinguish a denial from a network failure.
     pub fn set_permanent(&self, code: Option<&'static str>) {
         self.report().permanent = code;
     }

@@ -27,15 +27,15 @@ const MAX_FAILURES: usize = 1024;
 /// The codes with which the SDKs report an error that the sink's author did not classify.
 const UNCLASSIFIED: [&str; 3] = ["exception", "error", "unexpected-json"];
 
-/// A sign that a sink is wrong, which the host reports without stopping it.
+/// A sign of a bug in a sink, which the host reports without stopping the sink.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hazard {
-    /// It committed without waiting for a response.
+    /// The sink committed without waiting for a response.
     RequestOpen,
-    /// It committed after a failure that was not resolved.
+    /// The sink committed after a failed request that was not resolved.
     RequestFailed,
-    /// It sent a placeholder where the host does not replace it.
+    /// The sink sent a secret's placeholder where the host does not replace it.
     PlaceholderSent,
 }
 
@@ -63,7 +63,7 @@ impl Hazard {
 pub struct RequestId {
     /// A hash of the method and path.
     pub route: u64,
-    /// A hash of those, the query and the body.
+    /// A hash of the method, path, query and body.
     pub content: u64,
     /// The size of the body.
     pub bytes: usize,
@@ -77,7 +77,7 @@ pub struct RequestId {
 pub struct ResponseHead {
     /// The HTTP status.
     pub status: u16,
-    /// The delay that it asked for.
+    /// The delay that the server requested with `Retry-After`.
     pub retry_after_ms: Option<u32>,
 }
 
@@ -105,14 +105,15 @@ impl Cause {
 struct FailedRequest {
     id: RequestId,
     cause: Cause,
-    /// The number and total size of the requests that may be its parts.
+    /// The number and total size of the later, smaller requests into which it may have been split.
     parts: (usize, usize),
-    /// Whether the sink has slept since.
+    /// Whether the sink has slept since the failure.
     has_backoff: bool,
 }
 
 impl FailedRequest {
-    /// Accounts for a request that got a final status, and returns whether that resolves this one.
+    /// Accounts for the request `by`, which got a final status, and returns whether it resolves
+    /// this failure.
     fn resolve(&mut self, by: RequestId) -> bool {
         if by.route == self.id.route && by.bytes < self.id.bytes {
             self.parts = (self.parts.0 + 1, self.parts.1 + by.bytes);
@@ -181,7 +182,8 @@ impl Requests {
         }
     }
 
-    /// The sink sleeps, perhaps before a retry. Returns whether the last failed request was throttled.
+    /// Records that the sink sleeps, perhaps before a retry. Returns whether the last failed
+    /// request got a 429.
     pub(crate) fn back_off(&self) -> bool {
         let failures = &mut self.audit().failures;
         for failed in failures.iter_mut() {
@@ -287,7 +289,7 @@ impl Requests {
         match head.status {
             // This may be a lost compare-and-set, which only reading the checkpoint can tell.
             409 | 412 => error,
-            // Earlier requests of the call may have committed it.
+            // The outcome is unknown, because earlier requests of the call may have committed.
             408 | 425 | 429 | 500.. => SinkError::Unknown(failure),
             _ => SinkError::Permanent(failure),
         }

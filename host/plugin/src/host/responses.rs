@@ -15,7 +15,8 @@ const MAX_BODY: usize = 4 << 10;
 /// The most responses that are kept for a call. Later ones replace the oldest.
 const MAX_RESPONSES: usize = 32;
 
-/// A shorter body could occur in an error by chance.
+/// The minimum length of a body's first line that counts as quoted by an error, in bytes. A shorter
+/// line could match by chance.
 const MIN_QUOTE: usize = 12;
 
 /// An error response of a target. Its body can quote rows, so `Debug` omits it.
@@ -89,11 +90,11 @@ impl std::fmt::Debug for TargetResponse {
 
 struct Entry {
     response: TargetResponse,
-    /// Identifies the request, so that its retry replaces it.
+    /// Identifies the request, so that the outcome of a retry replaces this entry.
     key: Option<u64>,
-    /// How many requests had started when it arrived.
+    /// How many requests had started when the response arrived.
     started: u64,
-    /// Whether the sink has evidently continued after it.
+    /// Whether the sink has evidently continued after the response.
     is_handled: bool,
 }
 
@@ -128,7 +129,7 @@ impl Responses {
             log.entries.remove(0);
         }
         let entry = Entry {
-            // It usually says that something has yet to be created.
+            // A 404 is usually expected: it means that something has yet to be created.
             is_handled: response.status.as_deref() == Some("404"),
             started: log.started,
             response,

@@ -81,7 +81,8 @@ impl WasiTable {
             return;
         }
         if let Err(exceeded) = self.charge(account) {
-            // The caller cannot trap. Without resources, the guest's next use of one does.
+            // The caller cannot trap, so empty the table: the guest traps when it next uses a
+            // resource.
             self.resources = ResourceTable::new();
             self.resources.set_max_capacity(0);
             self.exceeded = Some(exceeded);

@@ -1,4 +1,5 @@
-//! Tells the rows that a guest acknowledges for the first time, which are progress, from repeated ones.
+//! Tracks which rows a guest has acknowledged, because only the first acknowledgement of a row
+//! counts as progress.
 
 use std::collections::VecDeque;
 use std::ops::Range;

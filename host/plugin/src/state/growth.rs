@@ -7,11 +7,11 @@ use wasmtime::ResourceLimiter;
 use crate::limits::{Exceeded, Limit, Usage};
 use crate::structure::ComponentLimits;
 
-/// Counts what a store has, and refuses more than it may have.
+/// Accounts for the memories and tables of a store, and refuses growth beyond the limits.
 pub(crate) struct Growth {
     /// Bytes of all memories and tables.
     bytes: usize,
-    /// Bytes that those may take.
+    /// The limit on `bytes`.
     allowed: usize,
     usage: Arc<Usage>,
     table_elements: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Growth {
 }
 
 impl Growth {
-    /// For a store that may take so many bytes.
+    /// Creates a limiter for a store whose memories and tables may take `allowed` bytes.
     pub(crate) fn new(allowed: usize, usage: Arc<Usage>) -> Self {
         Self {
             bytes: 0,

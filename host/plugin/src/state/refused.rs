@@ -1,15 +1,15 @@
-//! Which rows of a batch the guest has refused.
+//! Tracks which rows of a batch the guest has rejected.
 
 use std::collections::BTreeMap;
 
 use crate::budget::Permit;
 use crate::limits::Exceeded;
 
-/// About how many bytes a word takes, with its part of the tree.
+/// The approximate size of one bitmap word in bytes, including the `BTreeMap`'s overhead.
 const WORD: usize = 32;
 
-/// A set of row positions. It has a word of 64 bits for each 64 rows of which one was rejected, so
-/// it takes less than a byte per row even when every row is rejected.
+/// A sparse bitmap of row positions, with a 64-bit word for each group of 64 rows that has a
+/// rejected row. It takes less than a byte per row even when every row is rejected.
 pub(super) struct Refused {
     words: BTreeMap<u64, u64>,
     permit: Permit,
@@ -27,12 +27,12 @@ impl Refused {
         }
     }
 
-    /// How many there are.
+    /// Returns the number of rejected rows.
     pub(super) fn rows(&self) -> u64 {
         self.rows
     }
 
-    /// Bytes of their dead letters.
+    /// Returns the total size of the rejected rows' dead letters, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -42,7 +42,7 @@ impl Refused {
         self.words.get(&place).is_some_and(|word| word & bit != 0)
     }
 
-    /// Adds a row that made a dead letter of so many bytes.
+    /// Adds a row whose dead letter has `bytes` bytes.
     pub(super) fn insert(&mut self, row: u64, bytes: u64) -> Result<(), Exceeded> {
         let (place, bit) = split(row);
         *self.words.entry(place).or_default() |= bit;

@@ -69,10 +69,10 @@ impl From<Exceeded> for RefuseError {
 }
 
 impl State {
-    /// Starts a `write`: the handle goes to the guest.
+    /// Lends `rows` to the guest for one `write`, and returns the batch handle to pass to it.
     ///
     /// # Errors
-    /// When the guest holds more handles than it may.
+    /// Returns an error if the memory budget cannot cover another handle.
     pub(crate) fn lend(
         &mut self,
         rows: Box<dyn BatchRows>,
@@ -164,8 +164,8 @@ impl State {
     ) -> Result<Option<Pulled>, PullError> {
         let max = max_bytes.clamp(1, self.host.account.limits.pull_bytes.max(1));
         self.host.result_permit = self.host.account.budget.nothing();
-        // The permit comes before the rows are read. A single row that is longer than `max` is only
-        // known afterwards.
+        // Reserve memory before reading the rows. A single row can exceed `max`, which is only
+        // known afterwards, so the permit is resized below.
         let mut permit = self.host.account.budget.take(max).map_err(over)?;
         let lent = self.open(handle)?;
         if lent.has_gap {
@@ -197,7 +197,8 @@ impl State {
                 self.host.reporter.requests().resolve_all();
             }
             self.clocks.renew();
-            // Likewise for a sink that makes a UUID for each row.
+            // Also reset the quota of random bytes, unless the operator has lowered it, because a
+            // sink may generate a UUID for each row of a snapshot.
             if self.host.limits().random >= Limits::default().random {
                 self.random = 0;
             }
@@ -433,7 +434,7 @@ impl changes::HostBatch for State {
     }
 
     fn rewind(&mut self, batch: Resource<BatchHandle>) -> wasmtime::Result<()> {
-        // After `write` there is nothing to go back to; the next pull says so.
+        // Rewinding after `write` has returned is a no-op. The next pull reports the error.
         if let Ok(lent) = self.open(&batch) {
             lent.rows.rewind();
             lent.has_gap = false;
@@ -475,7 +476,7 @@ impl changes::HostBatch for State {
     }
 }
 
-/// The guest can continue if it pulls less.
+/// Converts an exceeded limit into a pull error, not a trap, because a smaller pull may succeed.
 fn over(exceeded: Exceeded) -> PullError {
     PullError::Limit(exceeded.to_string())
 }

@@ -11,8 +11,8 @@ use crate::bindings::materialize::sink::log::Level;
 use crate::host::Account;
 use crate::log::TEXT;
 
-/// Bytes of one write. A host call is not interrupted, so this bounds the time between two checks
-/// of the clocks.
+/// The maximum size of one write, in bytes. A host call is not interrupted, so this bounds the time
+/// between two checks of the clocks.
 const WRITE_BYTES: usize = 64 << 10;
 
 /// Clones share the unfinished line, because guests often open a new stream for each write.
@@ -65,7 +65,7 @@ impl Line {
     }
 }
 
-/// The last words before a trap are often its only explanation.
+/// Logs the unfinished line, because the last output before a trap is often its only explanation.
 impl Drop for Line {
     fn drop(&mut self) {
         self.end();

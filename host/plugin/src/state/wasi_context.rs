@@ -15,8 +15,8 @@ pub(super) struct WasiContext {
 impl WasiContext {
     pub(super) fn new(account: &Account) -> Self {
         let [stdout, stderr] = [Level::Info, Level::Warn].map(|l| LogStream::new(account, l));
-        // The builder inherits nothing. The sockets are spelled out, because their defaults have
-        // changed between versions.
+        // The builder inherits nothing from the host. Sockets are denied explicitly, because their
+        // defaults have changed between wasmtime versions.
         let ctx = WasiCtx::builder()
             .stdout(stdout.clone())
             .stderr(stderr.clone())
