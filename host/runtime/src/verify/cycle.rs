@@ -275,8 +275,8 @@ impl Cycle {
             let guard = self.progress.between_batches().await;
             paused.insert((guard, owner_epoch())).1
         });
-        let worker = Some((pause, self.budget.clone()));
-        let replayed = write_rows(&self.deployment()?, wrong, false, worker).await;
+        let budget = self.budget.clone();
+        let replayed = write_rows(&self.deployment()?, wrong, false, Some((pause, budget))).await;
         let (_guard, epoch) = match paused {
             Some((guard, Some(epoch))) => (guard, epoch),
             Some((_, None)) => return Ok(None),
