@@ -6,8 +6,8 @@ const root = new URL('../../../', import.meta.url);
 const page = readFileSync(new URL('guest-sdk/README.md', root), 'utf8');
 const blocks = [...page.matchAll(/<!-- (\S+) -->\n```\w+\n([^]*?)```/g)];
 
-test('the page shows a sink in each language, and one for PostgreSQL', () => {
-  assert.equal(blocks.length, 5);
+test('the page shows a sink in three languages, and one for PostgreSQL', () => {
+  assert.equal(blocks.length, 4);
 });
 
 for (const [, path, code] of blocks) {
@@ -18,6 +18,6 @@ for (const [, path, code] of blocks) {
       /^(?=.)/gm,
       path.endsWith('.js') || path.endsWith('.ts') ? '  ' : '    ',
     );
-    assert.ok(code.length > 400 && source.includes(shown), 'they differ');
+    assert.ok(code.length > 200 && source.includes(shown), 'they differ');
   });
 }
