@@ -6,8 +6,8 @@ const root = new URL('../../../', import.meta.url);
 const page = readFileSync(new URL('guest-sdk/README.md', root), 'utf8');
 const blocks = [...page.matchAll(/<!-- (\S+) -->\n```\w+\n([^]*?)```/g)];
 
-test('the page shows a sink in three languages, and one for PostgreSQL', () => {
-  assert.equal(blocks.length, 4);
+test('the page shows a sink in JavaScript and Rust, and one for PostgreSQL', () => {
+  assert.equal(blocks.length, 3);
 });
 
 for (const [, path, code] of blocks) {
