@@ -12,7 +12,7 @@ import { withLineTable } from './lines.js';
 import { localeWarnings } from './locale.js';
 import { NodeOnlyImports } from './node_only.js';
 import { Refusal } from './refusal.js';
-import { CONTRACT as LATEST, worldText } from './world.js';
+import { CONTRACT as LATEST, membersOf, worldText } from './world.js';
 
 const CONTRACT = /^materialize:sink\/([\w-]+)@/;
 const GLOBALS = 'mz-sink:globals';
@@ -160,9 +160,11 @@ function contract({ versions }) {
         namespace: HOST,
         sideEffects: false,
       }));
-      build.onLoad({ filter: /.*/, namespace: HOST }, ({ path }) => ({
-        contents: `module.exports = ${IMPORTS}[${JSON.stringify(path)}];`,
-      }));
+      build.onLoad({ filter: /.*/, namespace: HOST }, async ({ path }) => {
+        const member = (name) =>
+          `export const ${name} = /* @__PURE__ */ (() => ${IMPORTS}[${JSON.stringify(path)}].${name})();`;
+        return { contents: (await membersOf(CONTRACT.exec(path)[1])).map(member).join('\n') };
+      });
     },
   };
 }

@@ -18,11 +18,15 @@ const HARMLESS = /^(wasi_snapshot_preview1|wasi:clocks\/|wasi:io\/poll|wasi:rand
 /** Throws a `Refusal` unless the sink loads and describes itself. */
 export async function checkLoading(engine, { code, map }, folder) {
   const module = await WebAssembly.compile(largestModule(engine));
-  const imports = {};
+  const imports = { wasi_snapshot_preview1: {} };
   for (const { module: from, name } of WebAssembly.Module.imports(module)) {
     (imports[from] ??= {})[name] = HARMLESS.test(from) ? zero(from, name) : unavailable(from);
   }
   const bytes = (start, length) => Buffer.from(exports.memory.buffer, start, length);
+  imports.wasi_snapshot_preview1.clock_time_get = (clock, precision, result) => {
+    bytes(result, 8).writeBigUInt64LE(BigInt(Date.now()) * 1_000_000n);
+    return 0;
+  };
   imports['materialize:script/source@0.1.0'] = {
     read(result) {
       const script = Buffer.from(code);

@@ -45,8 +45,9 @@ async function write(project, bundled, out) {
   if (await readFile(out).then((built) => built.equals(component), () => false)) return;
   await checkLoading(engine, bundled, project.folder);
   // An interrupted build must not leave an incomplete component.
-  await writeFile(`${out}.partial`, component);
-  await rename(`${out}.partial`, out);
+  const partial = `${out}.${process.pid}.partial`;
+  await writeFile(partial, component);
+  await rename(partial, out);
 }
 
 try {

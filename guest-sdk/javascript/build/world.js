@@ -9,6 +9,8 @@ import { OPTIONAL } from '../src/optional.js';
 /** The version of the contract in the SDK's `wit` folder. */
 export const CONTRACT = '0.1.3';
 
+const CONTRACT_FOLDER = fileURLToPath(new URL('../wit', import.meta.url));
+
 /**
  * @typedef {object} World
  * @property {string} [text] The project's `wit/world.wit`, if it has one.
@@ -73,7 +75,7 @@ interface source {
  */
 export async function witFiles({ folder, isDerived }, world) {
   const own = isDerived ? {} : await filesIn(join(folder, 'wit'), '.');
-  const contract = await filesIn(fileURLToPath(new URL('../wit', import.meta.url)), contractFolder(own, CONTRACT));
+  const contract = await filesIn(CONTRACT_FOLDER, contractFolder(own, CONTRACT));
   const start = /^(?:(?!\/\/).)*?\bworld\s+[\w-]+\s*\{/m;
   return {
     ...own,
@@ -113,4 +115,19 @@ export async function filesIn(folder, prefix) {
     else if ((await stat(path)).isDirectory()) Object.assign(files, await filesIn(path, key));
   }
   return files;
+}
+
+/**
+ * The functions and classes of an interface of the contract, by their names in JavaScript.
+ *
+ * @param {string} name
+ * @returns {Promise<string[]>}
+ */
+export async function membersOf(name) {
+  const wit = Object.values(await filesIn(CONTRACT_FOLDER, '.')).join('\n');
+  const body = wit.split(`\ninterface ${name} {`)[1]?.split('\n}')[0] ?? '';
+  const members = body.matchAll(/^ {4}(?:([\w-]+): func|resource ([\w-]+))/gm);
+  return Array.from(members, ([, func, resource]) =>
+    (func ?? `-${resource}`).replace(/-(\w)/g, (_, letter) => letter.toUpperCase()),
+  );
 }

@@ -22,6 +22,7 @@ export function exporter(source, imports) {
       const script = (0, eval)(new TextDecoder().decode(source.read()));
       await script(imports, (/** @type {object} */ loaded) => (exports = loaded));
     } catch (thrown) {
+      // The host shows the first line. The build finds the author's line in the rest.
       source.fail(thrown instanceof Error ? `${thrown}\n${thrown.stack}` : String(thrown));
     }
   };

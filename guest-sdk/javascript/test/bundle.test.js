@@ -148,3 +148,9 @@ test('each use of Intl is reported with its place, and a package only once', asy
   assert.equal(warnings.length, expected.length, warnings.join('\n'));
   expected.forEach((pattern, index) => assert.match(warnings[index], pattern));
 });
+
+test('a name that an interface of the contract lacks is reported with its place', async () => {
+  const sink = (name) => `import { ${name} } from 'materialize:sink/http@0.1.3'; export default ${name};`;
+  await bundled({ 'sink.js': sink('startText') }, ['http']);
+  await assert.rejects(bundled({ 'sink.js': sink('nope') }, ['http']), { message: /^sink.js:1:.*"nope"/ });
+});

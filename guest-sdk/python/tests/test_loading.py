@@ -11,6 +11,7 @@ from mz_sink.loading import LoadRecord
 
 HERE = "import os, sys; from pathlib import Path; here = Path(__file__).parent\n"
 FILES = {"data.json": "{}", "sql/a.sql": "", "secret.toml": "", ".env": "", "lib/extra.py": ""}
+FILES |= {"plugins/__init__.py": "", "plugins/a.py": "", "acme_settings.py": ""}
 
 
 class LoadingTest(unittest.TestCase):
@@ -23,6 +24,8 @@ class LoadingTest(unittest.TestCase):
                 "site/library.py": "",
                 "editable/mine.py": "",
             }
+            files |= {"site/acme/__init__.py": "configure = dict", "site/acme/client.py": ""}
+            files |= {"site/acme/reader.py": "import acme_settings"}
             for file, text in files.items():
                 (root / file).parent.mkdir(parents=True, exist_ok=True)
                 (root / file).write_text(text)
@@ -46,6 +49,8 @@ os.environ["A"] = "set after the import"
 (here / "data.json").read_text()
 [path.read_text() for path in (here.resolve() / "sql").glob("*.sql")]
 (here / "absent").exists()
+if os.environ.get("PATH"):
+    (here / "secret.toml").read_text()
 """
         self.assertEqual(
             self.load(source), (["data.json", "sink.py", "sql/a.sql"], ["library"], None)
@@ -59,7 +64,18 @@ os.environ["A"] = "set after the import"
             ("(here / 'secret.toml').exists()", "looks at secret.toml"),
             ("os.listdir(here / 'sql')", "looks at sql"),
             ("(here / 'data.json').write_text('')", "writes data.json"),
-            ("import mine", "neither installed nor part of the project"),
+            ("os.access(here / 'data.json', os.R_OK)", "looks at data.json"),
+            ("import io; io.FileIO(here / 'data.json').close()", "reads data.json without `open`"),
+            ("import runpy; runpy.run_path(str(here / 'lib/extra.py'))", "without `open`"),
+            ("import pkgutil, plugins; [*pkgutil.iter_modules(plugins.__path__)]", "pkgutil"),
+            ("import acme\nacme.region = 'eu'\nimport acme.client", "changes acme.region before"),
+            (
+                "from acme import configure\nconfigure()\nimport acme.client",
+                "calls configure before",
+            ),
+            ("import acme.reader", "imports the project's module acme_settings"),
+            ("os.environ.setdefault('PATH', os.defpath); import library", "sets environment"),
+            ("import mine", "neither installed nor found in the project"),
         ]:
             with self.subTest(source):
                 self.assertIn(expected, self.load(source)[2] or "")

@@ -60,6 +60,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> wasmtime::Result<()> 
         Ok((store.data().script.clone().unwrap_or_default(),))
     })?;
     source.func_wrap("fail", |_, (reason,): (String,)| -> wasmtime::Result<()> {
-        Err(Stop::Script(clean(&reason, MAX_REASON)).into())
+        let first_line = reason.lines().next().unwrap_or_default();
+        Err(Stop::Script(clean(first_line, MAX_REASON)).into())
     })
 }

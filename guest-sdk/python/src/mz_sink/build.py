@@ -6,6 +6,7 @@ import argparse
 import importlib
 import importlib.util
 import json
+import os
 import re
 import sys
 import tomllib
@@ -203,7 +204,7 @@ def componentize(
     for warning in dependencies.warnings():
         _warn(warning)
     # An interrupted build must not leave an incomplete component.
-    partial = out.with_suffix(".partial")
+    partial = out.with_suffix(f".{os.getpid()}.partial")
     partial.write_bytes(component)
     partial.replace(out)
 
@@ -212,12 +213,17 @@ def _with_script(
     project: Project, world: World, dependencies: Dependencies, record: LoadRecord
 ) -> bytes | None:
     """The component as a cached engine and a script, if the sink can be loaded in each instance."""
-    files = dependencies.files(dependencies.own) | record.files()
+    packaged = dependencies.files(dependencies.own)
+    files = packaged | record.files()
     # The engine's error names the module that needs one of these.
     if missing.MODULES & dependencies.unconditional_imports:
         return None
     obstacle = record.obstacle(files)
     if not obstacle:
+        if read := sorted(files.keys() - packaged.keys()):
+            print(
+                f"attaching what the sink reads while it loads: {', '.join(read)}", file=sys.stderr
+            )
         modules = [*COMMON_MODULES, *(f"mz_sink.{name}" for name in world.capabilities)]
         modules += ["urllib.request"] if "http" in world.capabilities else []
         app = APP.format(
@@ -232,7 +238,7 @@ def _with_script(
         manifest = {"sink": [project.module, project.sink], "modules": top_modules(files)}
         try:
             engine = Engine(app, world.name, wit, archive).cached(
-                {*record.modules} - {*files.values()}
+                {*record.modules.values()} - {*files.values()}
             )
             return attach(engine, zipped({**files, MANIFEST: json.dumps(manifest).encode()}))
         except BuildError:

@@ -7,16 +7,22 @@ can be loaded in that way at all.
 
 from __future__ import annotations
 
+import builtins
+import importlib.util
+import io
 import os
 import site
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import wraps
 from pathlib import Path
 from types import FrameType
 from typing import Any
+
+from mz_sink import compat
+from mz_sink.import_order import LibraryImport
 
 SDK = Path(__file__).parent
 MAX_COMPUTATION = 1.0
@@ -25,34 +31,43 @@ MAX_COMPUTATION = 1.0
 
 class LoadRecord:
     def __init__(self, folder: Path) -> None:
-        self.imports: dict[str, bool] = {}
-        """The modules that the project's own code was the first to import, in their order, and
-        whether it had changed the environment before."""
-        self.modules: list[Path] = []
-        """The files of all modules that were loaded."""
+        self.imports: dict[str, LibraryImport] = {}
+        """The modules that the project's own code was the first to import, in their order."""
+        self.modules: dict[str, Path] = {}
+        """The files of the modules that were loaded, apart from the standard library."""
         self._folder = folder
         self._libraries = [Path(path) for path in (*site.getsitepackages(), site.USER_SITE) if path]
+        self._imported_by_libraries: set[str] = set()
         self._read: set[Path] = set()
+        """The files that were opened with `open`, which is what a script can do."""
+        self._accessed: set[Path] = set()
+        """The files that were opened in any way, including by an import."""
         self._inspected: set[Path] = set()
         self._obstacle: str | None = None
         self._is_recording = False
-        self._environment = dict(os.environ)
         self._last_import = time.process_time()
 
     @contextmanager
     def recording(self) -> Iterator[None]:
-        originals = {name: vars(os)[name] for name in ("stat", "lstat", "listdir", "scandir")}
-        vars(os).update({name: self._observed(each) for name, each in originals.items()})
+        """Also hides the environment, as a component does."""
         path, loaded = list(sys.path), set(sys.modules)
-        sys.addaudithook(self._audit)
-        sys.meta_path.insert(0, self)
-        self._is_recording = True
-        try:
+        with ExitStack() as patches:
+            functions = ("stat", "lstat", "access", "listdir", "scandir")
+            observed = {name: self._observed(vars(os)[name], self._inspected) for name in functions}
+            opener = {"open": self._observed(io.open, self._read)}
+            for module, changes in ((os, observed), (io, opener), (builtins, opener)):
+                patches.callback(
+                    vars(module).update, {name: vars(module)[name] for name in changes}
+                )
+                vars(module).update(changes)
+            patches.callback(_set_environment, dict(os.environ))
+            _set_environment(compat.ENVIRONMENT)
+            sys.addaudithook(self._audit)
+            sys.meta_path.insert(0, self)
+            patches.callback(sys.meta_path.remove, self)
+            patches.callback(setattr, self, "_is_recording", False)
+            self._is_recording = True
             yield
-        finally:
-            self._is_recording = False
-            sys.meta_path.remove(self)
-            vars(os).update(originals)
         self._check_computation()
         if sys.path != path:
             self._obstacle = "changes sys.path"
@@ -61,18 +76,35 @@ class LoadRecord:
             if (
                 file
                 and os.path.isabs(file)
-                and name.partition(".")[0] not in sys.stdlib_module_names
+                and (_top(name) not in sys.stdlib_module_names or self._is_own(Path(file)))
             ):
-                self.modules.append(Path(file))
+                self.modules[name] = Path(file)
 
     def find_spec(self, name: str, *_: object) -> None:
         """Observes an import, and leaves it to the other finders."""
         self._check_computation()
-        frame: FrameType | None = sys._getframe(1)
-        while frame and frame.f_globals.get("__name__", "").startswith(("importlib", "_frozen")):
-            frame = frame.f_back
-        if frame and self._is_own(Path(frame.f_code.co_filename)):
-            self.imports[name] = os.environ != self._environment
+        frames = [
+            frame for frame in _callers() if not _module(frame).startswith(("importlib", "_frozen"))
+        ]
+        own = [frame for frame in frames if self._is_own(Path(frame.f_code.co_filename))]
+        if not own:
+            return
+        if frames[0] is not own[0]:
+            self._imported_by_libraries.add(name)
+            return
+        files = (
+            getattr(module, "__dict__", {}).get("__file__") for module in list(sys.modules.values())
+        )
+        executed = {
+            Path(file): sys.maxsize for file in files if file and file.startswith(str(self._folder))
+        }
+        executed |= {
+            Path(each.f_code.co_filename): each.f_lineno
+            for each in own
+            if each.f_code.co_name == "<module>"
+        }
+        executed = {file: line for file, line in executed.items() if self._is_own(file)}
+        self.imports[name] = LibraryImport(name, executed, os.environ != compat.ENVIRONMENT)
 
     def _check_computation(self) -> None:
         before, self._last_import = self._last_import, time.process_time()
@@ -80,21 +112,32 @@ class LoadRecord:
             self._obstacle = "computes for more than a second"
 
     def _audit(self, event: str, arguments: tuple[Any, ...]) -> None:
-        if event == "open" and self._is_recording and (path := self._own_path(arguments[0])):
-            self._read.add(path)
+        if event != "open" or not self._is_recording:
+            return
+        file = arguments[0]
+        if isinstance(file, str) and "__pycache__" in file:
+            # Python reads this file instead of its source, and writes it under another name.
+            if not file.endswith(".pyc"):
+                return
+            file = importlib.util.source_from_cache(file)
+        if path := self._own_path(file):
+            self._accessed.add(path)
             if arguments[2] & (os.O_WRONLY | os.O_RDWR):
                 self._obstacle = f"writes {path.name}"
 
-    def _observed(self, function: Callable[..., Any]) -> Callable[..., Any]:
+    def _observed(self, function: Callable[..., Any], paths: set[Path]) -> Callable[..., Any]:
         listdir = os.listdir
 
         @wraps(function)
-        def observed(path: Any = ".", **options: Any) -> Any:
-            result = function(path, **options)
+        def observed(*arguments: Any, **options: Any) -> Any:
+            result = function(*arguments, **options)
+            path = arguments[0] if arguments else options.get("path", options.get("file"))
             if self._is_recording and (own := self._own_path(path)):
-                self._inspected.add(own)
+                paths.add(own)
                 if function.__name__ in ("listdir", "scandir"):
-                    self._inspected.update(own / name for name in listdir(own))
+                    paths.update(own / name for name in listdir(own))
+                    if _module(sys._getframe(1)) == "pkgutil":
+                        self._obstacle = "looks for modules with pkgutil"
             return result
 
         return observed
@@ -107,42 +150,72 @@ class LoadRecord:
         return normalized if self._is_own(normalized) else None
 
     def _is_own(self, path: Path) -> bool:
+        if not path.is_relative_to(self._folder) or "__pycache__" in path.parts:
+            return False
         others = (Path(sys.prefix), SDK, *self._libraries)
-        return (
-            path.is_relative_to(self._folder)
-            and "__pycache__" not in path.parts
-            and not any(
-                path.is_relative_to(other) for other in others if self._folder in other.parents
-            )
-        )
+        return not any(path.is_relative_to(each) for each in others if self._folder in each.parents)
 
     def files(self) -> dict[str, Path]:
-        """The project's files that were read, by their relative paths."""
-        read = (path for path in (*self._read, *self.modules) if self._is_own(path))
+        """The project's files that were read or imported, by their relative paths."""
+        read = (path for path in (*self._read, *self.modules.values()) if self._is_own(path))
         return {path.relative_to(self._folder).as_posix(): path for path in read if path.is_file()}
 
     def obstacle(self, attached: Mapping[str, Path]) -> str | None:
         """What the sink does that a script with the files `attached` cannot do."""
+        return self._obstacle or next(self._obstacles(attached), None)
+
+    def _obstacles(self, attached: Mapping[str, Path]) -> Iterator[str]:
         for name in attached:
             # Hidden files often have secrets, which would be copied into the component.
             if name.startswith(".") or "/." in name:
-                return f"reads the hidden file {name}"
+                yield f"reads the hidden file {name}"
         known = {each for path in attached.values() for each in (path, *path.parents)}
         for path in sorted(self._inspected - known):
-            if path.name != "__pycache__":
-                return f"looks at {path.relative_to(self._folder)} without reading it"
-        for path in sorted(self.modules):
-            if path not in known and not any(map(path.is_relative_to, (SDK, *self._libraries))):
-                return f"imports {path}, which is neither installed nor part of the project"
+            if path.name != "__pycache__" and path.exists():
+                yield f"looks at {path.relative_to(self._folder)} without reading it"
+        imported = set()
+        for name, path in sorted(self.modules.items()):
+            base = name.replace(".", "/")
+            if path in (attached.get(f"{base}.py"), attached.get(f"{base}/__init__.py")):
+                imported.add(path)
+            elif not any(map(path.is_relative_to, (SDK, *self._libraries))):
+                yield f"imports {name}, which is neither installed nor found in the project by that name"
+        for path in sorted(self._accessed - self._read - imported):
+            if path.is_file():
+                yield f"reads {path.relative_to(self._folder)} without `open`"
+        own = top_modules(attached)
+        for name in sorted(self._imported_by_libraries & {*own}):
+            yield f"uses a library that imports the project's module {name}"
         for name in self.libraries(attached):
-            if self.imports[name]:
-                return f"sets environment variables before it imports {name}"
-        return self._obstacle
+            if preparation := self.imports[name].preparation(own):
+                yield f"{preparation} before it imports {name}"
 
     def libraries(self, attached: Iterable[str]) -> list[str]:
         """The imported modules that belong neither to the project nor to the standard library."""
         others = {*top_modules(attached), *sys.stdlib_module_names, "mz_sink"}
-        return [name for name in self.imports if name.partition(".")[0] not in others]
+        return [name for name in self.imports if _top(name) not in others]
+
+
+def _set_environment(variables: Mapping[str, str]) -> None:
+    os.environ.clear()
+    os.environ.update(variables)
+
+
+def _callers() -> Iterator[FrameType]:
+    """The frames outside this module, from the innermost one."""
+    frame: FrameType | None = sys._getframe()
+    while frame:
+        if _module(frame) != __name__:
+            yield frame
+        frame = frame.f_back
+
+
+def _module(frame: FrameType) -> str:
+    return frame.f_globals.get("__name__", "")
+
+
+def _top(module: str) -> str:
+    return module.partition(".")[0]
 
 
 def top_modules(files: Iterable[str]) -> list[str]:

@@ -23,6 +23,10 @@ ROOT = "/0"
 MOUNT_POINTS = re.compile(r"/(?:\d+|python)(?:/|$)")
 
 
+class _File(io.BytesIO):
+    name: str
+
+
 class Archive:
     """The files of ZIP archives in memory."""
 
@@ -60,7 +64,8 @@ class Archive:
     ) -> IO[Any]:
         if set(mode) & set("wax+"):
             raise _error(errno.EROFS, name)
-        file = io.BytesIO(self.read(name))
+        file = _File(self.read(name))
+        file.name = f"{ROOT}/{name}"
         return file if "b" in mode else io.TextIOWrapper(file, encoding or "utf-8", errors, newline)
 
     def stat(self, name: str, **_: Any) -> os.stat_result:

@@ -144,10 +144,13 @@ const IN_PYTHON: &[Mistake] = &[
         ("def write(", "def writes("),
         "has no method write",
     ),
-    // Only the engine lacks the variable, so the host reports this one.
+    // Only the engine fails, so the host reports this one.
     (
         "sink.py",
-        ("import json", "import json, os\nos.environ['PATH']"),
+        (
+            "import json",
+            "import json, sys\nassert sys.platform != 'wasi'",
+        ),
         "while it was loading: sink.py:",
     ),
 ];

@@ -1,0 +1,67 @@
+"""Finds top-level code that sets a library up before it imports it. An engine imports the library
+first, so that code would have no effect."""
+
+from __future__ import annotations
+
+import ast
+import warnings
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+
+@dataclass(frozen=True)
+class LibraryImport:
+    """The first import of a module by the project's own code."""
+
+    name: str
+    executed: Mapping[Path, int]
+    """The project's modules that had begun to run, each with the line that it had reached."""
+    has_environment: bool
+    """Whether environment variables had been set."""
+
+    def preparation(self, own_modules: Collection[str]) -> str | None:
+        """What the project has done before that can change how the module loads."""
+        if self.has_environment:
+            return "sets environment variables"
+        for file, reached in self.executed.items():
+            with warnings.catch_warnings(action="ignore"):
+                nodes = list(_top_level(ast.parse(file.read_bytes())))
+            packages = dict(_imported_names(nodes))
+            for node in nodes:
+                package = packages.get(_root(node))
+                if not package or package in own_modules or getattr(node, "lineno", 0) >= reached:
+                    continue
+                if isinstance(getattr(node, "ctx", None), ast.Store | ast.Del):
+                    return f"changes {ast.unparse(node)}"
+                if isinstance(node, ast.Call) and package == self.name.partition(".")[0]:
+                    return f"calls {ast.unparse(node.func)}"
+        return None
+
+
+def _top_level(node: ast.AST) -> Iterator[ast.AST]:
+    """The nodes that run when a module is imported."""
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
+            yield child
+            yield from _top_level(child)
+
+
+def _imported_names(nodes: list[ast.AST]) -> Iterator[tuple[str, str]]:
+    """The names that import statements bind, each with its top-level package."""
+    for node in nodes:
+        if isinstance(node, ast.Import):
+            for alias in node.names:
+                package = alias.name.partition(".")[0]
+                yield alias.asname or package, package
+        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+            for alias in node.names:
+                yield alias.asname or alias.name, node.module.partition(".")[0]
+
+
+def _root(node: ast.AST) -> str:
+    """The name `a` of an expression such as `a.b[0]()`. A bare name has none."""
+    inner = node
+    while isinstance(inner, ast.Attribute | ast.Subscript | ast.Call):
+        inner = inner.func if isinstance(inner, ast.Call) else inner.value
+    return inner.id if isinstance(inner, ast.Name) and inner is not node else ""
