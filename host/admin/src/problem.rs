@@ -48,7 +48,7 @@ impl Problem {
     #[doc(hidden)]
     pub fn cannot_write() -> Self {
         let text = "this token cannot deploy or control sinks; ask the operator for the tenant's \
-                    `deploy_token`";
+                    `deploy_token`, or on Kubernetes edit the Sink";
         Self::new(StatusCode::FORBIDDEN, "read-only", text)
     }
 

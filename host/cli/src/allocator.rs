@@ -1,4 +1,6 @@
 //! Tunes the system allocator and that of SQLite.
+//!
+//! Separate arenas for the readers of `serve` do not lower its commit latency in `bench crowd`.
 
 /// Makes all threads share one arena. Rows are allocated and freed on whichever threads tokio picks, and glibc
 /// keeps each arena at its own peak, which nearly doubles the memory of a large catch-up. `MALLOC_ARENA_MAX`

@@ -158,7 +158,12 @@ impl Assignment {
         let message = replace_location(message, &sink_path(&self.root, name), "");
         let message = replace_location(&message, &tenant_path(&self.root, &name.tenant), &tenant);
         let secrets = format!("{}/secrets/", self.root.display());
-        message.replace(&secrets, "the Secret ")
+        let message = message.replace(&secrets, "the Secret ");
+        if message.contains("sslrootcert") {
+            message + " (in a SinkTenant, set sslrootcert through the connection's ca_file)"
+        } else {
+            message
+        }
     }
 }
 

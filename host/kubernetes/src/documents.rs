@@ -249,6 +249,17 @@ impl Resolver<'_> {
             );
             return Err(Rejection::new(Reason::SecretNotFound, message));
         }
+        // Otherwise the error would show only when a worker starts, and stop the running sinks.
+        let is_connection = ["spec.materialize.", "spec.postgres."]
+            .iter()
+            .any(|it| field.starts_with(it));
+        let text = String::from_utf8_lossy(key.value(self.secrets).unwrap_or_default());
+        if is_connection
+            && field.ends_with(".ca_file")
+            && !text.contains("-----END CERTIFICATE-----")
+        {
+            return Err(invalid(field, "has no certificate in PEM format"));
+        }
         let path = key.path(self.root).to_string_lossy().into_owned();
         self.used.insert(key);
         Ok(path)

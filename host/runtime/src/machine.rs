@@ -2,14 +2,36 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
+
+use crate::Failure;
+
+/// The memory that is left to the workers. It exceeds what a read can allocate in [`POLL_INTERVAL`].
+const RESERVE: u64 = 48 << 20;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns how many bytes of memory the process may use: the machine's total, or the container's
 /// limit if that is lower. Returns `u64::MAX` if neither is known.
 pub fn memory() -> u64 {
     let limit = MemoryCgroup::of_process().map(|cgroup| cgroup.limit);
     limit.unwrap_or_else(machine_memory)
+}
+
+/// Resolves when the container is about to reach its memory limit, at which the kernel would kill
+/// its largest process, or all of them. Work that can be abandoned should then end. Internal.
+#[doc(hidden)]
+pub async fn memory_exhausted() -> Failure {
+    let Some(cgroup) = MemoryCgroup::of_process() else {
+        return std::future::pending().await;
+    };
+    while cgroup.available().is_none_or(|bytes| bytes >= RESERVE) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let text = "stopped, because the container is about to reach its memory limit";
+    Failure::failed("runtime", text).advise("raise the limit, or run the command elsewhere")
 }
 
 fn machine_memory() -> u64 {
@@ -43,10 +65,9 @@ const CGROUP_LAYOUTS: [CgroupLayout; 2] = [
     },
 ];
 
-/// A control group with a memory limit, such as a container. Internal.
-#[doc(hidden)]
+/// A control group with a memory limit, such as a container.
 #[derive(Debug)]
-pub struct MemoryCgroup {
+struct MemoryCgroup {
     folder: PathBuf,
     layout: &'static CgroupLayout,
     limit: u64,
@@ -54,8 +75,7 @@ pub struct MemoryCgroup {
 
 impl MemoryCgroup {
     /// The process's cgroup, or the ancestor with the lowest limit, if that is below the machine's memory.
-    #[doc(hidden)]
-    pub fn of_process() -> Option<Self> {
+    fn of_process() -> Option<Self> {
         let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
         let lowest = Self::lowest(Path::new("/sys/fs/cgroup"), &memberships)?;
         (lowest.limit < machine_memory()).then_some(lowest)
@@ -85,8 +105,7 @@ impl MemoryCgroup {
     }
 
     /// How many more bytes its processes can allocate before the kernel kills one of them.
-    #[doc(hidden)]
-    pub fn available(&self) -> Option<u64> {
+    fn available(&self) -> Option<u64> {
         let usage = read_number(&self.folder.join(self.layout.usage))?;
         let stat = fs::read_to_string(self.folder.join("memory.stat")).ok()?;
         let entries = stat.lines().filter_map(|line| line.split_once(' '));

@@ -182,9 +182,12 @@ async fn compare_views(
         &options,
         &limits,
         progress,
-    )
-    .await
-    .map_err(failure)?;
+    );
+    // A comparison can run inside `serve`, and must not get its workers killed.
+    let verified = tokio::select! {
+        verified = verified => verified.map_err(failure)?,
+        exhausted = crate::machine::memory_exhausted() => return Err(exhausted),
+    };
     for found in verified
         .iter()
         .filter(|_| has_letters && request.sample >= 1.0)

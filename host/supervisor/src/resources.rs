@@ -31,7 +31,8 @@ fn cores() -> usize {
 /// Guests must wait in the fair queue for processor permits, and not in Tokio's run queue, where a
 /// tenant would get CPU time in proportion to its number of sinks. So the runtime has one thread
 /// more than there are permits, which moves waiting tasks to the fair queue. It also reschedules a
-/// task that has yielded at once, instead of after 61 other tasks.
+/// task that has yielded at once, instead of after 61 other tasks. Commits with rows get no priority,
+/// because that doubles the 99th percentile of the latency in `bench crowd`.
 ///
 /// # Errors
 /// Returns the system's error if the threads cannot be started.

@@ -1,6 +1,8 @@
 //! Measures a reload that duplicates every key: new rows are inserted, and then the old ones deleted.
 //!
 //! Each time starts once the simulator has applied the change, so it leaves out the server's dataflow.
+//! In a profile of the delete, the JSON of the dead letters, allocation, the key watch's hash tables and
+//! the kernel each take less than a tenth of the time.
 
 use std::time::Duration;
 

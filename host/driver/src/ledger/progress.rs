@@ -72,7 +72,11 @@ impl Ledger {
     pub(crate) fn abandon_progress(&mut self, error: &Error) {
         self.pending = None;
         self.log.release();
-        if !matches!(error, Error::Displaced) {
+        // Pages are also missing after a successor has compacted them. The next write reports real damage.
+        if !matches!(
+            error,
+            Error::Displaced | Error::Store(super::StoreError::Corrupt)
+        ) {
             tracing::warn!(sink_id = %self.sink_id, "delivered rows were not recorded in the ledger: {error}");
         }
     }

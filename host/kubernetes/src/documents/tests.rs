@@ -332,15 +332,21 @@ fn the_source_is_summarized() {
 
 #[test]
 fn a_private_ca_from_a_secret_becomes_the_sslrootcert_of_its_url() {
-    let convert = |state: Value| {
+    let convert_with = |certificates: &str, state: Value| {
         let spec = json!({
             "materialize": { "url": "postgres://mz/db?sslmode=verify-ca", "ca_file": reference("acme") },
             "postgres": { "state": state },
             "checkpoint": { "store": "postgres:state" },
         });
         let (root, mut used) = (Path::new("/m"), BTreeSet::new());
-        tenant(&spec.to_string(), root, &secrets("pem"), &mut used)
+        tenant(&spec.to_string(), root, &secrets(certificates), &mut used)
     };
+    let convert = |state| convert_with("-----END CERTIFICATE-----", state);
+    let rejection = convert_with("junk", json!({ "url": "postgres://db/b" })).unwrap_err();
+    assert!(
+        rejection.message.contains("ca_file: has no certificate"),
+        "{rejection:?}"
+    );
     let ca_file = reference("acme");
     let document = convert(json!({ "url": "postgres://db/b", "ca_file": ca_file })).unwrap();
     for url in ["postgres://mz/db?sslmode=verify-ca&", "postgres://db/b?"] {

@@ -214,14 +214,36 @@ async fn commands_work_and_spare_the_pod(pod: &str) -> Result<()> {
     let used: u64 = used.context("no usage")?.parse()?;
     let limit = cgroup.join("memory.limit_in_bytes");
     let original = fs::read(&limit)?;
-    fs::write(&limit, (used + (56 << 20)).to_string())?;
+    fs::write(&limit, (used + (40 << 20)).to_string())?;
     let refusal = format!("{:?}", exec("verify acme/s0").await);
+    let remote = verify_remotely(pod).await;
     fs::write(&limit, original)?;
-    ensure!(refusal.contains("its memory limit"), "{refusal}");
+    for refusal in [refusal, remote?] {
+        ensure!(refusal.contains("its memory limit"), "{refusal}");
+    }
     let status = container_status(pod).await?;
     ensure!(status["restartCount"] == 0, "{status}");
     println!("verify: it stopped at the container's memory limit, and the pod continued");
     Ok(())
+}
+
+/// Lets the pod's server run `verify`, and returns the error output.
+async fn verify_remotely(pod: &str) -> Result<String> {
+    let address = kubectl(&format!("get pod {pod} -o jsonpath={{.status.podIP}}")).await?;
+    let token = fs::read_to_string(
+        server_of(pod)?
+            .1
+            .join("root/run/secrets/mz-wasm-sink/token"),
+    )?;
+    let mut verify = Command::new(Path::new(&std::env::var("MZWS_BIN")?).join("mz-wasm-sink"));
+    verify.args([
+        "verify",
+        "acme/s0",
+        "--server",
+        &format!("http://{address}:6880"),
+    ]);
+    let output = verify.env("MZ_WASM_SINK_TOKEN", token).output().await?;
+    Ok(String::from_utf8_lossy(&output.stderr).into())
 }
 
 async fn a_frozen_container_is_replaced(pod: &str) -> Result<()> {
