@@ -89,7 +89,7 @@ class World:
 
 
 def _wit_files(folder: Path, prefix: str) -> dict[str, bytes]:
-    files = {}
+    files: dict[str, bytes] = {}
     for path in folder.iterdir():
         if path.is_dir():
             files |= _wit_files(path, f"{prefix}{path.name}/")
