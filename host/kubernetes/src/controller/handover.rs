@@ -10,23 +10,28 @@ const FAILING_FOR: Duration = Duration::from_secs(60);
 
 /// What the new owner's worker has done so far.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Attempt {
+pub(super) struct Attempt {
     /// Whether it has failed since the last observation, or has ended with an error.
-    pub is_failing: bool,
+    pub(super) is_failing: bool,
     /// Whether it has fenced the previous worker.
-    pub has_claimed: bool,
+    pub(super) has_claimed: bool,
 }
 
 /// The wait of one sink for its new owner.
 #[derive(Debug, Default)]
-pub struct Handover {
+pub(super) struct Handover {
     first_failure: Option<Instant>,
     claimed: Option<Instant>,
 }
 
 impl Handover {
     /// Returns whether the new owner should report the sink although it has not taken it over.
-    pub fn is_overdue(&mut self, attempt: Attempt, drain_timeout: Duration, now: Instant) -> bool {
+    pub(super) fn is_overdue(
+        &mut self,
+        attempt: Attempt,
+        drain_timeout: Duration,
+        now: Instant,
+    ) -> bool {
         let lasts = |holds: bool, since: &mut Option<Instant>, limit: Duration| {
             holds && now.saturating_duration_since(*since.get_or_insert(now)) >= limit
         };
