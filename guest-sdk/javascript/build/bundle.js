@@ -163,7 +163,8 @@ function contract({ versions }) {
       build.onLoad({ filter: /.*/, namespace: HOST }, async ({ path }) => {
         const member = (name) =>
           `export const ${name} = /* @__PURE__ */ (() => ${IMPORTS}[${JSON.stringify(path)}].${name})();`;
-        return { contents: (await membersOf(CONTRACT.exec(path)[1])).map(member).join('\n') };
+        const members = await membersOf(CONTRACT.exec(path)[1]);
+        return { contents: ['export {};', ...members.map(member)].join('\n') };
       });
     },
   };

@@ -73,9 +73,14 @@ if os.environ.get("PATH"):
                 "from acme import configure\nconfigure()\nimport acme.client",
                 "calls configure before",
             ),
+            ("import acme; acme.region = 'eu'; import acme.client", "changes acme.region before"),
+            (
+                "import acme\nsetattr(acme, 'region', 'eu')\nimport acme.client",
+                "changes its package",
+            ),
             ("import acme.reader", "imports the project's module acme_settings"),
             ("os.environ.setdefault('PATH', os.defpath); import library", "sets environment"),
-            ("import mine", "neither installed nor found in the project"),
+            ("import mine", "only with `pip install -e`"),
         ]:
             with self.subTest(source):
                 self.assertIn(expected, self.load(source)[2] or "")

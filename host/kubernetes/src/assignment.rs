@@ -159,10 +159,13 @@ impl Assignment {
         let message = replace_location(&message, &tenant_path(&self.root, &name.tenant), &tenant);
         let secrets = format!("{}/secrets/", self.root.display());
         let message = message.replace(&secrets, "the Secret ");
-        if message.contains("sslrootcert") {
-            message + " (in a SinkTenant, set sslrootcert through the connection's ca_file)"
-        } else {
-            message
+        // A URL cannot name a Secret, so the CA has a setting of its own.
+        let advice = message.split_once("set sslrootcert in ");
+        match advice.and_then(|(before, rest)| Some((before, rest.split_once(".url")?))) {
+            Some((before, (connection, after))) => {
+                format!("{before}set {connection}.ca_file{after}")
+            }
+            None => message.replace("sslrootcert", "ca_file"),
         }
     }
 }
@@ -286,6 +289,10 @@ mod tests {
             (
                 "failed: /m/tenants/acme.toml: url",
                 "failed: SinkTenant acme: url",
+            ),
+            (
+                "untrusted; set sslrootcert in spec.postgres.a.url to its CA",
+                "untrusted; set spec.postgres.a.ca_file to its CA",
             ),
         ] {
             assert_eq!(assignment.without_paths(&name, message), expected);

@@ -4,10 +4,37 @@ first, so that code would have no effect."""
 from __future__ import annotations
 
 import ast
+import sys
 import warnings
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from types import ModuleType
+
+
+class LibraryGlobals:
+    """Detects assignments to the variables of loaded modules, by whatever means."""
+
+    def __init__(self) -> None:
+        self.changed: set[str] = set()
+        """The top-level packages whose variables have changed between two imports."""
+        self._recorded: dict[str, dict[str, object]] = {}
+
+    def record(self) -> None:
+        modules = [(name, each) for name, each in sys.modules.items() if type(each) is ModuleType]
+        self._recorded = {
+            name: dict(vars(module))
+            for name, module in modules
+            if name.partition(".")[0] not in sys.stdlib_module_names
+        }
+
+    def compare(self) -> None:
+        for name, recorded in self._recorded.items():
+            current = getattr(sys.modules.get(name), "__dict__", {})
+            new = (value for key, value in current.items() if recorded.get(key) is not value)
+            # Importing a submodule assigns it to its package.
+            if not all(isinstance(value, ModuleType) for value in new):
+                self.changed.add(name.partition(".")[0])
 
 
 @dataclass(frozen=True)
@@ -19,6 +46,8 @@ class LibraryImport:
     """The project's modules that had begun to run, each with the line that it had reached."""
     has_environment: bool
     """Whether environment variables had been set."""
+    is_package_changed: bool
+    """Whether variables of the module's top-level package had been assigned."""
 
     def preparation(self, own_modules: Collection[str]) -> str | None:
         """What the project has done before that can change how the module loads."""
@@ -30,13 +59,13 @@ class LibraryImport:
             packages = dict(_imported_names(nodes))
             for node in nodes:
                 package = packages.get(_root(node))
-                if not package or package in own_modules or getattr(node, "lineno", 0) >= reached:
+                if not package or package in own_modules or getattr(node, "lineno", 0) > reached:
                     continue
                 if isinstance(getattr(node, "ctx", None), ast.Store | ast.Del):
                     return f"changes {ast.unparse(node)}"
                 if isinstance(node, ast.Call) and package == self.name.partition(".")[0]:
                     return f"calls {ast.unparse(node.func)}"
-        return None
+        return "changes its package" if self.is_package_changed else None
 
 
 def _top_level(node: ast.AST) -> Iterator[ast.AST]:

@@ -22,7 +22,7 @@ from types import FrameType
 from typing import Any
 
 from mz_sink import compat
-from mz_sink.import_order import LibraryImport
+from mz_sink.import_order import LibraryGlobals, LibraryImport
 
 SDK = Path(__file__).parent
 MAX_COMPUTATION = 1.0
@@ -37,6 +37,7 @@ class LoadRecord:
         """The files of the modules that were loaded, apart from the standard library."""
         self._folder = folder
         self._libraries = [Path(path) for path in (*site.getsitepackages(), site.USER_SITE) if path]
+        self._globals = LibraryGlobals()
         self._imported_by_libraries: set[str] = set()
         self._read: set[Path] = set()
         """The files that were opened with `open`, which is what a script can do."""
@@ -55,7 +56,11 @@ class LoadRecord:
             functions = ("stat", "lstat", "access", "listdir", "scandir")
             observed = {name: self._observed(vars(os)[name], self._inspected) for name in functions}
             opener = {"open": self._observed(io.open, self._read)}
-            for module, changes in ((os, observed), (io, opener), (builtins, opener)):
+            for module, changes in (
+                (os, observed),
+                (io, opener),
+                (builtins, opener | {"__import__": self._observed_import()}),
+            ):
                 patches.callback(
                     vars(module).update, {name: vars(module)[name] for name in changes}
                 )
@@ -104,7 +109,24 @@ class LoadRecord:
             if each.f_code.co_name == "<module>"
         }
         executed = {file: line for file, line in executed.items() if self._is_own(file)}
-        self.imports[name] = LibraryImport(name, executed, os.environ != compat.ENVIRONMENT)
+        self.imports[name] = LibraryImport(
+            name, executed, os.environ != compat.ENVIRONMENT, _top(name) in self._globals.changed
+        )
+
+    def _observed_import(self) -> Callable[..., Any]:
+        """Separates what the project's code does to libraries from what their imports do."""
+        real_import = builtins.__import__
+
+        def observed(*arguments: Any, **options: Any) -> Any:
+            if not (self._is_recording and self._is_own(Path(sys._getframe(1).f_code.co_filename))):
+                return real_import(*arguments, **options)
+            self._globals.compare()
+            module = real_import(*arguments, **options)
+            if not self._is_own(Path(vars(module).get("__file__") or "/")):
+                self._globals.record()
+            return module
+
+        return observed
 
     def _check_computation(self) -> None:
         before, self._last_import = self._last_import, time.process_time()
@@ -179,7 +201,7 @@ class LoadRecord:
             if path in (attached.get(f"{base}.py"), attached.get(f"{base}/__init__.py")):
                 imported.add(path)
             elif not any(map(path.is_relative_to, (SDK, *self._libraries))):
-                yield f"imports {name}, which is neither installed nor found in the project by that name"
+                yield f"imports {name}, which is not installed, or only with `pip install -e`"
         for path in sorted(self._accessed - self._read - imported):
             if path.is_file():
                 yield f"reads {path.relative_to(self._folder)} without `open`"

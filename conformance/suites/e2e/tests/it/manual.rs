@@ -214,11 +214,29 @@ fn help_block(entries: &[String]) -> String {
     format!("```text\n{}\n```", sections.join("\n\n"))
 }
 
+/// Removes the lists of subcommands, which repeat their descriptions, and returns them as links.
+fn take_subcommands(command: &str, entries: &mut Vec<String>) -> Vec<String> {
+    let mut lists = Vec::new();
+    while let Some(start) = entries.iter().position(|it| it.ends_with("Commands:")) {
+        let heading = entries.remove(start);
+        let count = entries[start..].iter().take_while(|it| it.starts_with(' '));
+        let listed: Vec<_> = entries.drain(start..start + count.count()).collect();
+        let names = listed.iter().filter_map(|it| it.split_whitespace().next());
+        let links: Vec<_> = names
+            .filter(|name| *name != "help")
+            .map(|name| format!("[`{name}`](#{}-{name})", command.replace(' ', "-")))
+            .collect();
+        lists.push(format!("\n\n{heading} {}", links.join(", ")));
+    }
+    lists
+}
+
 /// A command's help, in which links replace the shared options. An option counts as shared only if
 /// its description is the same, because a name such as `--url` has several meanings.
 fn command_section(command: &str, help: &str) -> String {
     let mut own = entries(help);
     own.retain(|entry| !describes(entry, "--help"));
+    let subcommands = take_subcommands(command, &mut own);
     let mut links = Vec::new();
     for (heading, subcommand, names) in SHARED_OPTIONS {
         let group = options(subcommand, names);
@@ -243,7 +261,8 @@ fn command_section(command: &str, help: &str) -> String {
             format!("{link} (only {})", taken.join(", "))
         });
     }
-    let section = format!("## {command}\n\n{}", help_block(&own));
+    let mut section = format!("## {command}\n\n{}", help_block(&own));
+    section.extend(subcommands);
     if links.is_empty() {
         section
     } else {
