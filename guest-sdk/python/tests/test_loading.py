@@ -75,8 +75,8 @@ if os.environ.get("PATH"):
             ),
             ("import acme; acme.region = 'eu'; import acme.client", "changes acme.region before"),
             (
-                "import acme\nsetattr(acme, 'region', 'eu')\nimport acme.client",
-                "changes its package",
+                "import acme\nsetattr(acme, 'region', 'eu')\nimport library",
+                "changes a variable of acme",
             ),
             ("import acme.reader", "imports the project's module acme_settings"),
             ("os.environ.setdefault('PATH', os.defpath); import library", "sets environment"),

@@ -46,8 +46,8 @@ class LibraryImport:
     """The project's modules that had begun to run, each with the line that it had reached."""
     has_environment: bool
     """Whether environment variables had been set."""
-    is_package_changed: bool
-    """Whether variables of the module's top-level package had been assigned."""
+    changed: Collection[str]
+    """The top-level packages whose variables had been assigned. The module may read any of them."""
 
     def preparation(self, own_modules: Collection[str]) -> str | None:
         """What the project has done before that can change how the module loads."""
@@ -65,7 +65,8 @@ class LibraryImport:
                     return f"changes {ast.unparse(node)}"
                 if isinstance(node, ast.Call) and package == self.name.partition(".")[0]:
                     return f"calls {ast.unparse(node.func)}"
-        return "changes its package" if self.is_package_changed else None
+        libraries = sorted({*self.changed} - {*own_modules, "mz_sink"})
+        return f"changes a variable of {libraries[0]}" if libraries else None
 
 
 def _top_level(node: ast.AST) -> Iterator[ast.AST]:

@@ -110,7 +110,7 @@ class LoadRecord:
         }
         executed = {file: line for file, line in executed.items() if self._is_own(file)}
         self.imports[name] = LibraryImport(
-            name, executed, os.environ != compat.ENVIRONMENT, _top(name) in self._globals.changed
+            name, executed, os.environ != compat.ENVIRONMENT, {*self._globals.changed}
         )
 
     def _observed_import(self) -> Callable[..., Any]:
