@@ -156,9 +156,12 @@ class LoadRecord:
             path = arguments[0] if arguments else options.get("path", options.get("file"))
             if self._is_recording and (own := self._own_path(path)):
                 paths.add(own)
-                if function.__name__ in ("listdir", "scandir"):
+                caller = _module(sys._getframe(1))
+                # Libraries look for their own metadata in every folder of the import path.
+                is_search = caller.startswith(("importlib.metadata", "importlib_metadata"))
+                if function.__name__ in ("listdir", "scandir") and not is_search:
                     paths.update(own / name for name in listdir(own))
-                    if _module(sys._getframe(1)) == "pkgutil":
+                    if caller == "pkgutil":
                         self._obstacle = "looks for modules with pkgutil"
             return result
 
