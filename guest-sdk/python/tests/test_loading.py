@@ -49,6 +49,7 @@ os.environ["A"] = "set after the import"
 (here / "data.json").read_text()
 [path.read_text() for path in (here.resolve() / "sql").glob("*.sql")]
 (here / "absent").exists()
+import sysconfig; sysconfig.get_config_vars()
 import importlib.metadata; [*importlib.metadata.distributions(name="library")]
 if os.environ.get("PATH"):
     (here / "secret.toml").read_text()

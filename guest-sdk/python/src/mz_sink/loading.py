@@ -25,6 +25,7 @@ from mz_sink import compat
 from mz_sink.import_order import LibraryGlobals, LibraryImport
 
 SDK = Path(__file__).parent
+STANDARD_LIBRARY = Path(os.__file__).parent
 MAX_COMPUTATION = 1.0
 """The CPU-seconds without an import above which loading is too slow to repeat in each instance."""
 
@@ -78,11 +79,13 @@ class LoadRecord:
             self._obstacle = "changes sys.path"
         for name in sys.modules.keys() - loaded:
             file = getattr(getattr(sys.modules[name], "__spec__", None), "origin", None)
-            if (
-                file
-                and os.path.isabs(file)
-                and (_top(name) not in sys.stdlib_module_names or self._is_own(Path(file)))
-            ):
+            if not file or not os.path.isabs(file):
+                continue
+            # Generated modules of the standard library, such as `_sysconfigdata`, are not listed.
+            is_standard = (
+                _top(name) in sys.stdlib_module_names or Path(file).parent == STANDARD_LIBRARY
+            )
+            if not is_standard or self._is_own(Path(file)):
                 self.modules[name] = Path(file)
 
     def find_spec(self, name: str, *_: object) -> None:
