@@ -40,7 +40,7 @@ export async function engineFor(project, { wit, features, imports, exported }) {
   // The manifest pins the versions of the tools.
   const tools = [JSON.parse(await read('../package.json')).dependencies, await read('./componentize.js')];
   return cached(JSON.stringify([inputs, tools]), async () => {
-    console.error('building the JavaScript engine for this world; later builds will reuse it');
+    console.log('building the JavaScript engine for this world; later builds will reuse it');
     return (await import('./componentize.js')).componentize(inputs);
   });
 }

@@ -222,7 +222,7 @@ def _with_script(
     if not obstacle:
         if read := sorted(files.keys() - packaged.keys()):
             print(
-                f"attaching what the sink reads while it loads: {', '.join(read)}", file=sys.stderr
+                f"attaching what the sink reads while it loads: {', '.join(read)}", flush=True
             )
         modules = [*COMMON_MODULES, *(f"mz_sink.{name}" for name in world.capabilities)]
         modules += ["urllib.request"] if "http" in world.capabilities else []

@@ -87,7 +87,7 @@ class Engine:
                 return engine
         print(
             "building the Python engine for these libraries; later builds will reuse it",
-            file=sys.stderr,
+            flush=True,
         )
         engine = self.build()
         try:
