@@ -229,19 +229,13 @@ async fn commands_work_and_spare_the_pod(pod: &str) -> Result<()> {
 
 /// Lets the pod's server run `verify`, and returns the error output.
 async fn verify_remotely(pod: &str) -> Result<String> {
-    let address = kubectl(&format!("get pod {pod} -o jsonpath={{.status.podIP}}")).await?;
-    let token = fs::read_to_string(
-        server_of(pod)?
-            .1
-            .join("root/run/secrets/mz-wasm-sink/token"),
-    )?;
-    let mut verify = Command::new(Path::new(&std::env::var("MZWS_BIN")?).join("mz-wasm-sink"));
-    verify.args([
-        "verify",
-        "acme/s0",
-        "--server",
-        &format!("http://{address}:6880"),
-    ]);
+    let (server, folder) = server_of(pod)?;
+    let token = fs::read_to_string(folder.join("root/run/secrets/mz-wasm-sink/token"))?;
+    // Without TLS, the token may only go to a loopback address.
+    let mut verify = Command::new("nsenter");
+    verify.args(["--net", "--target", &server.to_string()]);
+    verify.arg(Path::new(&std::env::var("MZWS_BIN")?).join("mz-wasm-sink"));
+    verify.args(["verify", "acme/s0", "--server", "http://127.0.0.1:6880"]);
     let output = verify.env("MZ_WASM_SINK_TOKEN", token).output().await?;
     Ok(String::from_utf8_lossy(&output.stderr).into())
 }
