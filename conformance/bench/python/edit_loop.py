@@ -87,6 +87,11 @@ class Project:
             install, code = CLIENTS[language]
             run(self.folder, "sh", "-c", install)
             self.append(SOURCES[language], code)
+            # The client's types need Node's, and older starters check the types of libraries.
+            if (path := self.folder / "tsconfig.json").exists():
+                settings = json.loads(path.read_text())
+                settings["compilerOptions"]["skipLibCheck"] = True
+                path.write_text(json.dumps(settings))
         self.cost("test", *FIRST_RESULT)
 
     def append(self, file: str, text: str) -> None:
