@@ -194,6 +194,8 @@ async fn accept(
         let mut killed = world.killed.subscribe();
         tokio::spawn(async move {
             tokio::select! {
+                // A killed connection must not send what has happened since.
+                biased;
                 _ = killed.changed() => {}
                 () = connection(socket, world, options, tls, pid) => {}
             }
