@@ -2,6 +2,7 @@ import io
 import sys
 import tempfile
 import unittest
+import zipfile
 from contextlib import redirect_stderr
 from pathlib import Path
 from unittest import mock
@@ -47,14 +48,17 @@ class DependenciesTest(unittest.TestCase):
         self.install("c", {"c.py": ""})
         own = {"own/__init__.py": "import a", "own/.env": "", "unused.py": "", "json/key.pem": ""}
         self.write("project", own)
-        names = self.archived("import json\ndef later():\n    import own")
+        self.found("import json\ndef later():\n    import own").write(self.root / "bundle.zip")
+        with zipfile.ZipFile(self.root / "bundle.zip") as archive:
+            names = [name for name in archive.namelist() if ".dist-info" not in name]
         self.assertEqual(
             names, ["a/__init__.py", "a/data.json", "b.py", "own/__init__.py", "sink.py"]
         )
 
     def archived(self, source: str) -> list[str]:
-        found = self.found(source)
-        return sorted(name for name in found.files(found.packages) if ".dist-info" not in name)
+        self.found(source).write(self.root / "bundle.zip")
+        with zipfile.ZipFile(self.root / "bundle.zip") as archive:
+            return [name for name in archive.namelist() if ".dist-info" not in name]
 
     def test_an_optional_dependency_is_bundled_if_it_is_imported_and_pure(self) -> None:
         extras = [f"{name}; extra == 'x'" for name in "bcd"]
@@ -143,10 +147,10 @@ class DependenciesTest(unittest.TestCase):
         self.write("derived", {"pyproject.toml": manifest, "derived.py": f"{SINK}    list = print"})
         project = build.read_project(self.root / "derived")
         self.assertIsNone(project.world)
-        files = World.derive(build.check(project), {"redis", "http"}).files(None, has_script=True)
-        written = World.parse(files["world.wit"].decode())
+        World.derive(build.check(project), {"redis", "http"}).write(self.root / "wit")
+        written = World.parse((self.root / "wit/world.wit").read_text())
         self.assertEqual(written, World("sink", ("http", "redis"), ("read-back",), "0.1.3"))
-        contract = files["deps/materialize-sink/sink.wit"].decode()
+        contract = (self.root / "wit/deps/materialize-sink/sink.wit").read_text()
         self.assertIn(f"package materialize:sink@{written.export_version};", contract)
 
     def test_a_suggested_export_has_the_version_of_the_sink(self) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from mz_sink import local_settings, transports
 from mz_sink.compat import missing
+from mz_sink.engine import zipped
 
 SDK = ("mz_sink", "componentize_py", "componentize_py_types", "wit_world")
 NATIVE_SUFFIXES = (".so", ".pyd", ".dylib")
@@ -200,6 +201,10 @@ class Dependencies:
             if not UNUSED_FILES.search(name)
             and not ((model := AWS_MODELS.match(name)) and model[1] in unused)
         }
+
+    def write(self, path: Path) -> None:
+        """Writes the archive of all packages that `mz_sink.bundle` loads."""
+        path.write_bytes(zipped(self.files(self.packages)))
 
     def _unused_aws_services(self, files: Iterable[str]) -> set[str]:
         """The models of all services take 20 MB. If the source names some, the rest are unused."""

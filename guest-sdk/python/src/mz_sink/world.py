@@ -87,6 +87,12 @@ class World:
             files["deps/materialize-script/source.wit"] = SCRIPT_PACKAGE
         return files
 
+    def write(self, folder: Path) -> None:
+        """Writes a derived world as a WIT package, with the contract as its dependency."""
+        for name, text in self.files(None, has_script=False).items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (folder / name).write_bytes(text)
+
 
 def _wit_files(folder: Path, prefix: str) -> dict[str, bytes]:
     files: dict[str, bytes] = {}

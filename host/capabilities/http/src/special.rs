@@ -1,6 +1,6 @@
 //! The table of IP ranges that are not public.
 //!
-//! It holds IANA's special-purpose registries for
+//! The table holds IANA's special-purpose registries for
 //! [IPv4](https://www.iana.org/assignments/iana-ipv4-special-registry) and
 //! [IPv6](https://www.iana.org/assignments/iana-ipv6-special-registry), without nested ranges, plus
 //! some ranges that the registries lack. The NAT64 prefix is handled in `address`, because the

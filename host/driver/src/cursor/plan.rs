@@ -90,7 +90,7 @@ impl<'a> ReadPlan<'a> {
         scan
     }
 
-    /// What each slice reserves, if the command shares its budget with workers.
+    /// Returns the memory reservation for each slice, if the command shares a budget with workers.
     pub(crate) fn cost(
         &self,
         share: Option<&BudgetShare>,

@@ -55,7 +55,7 @@ pub(crate) struct Rows {
     rows: Vec<StreamRow>,
 }
 
-/// One row of [`Rows`].
+/// A borrowed row of the simulated subscription, as [`Rows`] yields it.
 pub(crate) struct OneRow<'a>(&'a StreamRow);
 
 impl Fields for OneRow<'_> {

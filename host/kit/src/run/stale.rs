@@ -9,7 +9,7 @@ use super::{Problem, Run, Strike, Target};
 /// A frozen worker.
 pub(super) struct Stale {
     worker: Worker,
-    /// One sender for each frozen call.
+    /// The senders that resume the frozen calls, one for each call.
     resume: Vec<oneshot::Sender<()>>,
 }
 

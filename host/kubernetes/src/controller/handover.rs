@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// How long after its first failure a new owner reports a sink that it still cannot start.
 const FAILING_FOR: Duration = Duration::from_secs(60);
 
-/// What the new owner's worker has done so far.
+/// The progress of the worker on the pod that is taking over a sink.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Attempt {
     /// Whether it has failed since the last observation, or has ended with an error.

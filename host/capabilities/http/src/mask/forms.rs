@@ -62,7 +62,7 @@ const NAMED: [(&str, u8); 35] = [
     ("vert", b'|'),
 ];
 
-/// One encoding of a secret. Has no `Debug`, so that it cannot be logged.
+/// A secret in one of its encodings. The type has no `Debug`, so that the secret cannot be logged.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Form(Vec<u8>);
 
