@@ -14,6 +14,7 @@ macro_rules! eprintln {
     ($($text:tt)*) => { $crate::print_line(std::io::stderr(), format_args!($($text)*)) };
 }
 
+mod api;
 mod background;
 mod bench;
 mod builtins;

@@ -1,7 +1,11 @@
 //! Checks that code written against released libraries compiles with today's.
 //!
-//! Each release is exported to `target/released/COMMIT`, and its published libraries are replaced by
-//! today's. What remains of it is the code of a user: programs, sinks, examples and integration tests.
+//! Each release is exported to `target/released/COMMIT`, and checked in two ways:
+//!
+//! - Every item that it showed must still be shown, with the same signature.
+//! - Its programs, sinks, examples and integration tests must compile with today's libraries, which
+//!   also covers macros and auto traits. They use hidden items too, which were never promised, so an
+//!   error that names a changed hidden item does not count.
 
 mod artifacts;
 mod rustc;
@@ -15,7 +19,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::process;
 use crate::share::Share;
-use crate::workspace::{Package, packages};
+use crate::api::Api;
+use crate::workspace::{packages, published_libraries};
 
 /// The commits of the releases whose library interfaces must keep working, the latest first.
 const RELEASES: [&str; 7] = [
@@ -37,6 +42,7 @@ pub fn check(share: &Share) -> Result<()> {
     let members = packages(&root)?;
     let libraries = artifacts::libraries(&members)?;
     let published = published_libraries(&members);
+    let api = Api::of(&members, &published)?;
     let mut broken = Vec::new();
     let count = if share.is_full { RELEASES.len() } else { 1 };
     for commit in &RELEASES[..count] {
@@ -56,7 +62,13 @@ pub fn check(share: &Share) -> Result<()> {
             search_path: &target.join("debug/deps"),
             libraries: libraries.clone(),
         };
-        let errors = checker.errors(&released, &published)?;
+        let changes = api.changes_since(&Api::of(&released, &published)?);
+        let mut errors = checker.errors(&released, &published)?;
+        errors.retain(|error| !names_any(&folder, error, &changes.hidden));
+        // Where releases disagree about an item, the latest one counts.
+        if *commit == RELEASES[0] {
+            errors.extend(changes.shown);
+        }
         if let Err(error) = compare_errors(&root, release, &errors) {
             eprintln!("{error:#}");
             broken.push(release);
@@ -71,9 +83,19 @@ pub fn check(share: &Share) -> Result<()> {
     Ok(())
 }
 
-fn published_libraries(packages: &[Package]) -> Vec<&str> {
-    let published = packages.iter().filter(|it| it.is_published_library());
-    published.map(|it| &*it.name).collect()
+
+/// Returns whether a compile error quotes one of `names`, or points to a line that has one.
+fn names_any(folder: &Path, error: &str, names: &BTreeSet<String>) -> bool {
+    let source_line = || {
+        let mut place = error.split(':');
+        let source = fs::read_to_string(folder.join(place.next()?)).ok()?;
+        let index = place.next()?.parse::<usize>().ok()?.checked_sub(1)?;
+        source.lines().nth(index).map(String::from)
+    };
+    let source_line = source_line().unwrap_or_default();
+    let code = error.split('`').skip(1).step_by(2).chain([&*source_line]);
+    code.flat_map(|code| code.split(|c: char| !c.is_alphanumeric() && c != '_'))
+        .any(|word| names.contains(word))
 }
 
 fn git(root: &Path) -> Command {
@@ -91,7 +113,8 @@ fn require_commit(root: &Path, commit: &str) -> Result<()> {
 }
 
 /// Compares the places of compile errors with the release's `conflicts.txt`. That lists the uses of
-/// items to which a later release gave an incompatible definition.
+/// items to which a later release gave an incompatible definition. A listed error need not occur,
+/// because rustc does not check the types of a crate that imports a removed hidden item.
 fn compare_errors(root: &Path, release: &str, errors: &[String]) -> Result<()> {
     let list = root.join(format!(
         "conformance/fixtures/releases/{release}/conflicts.txt"
@@ -102,21 +125,14 @@ fn compare_errors(root: &Path, release: &str, errors: &[String]) -> Result<()> {
         .filter(|it| !it.starts_with('#'))
         .map(place)
         .collect();
-    let errors = || errors.iter().map(String::as_str);
-    let new: BTreeSet<_> = errors()
+    let new: BTreeSet<_> = (errors.iter().map(String::as_str))
         .filter(|line| !expected.contains(place(line)))
         .collect();
     ensure!(new.is_empty(), "{}", Vec::from_iter(new).join("\n"));
-    let found: BTreeSet<_> = errors().map(place).collect();
-    let stale: Vec<_> = expected.difference(&found).collect();
-    ensure!(
-        stale.is_empty(),
-        "no error at these places of conflicts.txt: {stale:?}"
-    );
     Ok(())
 }
 
-/// The `FILE:LINE:COLUMN` at the start of a line.
+/// The `FILE:LINE:COLUMN` or the path of an item at the start of a line.
 fn place(line: &str) -> &str {
     line.split(": ").next().unwrap_or_default()
 }
@@ -143,6 +159,21 @@ fn export(root: &Path, commit: &str, folder: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_errors_about_changed_hidden_items_are_excused() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("a.rs"), "shown(1);\nfunction(1);").unwrap();
+        let hidden = BTreeSet::from(["function".into()]);
+        for (error, is_excused) in [
+            ("a.rs:1:1: error: this function takes 2 arguments", false),
+            ("a.rs:2:1: error: this function takes 2 arguments", true),
+            ("a.rs:1:1: error: unresolved import `lib::function`", true),
+            ("a.rs:1:1: error: unresolved import `lib::functions`", false),
+        ] {
+            assert_eq!(names_any(folder.path(), error, &hidden), is_excused, "{error}");
+        }
+    }
 
     #[test]
     fn a_missing_commit_is_an_error_that_names_the_remedy() {
