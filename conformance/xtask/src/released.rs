@@ -17,9 +17,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::api::Api;
 use crate::process;
 use crate::share::Share;
-use crate::api::Api;
 use crate::workspace::{packages, published_libraries};
 
 /// The commits of the releases whose library interfaces must keep working, the latest first.
@@ -82,7 +82,6 @@ pub fn check(share: &Share) -> Result<()> {
     );
     Ok(())
 }
-
 
 /// Returns whether a compile error quotes one of `names`, or points to a line that has one.
 fn names_any(folder: &Path, error: &str, names: &BTreeSet<String>) -> bool {
@@ -171,7 +170,11 @@ mod tests {
             ("a.rs:1:1: error: unresolved import `lib::function`", true),
             ("a.rs:1:1: error: unresolved import `lib::functions`", false),
         ] {
-            assert_eq!(names_any(folder.path(), error, &hidden), is_excused, "{error}");
+            assert_eq!(
+                names_any(folder.path(), error, &hidden),
+                is_excused,
+                "{error}"
+            );
         }
     }
 

@@ -43,6 +43,7 @@
 //!
 //! - [`session`]: the main state machine, from events to commands
 //! - [`live`]: the state machine of a subscription without a checkpoint
+//! - `fetch`: reads a cursor to its end
 //! - [`retry`]: the backoff for all retries
 //! - [`hold`]: read transactions that keep history readable
 //!
@@ -113,6 +114,7 @@ pub mod duplicates;
 pub mod evolution;
 #[doc(hidden)]
 pub mod excerpt;
+mod fetch;
 pub mod hold;
 pub mod json;
 pub mod keys;

@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::chunk::Chunk;
-use crate::classify::is_bound_on_constant;
 use crate::cut;
 use crate::decode::{Decoder, Fields};
+use crate::fetch::{Fetch, Fetched};
 use crate::json;
 use crate::release::{Accepted, Held, Segment, SegmentId, Start, StreamError};
-use crate::server_error::ServerError;
-use crate::statements;
+use crate::scan::Scan;
+use crate::slice::Relation;
 use crate::types::{Column, ColumnType, Envelope, Frontier, Timestamp, View};
 
 #[cfg(test)]
@@ -28,18 +28,11 @@ mod tests;
 /// The version of the output format, incremented when the meaning of a line changes.
 const FORMAT: u32 = 1;
 
-/// How long a FETCH waits for rows before it returns an empty result.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long the server may be silent before the connection counts as dead. The timeout is long
-/// because the first row of a snapshot arrives only when its dataflow is ready.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(600);
-
 /// The source and the resource limits of a live subscription.
 #[derive(Clone, Debug)]
 pub struct LiveConfig {
-    /// The relation to subscribe to, as SQL. See [`statements::by_id`] and
-    /// [`statements::by_query`].
+    /// The relation to subscribe to, as SQL. See [`crate::statements::by_id`] and
+    /// [`crate::statements::by_query`].
     pub of: String,
     /// The object's columns from the catalog. `None` for a query, whose column types are unknown,
     /// so that all values are treated as text.
@@ -122,10 +115,8 @@ pub struct Live {
     config: LiveConfig,
     stream: Option<Stream>,
     lower: Option<Frontier>,
-    proves_end: bool,
+    fetch: Fetch,
     has_ended: bool,
-    /// Whether the server has refused `UP TO`, because the result is constant.
-    is_constant: bool,
     last_shown: Duration,
     /// The in-memory size of the batch that is currently being printed, in bytes.
     printing_bytes: usize,
@@ -155,9 +146,8 @@ impl Live {
             config,
             stream: None,
             lower: None,
-            proves_end: false,
+            fetch: Fetch::LIVE,
             has_ended: false,
-            is_constant: false,
             last_shown: Duration::ZERO,
             printing_bytes: 0,
             spilled: 0,
@@ -171,26 +161,16 @@ impl Live {
 
     /// Returns the statements that open the subscription's cursor.
     pub fn statements(&self) -> [String; 2] {
-        statements::subscribe_live(&statements::LiveSubscribe {
-            of: self.config.of.clone(),
-            key: &self.config.key,
-            with_snapshot: self.config.with_snapshot,
-            as_of: self.config.as_of,
-            up_to: self.config.up_to.filter(|_| !self.is_constant),
-        })
+        self.scan().statements()
     }
 
-    /// Removes the `UP TO` bound if `error` says that the server refused it for a constant result.
-    /// Returns whether the caller should open the cursor again. Internal to the host.
+    /// Returns the subscription as one piece. Internal.
     #[doc(hidden)]
-    pub fn drop_refused_bound(&mut self, error: &ServerError) -> bool {
-        is_bound_on_constant(error) && !std::mem::replace(&mut self.is_constant, true)
-    }
-
-    /// Returns the subscribed relation, as SQL. Internal to the host.
-    #[doc(hidden)]
-    pub fn relation_name(&self) -> &str {
-        &self.config.of
+    pub fn scan(&self) -> Scan {
+        let config = self.config.clone();
+        let relation = Relation::live(config.of, config.key, config.with_snapshot);
+        let start = config.as_of.map_or(Start::Snapshot, Start::SnapshotAt);
+        Scan::new(relation, start, config.up_to)
     }
 
     /// Returns the next action. `fetched` is the row count and duration of the last FETCH, or
@@ -200,26 +180,21 @@ impl Live {
     /// Returns an error if the stream ended before any timestamp was closed.
     pub fn next(&mut self, fetched: Option<(u64, Duration)>) -> Result<Next, LiveError> {
         let (rows, took) = fetched.unwrap_or((1, Duration::ZERO));
-        if rows == 0 && self.proves_end {
-            if let Some(stream) = &mut self.stream {
-                stream.held.finish()?;
-            }
-            self.has_ended = true;
-            return Ok(Next::End);
+        if self.fetch.complete(rows > 0, took) == Fetched::Ended {
+            return self.finish().map(|()| Next::End);
         }
-        // An empty FETCH returns at once if the stream has ended, and at its timeout if the stream
-        // is only quiet.
-        self.proves_end = rows == 0 && took < FETCH_TIMEOUT / 2;
-        Ok(match self.proves_end {
-            true => Next::Fetch {
-                sql: statements::fetch_or_end(),
-                silence: SILENCE_TIMEOUT,
-            },
-            false => Next::Fetch {
-                sql: statements::fetch(FETCH_TIMEOUT),
-                silence: FETCH_TIMEOUT + SILENCE_TIMEOUT,
-            },
-        })
+        let (sql, silence) = self.fetch.statement();
+        Ok(Next::Fetch { sql, silence })
+    }
+
+    /// Closes all timestamps at the end of the stream. Fails as [`Self::next`] does. Internal.
+    #[doc(hidden)]
+    pub fn finish(&mut self) -> Result<(), LiveError> {
+        if let Some(stream) = &mut self.stream {
+            stream.held.finish()?;
+        }
+        self.has_ended = true;
+        Ok(())
     }
 
     /// Decodes and buffers one row. `names` are the column names of the result.

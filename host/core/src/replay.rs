@@ -34,14 +34,17 @@ mod first_rows;
 mod kept;
 mod key_filter;
 mod outcome;
+#[doc(hidden)]
+pub mod plan;
+#[doc(hidden)]
+pub mod read;
 #[cfg(test)]
 mod tests;
 mod writes;
 
 use aliases::Aliases;
 pub use counted::CountedReplay;
-#[doc(hidden)]
-pub use first_rows::FirstRows;
+use first_rows::FirstRows;
 pub use kept::wrong_row;
 pub use outcome::{Refusal, Replayed};
 pub use writes::Writes;

@@ -37,7 +37,7 @@ const DOUBLINGS: u32 = 4;
 /// at the end of the cursor, or [`Self::narrow`] if the server refuses the result, and repeat.
 #[derive(Debug)]
 pub struct Scan {
-    relation: Relation,
+    pub(crate) relation: Relation,
     /// Where the next SUBSCRIBE starts. All earlier timestamps are closed.
     start: Start,
     end: Option<Frontier>,
@@ -135,9 +135,8 @@ impl Scan {
     }
 
     /// Removes the text of a fatal error if the current SUBSCRIBE is limited to a key range. The
-    /// range's bounds are row values, and the error text may quote them. Internal.
-    #[doc(hidden)]
-    pub fn redact(&self, error: &mut ServerError) {
+    /// range's bounds are row values, and the error text may quote them.
+    pub(crate) fn redact(&self, error: &mut ServerError) {
         let has_bounds = self
             .slices
             .last()
@@ -159,6 +158,12 @@ impl Scan {
     /// Returns whether the end of the current cursor is the end of the subscription.
     pub fn is_last_piece(&self) -> bool {
         self.window.is_none() || (self.window == self.end && self.slices.len() <= 1)
+    }
+
+    /// Returns whether the last SUBSCRIBE has delivered a row, and so holds its own history. The result
+    /// is outdated between two pieces.
+    pub(crate) fn holds_history(&self) -> bool {
+        self.is_last_piece() && self.has_piece_started
     }
 
     /// Tracks the stream's progress, and returns whether the consumer should get this row.
@@ -196,24 +201,11 @@ impl Scan {
         true
     }
 
-    /// Stops using `UP TO` if `error` shows that the server refuses that clause for a view of
-    /// constants. Returns whether the SUBSCRIBE should be retried. Internal.
-    #[doc(hidden)]
-    pub fn drop_refused_bound(&mut self, error: &ServerError) -> bool {
-        self.relation.drop_refused_bound(error)
-    }
-
     /// Returns the timestamp to assign to the rows of a non-materialized view of constants, which
     /// the server sends with the maximum timestamp. Internal.
     #[doc(hidden)]
     pub fn constant_time(&self) -> Timestamp {
         self.start.as_of().unwrap_or(CLOSED - 1)
-    }
-
-    /// Returns the SQL name of the relation, for use in messages. Internal.
-    #[doc(hidden)]
-    pub fn relation_name(&self) -> &str {
-        &self.relation.name
     }
 
     fn lower(&self) -> Option<Frontier> {
@@ -256,6 +248,9 @@ impl Scan {
     /// Returns a [`NarrowError`] if the piece cannot be divided, or cannot be retried without a
     /// restart.
     pub fn narrow(&mut self) -> Result<(), NarrowError> {
+        if self.relation.is_live {
+            return Err(NarrowError::Indivisible);
+        }
         let lower = self
             .lower()
             .filter(|_| !self.has_unclosed_rows)

@@ -49,6 +49,11 @@ pub struct Relation {
     /// Whether the object has turned out to be a non-materialized view of constants. Such a view is
     /// read without `UP TO`, because its stream ends by itself.
     pub(crate) is_constant: bool,
+    /// Whether this is the relation of a [live subscription](crate::live), which is never divided: its
+    /// columns may be unknown, and nothing keeps its history.
+    pub(crate) is_live: bool,
+    /// Whether only the changes after the start are read, without the rows at the start.
+    skips_snapshot: bool,
     /// The key columns of the upsert envelope. Empty for the diff envelope.
     key: Vec<String>,
     /// The columns whose hash assigns a row to a slice. The upsert envelope hashes only the key,
@@ -75,14 +80,27 @@ impl Relation {
             ),
         };
         Self {
-            sql: statements::by_id(&object.id, &object.full_name),
             name: object.sql_name(),
-            is_constant: false,
-            key,
+            is_live: false,
             hashed,
             has_buckets: config.guarantee == Guarantee::AtLeastOnce,
-            filter: None,
             range_column: RangeColumn::of(object, view, config),
+            ..Self::live(statements::by_id(&object.id, &object.full_name), key, true)
+        }
+    }
+
+    pub(crate) fn live(sql: String, key: Vec<String>, with_snapshot: bool) -> Self {
+        Self {
+            name: sql.clone(),
+            sql,
+            is_constant: false,
+            is_live: true,
+            skips_snapshot: !with_snapshot,
+            key,
+            hashed: Vec::new(),
+            has_buckets: false,
+            filter: None,
+            range_column: None,
             ranges: None,
         }
     }
@@ -100,7 +118,7 @@ impl Relation {
         statements::subscribe_live(&LiveSubscribe {
             of: statements::slice(&self.sql, &self.hashed, hash, self.has_buckets, predicates),
             key: &self.key,
-            with_snapshot: start.is_snapshot(),
+            with_snapshot: start.is_snapshot() && !self.skips_snapshot,
             as_of: start.as_of(),
             up_to: up_to.filter(|_| !self.is_constant),
         })

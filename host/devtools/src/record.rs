@@ -11,7 +11,7 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::statements;
 use mz_sink_core::typed::catalog_name;
 use mz_sink_core::types::{ColumnType, Envelope, Timestamp};
-use mz_sink_driver::{Consumer, Source as _, look_up, read_from_now};
+use mz_sink_driver::{Consumer, PresentRead, Source as _, look_up};
 use mz_sink_kit::{Mask, ResultColumn, StreamColumn, StreamHeader};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::materialize::Materialize;
@@ -89,10 +89,11 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     let mut config = SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);
     config.cluster = options.cluster.map(String::from);
     source.memory_budget.get_or_insert_default();
-    let mut side = source.unconnected();
+    let side = source.unconnected();
+    let read = PresentRead::plan(&mut source, side, &found, &view, &config);
+    let read = read.await.map_err(failed)?;
     let is_done = |it: &Recording<'_>| it.until.is_some_and(|until| Instant::now() >= until);
-    let sources = [&mut source, &mut side];
-    let read = read_from_now(sources, &found, &view, &config, &mut recording, is_done);
+    let read = read.run(&mut source, &mut recording, is_done);
     read.await.map_err(|RecordError(failure)| failure)?;
     if recording.until.is_none() {
         let error = io::Error::other("a view of constants has no changes to record");

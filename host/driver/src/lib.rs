@@ -56,12 +56,14 @@ pub use command::CommandFailure;
 #[allow(deprecated, reason = "released API")]
 pub use compat::{SourceOptions, check_spill_folder, run, run_with, sink_error};
 #[doc(hidden)]
-pub use cursor::{Consumer, plan_ranges, read_from_now};
+pub use cursor::{Consumer, PresentRead, plan_ranges};
 #[doc(hidden)]
 pub use dead_letter::RejectionLog;
 pub use dead_letter::{DeadLetters, FileDeadLetters, LetterFile, LetterFileError, LogDeadLetters};
 pub use holds::{HistoryHolds, HoldLease};
 pub use lease::LeaseTerms;
+#[doc(hidden)]
+pub use live::tail_within;
 pub use live::{LiveFailure, tail};
 #[doc(hidden)]
 pub use names::NameWatch;
@@ -71,8 +73,8 @@ pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress
 #[doc(hidden)]
 pub use progress::{SinkEvent, Staleness, StoppedSource, clock_skew};
 #[doc(hidden)]
-pub use replay::{PauseWorker, RepairHooks, repair};
-pub use replay::{ReplayFailure, ReplayOptions, replay, replay_keeping, replay_with};
+pub use replay::{PauseWorker, RepairHooks, rewrite};
+pub use replay::{ReplayFailure, replay};
 pub use retire::{Belongings, belongings, retire};
 pub use run::Options;
 #[doc(hidden)]

@@ -6,16 +6,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::classify::Phase;
-use mz_sink_core::live::{self, Live, LiveBatch, LiveError, Next};
+use mz_sink_core::live::{self, Live, LiveBatch, LiveError};
 use mz_sink_core::release::Segment;
-use mz_sink_core::session::{SessionError, SourceCommand};
+use mz_sink_core::session::{SessionError, SourceEvent, ViewReader};
 use mz_sink_core::types::View;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use crate::cursor::{PresentRead, release_hold};
 use crate::disk::Disk;
-use crate::look_up::server_error;
 use crate::source::{self, RowBlock, Source, SourceResponse};
 use crate::spill::{Spill, SpillStore};
 
@@ -56,16 +55,27 @@ struct OutputBatch {
 /// # Errors
 /// Returns an error if the subscription, spilling to disk or `show` fails.
 pub async fn tail<S: Source>(
-    mut source: S,
+    source: S,
+    live: Live,
+    spill: Arc<dyn SpillStore>,
+    show: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static,
+    shutdown: watch::Receiver<bool>,
+) -> Result<(), LiveFailure> {
+    tail_within(source, None, live, spill, show, shutdown).await
+}
+
+/// Like [`tail`], but reads the snapshot in the slices of `planned`, if it has any.
+pub async fn tail_within<S: Source>(
+    source: S,
+    planned: Option<PresentRead<S>>,
     mut live: Live,
     spill: Arc<dyn SpillStore>,
     show: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static,
     mut shutdown: watch::Receiver<bool>,
 ) -> Result<(), LiveFailure> {
-    for statement in live.statements() {
-        let ran = source.run(&statement).await;
-        ran.map_err(|error| LiveFailure::Server(server_error(Phase::Declare, error)))?;
-    }
+    let sliced = planned.filter(|read| read.hold.is_some());
+    let (scan, mut hold) = sliced.map_or((live.scan(), None), |read| (read.scan, read.hold));
+    let mut reader = ViewReader::new(scan);
     let spill = Spill::new(spill);
     let mut disk = Disk::spawn();
     let max_waiting = live.memory_bytes();
@@ -74,18 +84,15 @@ pub async fn tail<S: Source>(
     let mut turn = 0;
     let start = Instant::now();
     let mut showing = None;
-    let mut fetched = None;
-    let mut rows = 0_u64;
-    let mut since = Instant::now();
-    let mut has_ended = false;
-    send(&mut sources[0], live.next(None)?);
+    let mut names = Vec::new();
     loop {
-        if let Some(fetched) = fetched.take() {
-            match live.next(Some(fetched))? {
-                Next::End => has_ended = true,
-                next => send(&mut sources[0], next),
-            }
-            (rows, since) = (0, Instant::now());
+        release_hold(&mut hold, &reader).await;
+        if reader.is_due() {
+            reader.open_piece(start.elapsed());
+        }
+        let has_ended = reader.has_ended();
+        if !has_ended && let Some(command) = reader.poll_command() {
+            sources[0].send(command);
         }
         for (id, chunk) in live.spill()? {
             let (spill, bytes) = (spill.clone(), chunk.byte_len());
@@ -136,39 +143,33 @@ pub async fn tail<S: Source>(
                 done.unwrap_or_else(lost).map_err(LiveFailure::Spill)?;
             }
             report = source::next_report(&mut sources, &mut turn, |_| has_room), if !has_ended => {
-                match report.map(|(_, response)| response) {
+                let event = match report.map(|(_, response)| response) {
                     Some(SourceResponse::Rows(block)) => {
-                        for row in block.rows() {
-                            rows += 1;
+                        if names.is_empty() {
+                            names = block.names().to_vec();
+                        }
+                        for row in reader.filter(block.rows()) {
                             live.handle_row(block.names(), &row)?;
                         }
+                        continue;
                     }
-                    Some(SourceResponse::Fetched(Ok(()))) => fetched = Some((rows, since.elapsed())),
-                    Some(SourceResponse::Fetched(Err(error))) if live.drop_refused_bound(&error) => {
-                        for sql in ["ROLLBACK".into()].into_iter().chain(live.statements()) {
-                            sources[0].send(SourceCommand::Run { sql });
-                        }
-                        send(&mut sources[0], live.next(None)?);
-                    }
-                    Some(SourceResponse::Ran(Ok(_))) => {}
-                    Some(SourceResponse::Fetched(Err(error)) | SourceResponse::Ran(Err(error))) => {
-                        let error = server_error(Phase::Fetch, error);
-                        return Err(LiveFailure::Server(error.in_relation(live.relation_name())));
-                    }
+                    Some(SourceResponse::Fetched(result)) => SourceEvent::Fetched(result),
+                    Some(SourceResponse::Ran(result)) => SourceEvent::Ran(result),
                     _ => {
                         let text = io::Error::other("the source task stopped");
                         return Err(LiveFailure::Output(text));
                     }
+                };
+                let progress = reader.handle(start.elapsed(), event);
+                if let Some(row) = progress.map_err(LiveFailure::Server)? {
+                    live.handle_row(&names, &row)?;
+                }
+                if reader.has_ended() {
+                    live.finish()?;
                 }
             }
             () = sleep_until(idle_until) => {}
         }
-    }
-}
-
-fn send<B>(source: &mut source::SourceTask<B>, next: Next) {
-    if let Next::Fetch { sql, silence } = next {
-        source.send(SourceCommand::Fetch { sql, silence });
     }
 }
 

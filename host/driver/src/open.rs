@@ -5,6 +5,7 @@ use mz_sink_core::batch::SinkError;
 use mz_sink_core::catalog::{CatalogError, ResolvedObject, column_type, split_name};
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_core::owner::{Origin, Owner};
+use mz_sink_core::replay::read::Committed;
 use mz_sink_core::session::{SessionConfig, SessionError, ViewConfig};
 use mz_sink_core::statements;
 use mz_sink_core::types::{Column, ColumnType, View};
@@ -25,6 +26,16 @@ pub(crate) struct Opened {
     pub(crate) found: Checkpoint,
     /// When the checkpoint was read.
     pub(crate) at: tokio::time::Instant,
+}
+
+impl Opened {
+    pub(crate) fn committed(&self) -> Committed<'_> {
+        Committed {
+            checkpoint: &self.found,
+            objects: &self.objects,
+            views: &self.views,
+        }
+    }
 }
 
 /// The result of looking up the configured objects and opening the sink, before any admission

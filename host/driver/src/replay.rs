@@ -12,6 +12,8 @@ use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::message::Message;
 use mz_sink_core::pairing;
 use mz_sink_core::replay::events::EventKind;
+use mz_sink_core::replay::plan::for_current_rows;
+use mz_sink_core::replay::read::ReplayOptions;
 use mz_sink_core::replay::{ReplayError, Replayed, Writes};
 use mz_sink_core::session::{SessionConfig, SessionError};
 use tokio::sync::Mutex;
@@ -26,7 +28,7 @@ use crate::source::Source;
 use crate::writer::Writer;
 use prefetch::Prefetch;
 use prepare::prepare;
-use read::{PageReader, for_current_rows, read_all};
+use read::{PageReader, read_all};
 
 /// Why a replay failed. Nothing was written unless the error says so.
 #[derive(Debug, thiserror::Error)]
@@ -61,36 +63,8 @@ impl ReplayFailure {
     }
 }
 
-/// The options of a replay or a repair, including the capabilities that the sink declares.
-/// Internal.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct ReplayOptions {
-    /// Whether the receiver of an at-least-once sink stores the latest row of each key.
-    pub stores_state: bool,
-    /// Whether an at-least-once sink accepts a partial snapshot: replayed rows can be sent as
-    /// snapshot events, and the sink does not treat them as the whole view.
-    pub replays_snapshots: bool,
-    /// Whether the sink gets [previous rows](pairing).
-    pub pairs_rows: bool,
-    /// Whether this is a dry run, which writes nothing.
-    pub is_rehearsal: bool,
-    /// The epoch of the worker that runs this repair, if any. Nothing is written if another writer
-    /// has claimed the sink since.
-    pub owner_epoch: Option<u64>,
-    /// Whether to write one row for a duplicated key (the first in text order), instead of leaving
-    /// the key unchanged.
-    pub writes_first_rows: bool,
-    /// Whether to read a small set of affected keys with a filtered query, instead of reading the
-    /// whole view.
-    pub selects_keys: bool,
-    /// Whether the sink gets the rows once before the worker is paused, to compute their embeddings.
-    pub prepares_rows: bool,
-}
-
-/// A future that pauses the worker's writes, and resolves to [`ReplayOptions::owner_epoch`].
-/// Resolving to `None` cancels the repair. Internal.
+/// A future that pauses the worker's writes, and resolves to its epoch. Nothing is written if another
+/// writer has claimed the sink since. Resolving to `None` cancels the repair. Internal.
 #[doc(hidden)]
 pub type PauseWorker<'a> = Pin<Box<dyn Future<Output = Option<u64>> + Send + 'a>>;
 
@@ -161,51 +135,13 @@ pub async fn replay(
     outcome
 }
 
-/// Like [`replay`], but can read the target back, which is needed to correct row counts under the
-/// diff envelope. Internal.
+/// Like [`replay`], with options, for both `dlq replay` and a repair. It can read the target back,
+/// which is needed to correct row counts under the diff envelope. Internal.
 ///
 /// # Errors
 /// Returns the same errors as [`replay`].
 #[doc(hidden)]
-pub async fn replay_with(
-    source: &mut impl Source,
-    sink: &mut impl ReadBack,
-    config: &SessionConfig,
-    seed: u64,
-    entries: Vec<Entry>,
-    options: ReplayOptions,
-) -> Result<Vec<Replayed>, ReplayFailure> {
-    replay_keeping(source, sink, config, seed, entries, options, None).await
-}
-
-/// Like [`replay_with`], but stores rejected rows in `dead_letters` before it commits, as a repair
-/// must. Internal.
-///
-/// # Errors
-/// Returns the same errors as [`replay`].
-#[doc(hidden)]
-pub async fn replay_keeping(
-    source: &mut impl Source,
-    sink: &mut impl ReadBack,
-    config: &SessionConfig,
-    seed: u64,
-    entries: Vec<Entry>,
-    options: ReplayOptions,
-    dead_letters: Option<Arc<dyn DeadLetters>>,
-) -> Result<Vec<Replayed>, ReplayFailure> {
-    let hooks = RepairHooks {
-        dead_letters,
-        ..RepairHooks::default()
-    };
-    repair(source, sink, config, seed, entries, options, hooks).await
-}
-
-/// Like [`replay_with`], but rewrites the rows that verification has found to differ. Internal.
-///
-/// # Errors
-/// Returns the same errors as [`replay`].
-#[doc(hidden)]
-pub async fn repair<C: Source>(
+pub async fn rewrite<C: Source>(
     source: &mut C,
     sink: &mut impl ReadBack,
     config: &SessionConfig,
@@ -262,7 +198,7 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
         Prefetch::start_all(&mut prefetch_sources, &inspection, config, &entries).await;
     let owner_epoch = match pause {
         Some(pause) => Some(pause.await.ok_or(CommandFailure::Overtaken)?),
-        None => options.owner_epoch,
+        None => None,
     };
     let (opened, writes) = claim(source, writer, config, seed, owner_epoch, inspection).await?;
     let mut claim = Claim::new(&writes);

@@ -14,12 +14,14 @@ use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_core::message::{Message, command};
 use mz_sink_core::replay::Replayed;
+use mz_sink_core::replay::read::ReplayOptions;
 use mz_sink_core::session::SessionError;
-use mz_sink_driver::{LetterFile, ReplayFailure, ReplayOptions};
+use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
 
 use crate::checkpoint_ops::write_failure;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
+use crate::materialize::Materialize;
 use crate::random_seed;
 use crate::state;
 
@@ -184,7 +186,14 @@ pub async fn replay_into(
     chosen: Vec<Entry>,
     is_dry_run: bool,
 ) -> Result<(String, bool), Failure> {
-    let replayed = replay(deployment, chosen, is_dry_run).await?;
+    let options = ReplayOptions {
+        stores_state: deployment.declares("mz:stores-state"),
+        replays_snapshots: deployment.declares("mz:replays-snapshots"),
+        pairs_rows: deployment.pairs_rows(),
+        is_rehearsal: is_dry_run,
+        ..ReplayOptions::default()
+    };
+    let replayed = rewrite(deployment, chosen, options, RepairHooks::default()).await?;
     let done: BTreeSet<_> = replayed_entries(&replayed)
         .filter(|(replayed, entry)| replayed.stays(entry).is_none())
         .map(|(_, entry)| entry.id.clone())
@@ -195,28 +204,18 @@ pub async fn replay_into(
     Ok(report(&replayed, done.len(), is_dry_run))
 }
 
-async fn replay(
+/// Writes the keys of `entries` as their views have them, for a replay or a repair.
+pub(crate) async fn rewrite(
     deployment: &Deployment,
-    chosen: Vec<Entry>,
-    is_dry_run: bool,
+    entries: Vec<Entry>,
+    mut options: ReplayOptions,
+    hooks: RepairHooks<'_, Materialize>,
 ) -> Result<Vec<Replayed>, Failure> {
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-    let mut options = ReplayOptions::default();
-    options.stores_state = deployment.declares("mz:stores-state");
-    options.replays_snapshots = deployment.declares("mz:replays-snapshots");
     options.prepares_rows = deployment.prepares_repairs();
-    options.pairs_rows = deployment.pairs_rows();
-    options.is_rehearsal = is_dry_run;
-    mz_sink_driver::replay_with(
-        &mut source,
-        &mut sink,
-        &deployment.session(),
-        random_seed(),
-        chosen,
-        options,
-    )
-    .await
-    .map_err(replay_failure)
+    let (source, sink) = (&mut deployment.source(), &mut deployment.sink()?);
+    let (session, seed) = (deployment.session(), random_seed());
+    let replayed = mz_sink_driver::rewrite(source, sink, &session, seed, entries, options, hooks);
+    replayed.await.map_err(replay_failure)
 }
 
 /// Converts a replay error to a [`Failure`], with a remedy if the history was lost.

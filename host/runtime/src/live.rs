@@ -1,6 +1,6 @@
 //! Resolves the query or object of a subscription that has no checkpoint, as in `tail`.
 
-use mz_sink_core::catalog::LookUp;
+use mz_sink_core::catalog::{LookUp, ResolvedObject};
 use mz_sink_core::session::SessionError;
 use mz_sink_core::statements::{by_id, by_query};
 use mz_sink_core::types::Column;
@@ -20,20 +20,40 @@ pub async fn resolve(
     query_or_name: &str,
     cluster: &str,
 ) -> Result<(String, Option<Vec<Column>>), SessionError> {
+    let found = find(source, query_or_name, cluster).await?;
+    Ok(relation(query_or_name, found.as_ref()))
+}
+
+/// Looks up an object, or returns `None` for a query. Fails as [`resolve`] does. Internal.
+#[doc(hidden)]
+pub async fn find(
+    source: &mut Materialize,
+    query_or_name: &str,
+    cluster: &str,
+) -> Result<Option<ResolvedObject>, SessionError> {
     if is_query(query_or_name) {
-        return Ok((by_query(query_or_name), None));
+        return Ok(None);
     }
     let mut look_up = LookUp::live(query_or_name)?;
     loop {
         let response = look_up::run(source, &look_up.query()).await?;
-        if let Some(object) = look_up.answer(&response, cluster)? {
-            let columns = object.columns.iter().map(|(column, _)| column.clone());
-            return Ok((
-                by_id(&object.id, &object.full_name),
-                Some(columns.collect()),
-            ));
+        if let Some(found) = look_up.handle(&response, cluster) {
+            return Ok(Some(found?));
         }
     }
+}
+
+/// Converts the result of [`find`] to that of [`resolve`]. Internal.
+#[doc(hidden)]
+pub fn relation(query: &str, found: Option<&ResolvedObject>) -> (String, Option<Vec<Column>>) {
+    let Some(ResolvedObject { object, .. }) = found else {
+        return (by_query(query), None);
+    };
+    let columns = object.columns.iter().map(|(column, _)| column.clone());
+    (
+        by_id(&object.id, &object.full_name),
+        Some(columns.collect()),
+    )
 }
 
 /// Returns whether `text` is a query rather than the name of an object. Internal.

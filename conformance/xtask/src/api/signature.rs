@@ -112,7 +112,11 @@ fn all(names: impl Iterator<Item: ToString>, attributes: &[Attribute]) -> Option
     (!has_attribute(attributes, "non_exhaustive")).then(|| member(ALL, names.join(" "), &[]))
 }
 
-fn fields(fields: &Fields, attributes: &[Attribute], is_public: fn(&Visibility) -> bool) -> Members {
+fn fields(
+    fields: &Fields,
+    attributes: &[Attribute],
+    is_public: fn(&Visibility) -> bool,
+) -> Members {
     let mut members: Members = (fields.iter().zip(fields.members()))
         .filter(|(field, _)| is_public(&field.vis))
         .map(|(field, name)| member(words(name), words(&field.ty), &field.attrs))
@@ -145,9 +149,14 @@ fn implementation(name: impl ToTokens, attributes: &[Attribute]) -> (String, Ite
 
 fn derives(attributes: &[Attribute]) -> Members {
     let parser = Punctuated::<syn::Path, Token![,]>::parse_terminated;
-    let lists = attributes.iter().filter(|list| list.path().is_ident("derive"));
-    let paths = lists.flat_map(|list| list.parse_args_with(parser)).flatten();
-    let mut members = Members::from_iter(paths.map(|path| implementation(path.segments.last(), &[])));
+    let lists = attributes
+        .iter()
+        .filter(|list| list.path().is_ident("derive"));
+    let paths = lists
+        .flat_map(|list| list.parse_args_with(parser))
+        .flatten();
+    let mut members =
+        Members::from_iter(paths.map(|path| implementation(path.segments.last(), &[])));
     // thiserror derives both traits.
     if members.iter().any(|(name, _)| name == "impl Error") {
         members.push(implementation(quote!(Display), &[]));

@@ -10,11 +10,13 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::{Args, ValueEnum};
 use mz_sink_connect::{ConnectOptions, Names};
+use mz_sink_core::catalog::ResolvedObject;
 use mz_sink_core::classify::ErrorClass;
 use mz_sink_core::live::{Live, LiveConfig};
 use mz_sink_core::message::{Audience, Message};
-use mz_sink_core::session::SessionError;
-use mz_sink_driver::{LiveFailure, SpillFiles, look_up};
+use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_core::types::Envelope;
+use mz_sink_driver::{LiveFailure, PresentRead, SpillFiles, look_up, tail_within};
 use mz_sink_runtime::deployment::connect_options;
 use mz_sink_runtime::materialize::Materialize;
 use mz_sink_runtime::scaffold::split_key;
@@ -154,7 +156,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 async fn tail(arguments: &Arguments) -> Result<(), Failure> {
-    let shutdown = signals::watch(STOP_WITHIN)?;
+    let mut shutdown = signals::watch(STOP_WITHIN)?;
     if arguments.is_resumable() {
         return resumable::tail(arguments, shutdown).await;
     }
@@ -162,9 +164,9 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     let cluster = look_up::connect(&mut source, cluster.as_deref())
         .await
         .map_err(failure)?;
-    let (of, columns) = live::resolve(&mut source, &arguments.of[0], &cluster)
-        .await
-        .map_err(failure)?;
+    let found = live::find(&mut source, &arguments.of[0], &cluster).await;
+    let found = found.map_err(failure)?;
+    let (of, columns) = live::relation(&arguments.of[0], found.as_ref());
     // Scripts keep their released output.
     let key = arguments.key().await;
     if !key.is_empty() && io::IsTerminal::is_terminal(&io::stderr()) {
@@ -175,6 +177,11 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     // Materialize refuses an unknown key column without naming the others.
     let names = Vec::from_iter(columns.iter().flatten().map(|it| it.name.clone()));
     let has_unknown_key = !names.is_empty() && key.iter().any(|it| !names.contains(it));
+    let planned = tokio::select! {
+        planned = plan(arguments, &mut source, found, &key, cluster) => planned,
+        Ok(_) = shutdown.wait_for(|is_requested| *is_requested) => return Ok(()),
+    };
+    let planned = planned.transpose().map_err(failure)?;
     let live = Live::new(LiveConfig {
         of,
         columns,
@@ -188,13 +195,39 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     });
     let spill =
         SpillFiles::open(arguments.spill_dir()).map_err(|e| live_failure(LiveFailure::Spill(e)))?;
-    let shown = mz_sink_driver::tail(source, live, Arc::new(spill), show, shutdown).await;
+    let shown = tail_within(source, planned, live, Arc::new(spill), show, shutdown).await;
     shown.map_err(|error| match live_failure(error) {
         failure if has_unknown_key => {
             failure.advise(format!("choose the key from {}", names.join(", ")))
         }
         failure => failure,
     })
+}
+
+/// Plans a snapshot within the memory budget. Returns `None` unless a transaction can keep its
+/// timestamp readable for several slices, which takes a stored object and the current time.
+async fn plan(
+    arguments: &Arguments,
+    source: &mut Materialize,
+    found: Option<ResolvedObject>,
+    key: &[String],
+    cluster: String,
+) -> Option<Result<PresentRead<Materialize>, SessionError>> {
+    let found = found.filter(|found| found.object.shard.is_some() && found.follows_clock())?;
+    if arguments.no_snapshot || arguments.as_of.is_some() {
+        return None;
+    }
+    let envelope = match key {
+        [] => Envelope::Diff,
+        _ => Envelope::Upsert,
+    };
+    // The subscription reports a wrong key.
+    let view = found.view(None, key, envelope).ok()?;
+    let mut config = SessionConfig::new(String::new(), String::new(), Vec::new(), envelope);
+    (config.cluster, config.up_to) = (Some(cluster), arguments.up_to);
+    source.memory_budget.get_or_insert_default();
+    let side = source.unconnected();
+    Some(PresentRead::plan(source, side, &found, &view, &config).await)
 }
 
 #[allow(clippy::disallowed_methods, reason = "released `LiveFailure`")]

@@ -319,12 +319,20 @@ impl LookUp {
     /// # Errors
     /// Returns an error if the object cannot be subscribed to.
     pub fn answer(&mut self, table: &Table, cluster: &str) -> Result<Option<Object>, CatalogError> {
+        Ok(self
+            .handle(table, cluster)
+            .transpose()?
+            .map(|found| found.object))
+    }
+
+    /// Like [`Self::answer`], with all that the lookup has found. Internal.
+    #[doc(hidden)]
+    pub fn handle(&mut self, table: &Table, cluster: &str) -> Option<LookUpResult> {
         let results = self.batch.handle(table, cluster);
         if let Some(Ok(found)) = self.batch.results.first() {
             self.kind.clone_from(&found.kind);
         }
-        let found = results.and_then(|mut results| results.pop()).transpose()?;
-        Ok(found.map(|found| found.object))
+        results?.pop()
     }
 
     /// Returns the object's kind as SQL spells it, or an empty string until the name is resolved.

@@ -111,7 +111,7 @@ fn no_snapshot_is_reported_unless_requested() {
 #[test]
 fn the_end_of_the_stream_is_confirmed_before_it_is_reported() {
     let quick = Some((0, Duration::ZERO));
-    let slow = Some((0, FETCH_TIMEOUT));
+    let slow = Some((0, Duration::from_secs(1)));
     let mut live = Live::new(LiveConfig {
         up_to: Some(20),
         ..config()
@@ -189,7 +189,7 @@ fn a_missing_key_column_is_an_error() {
 #[test]
 fn a_comment_at_the_end_of_a_query_hides_nothing() {
     let live = Live::new(LiveConfig {
-        of: statements::by_query(" SELECT 1 -- one; "),
+        of: crate::statements::by_query(" SELECT 1 -- one; "),
         key: Vec::new(),
         as_of: Some(5),
         up_to: Some(9),

@@ -13,7 +13,7 @@ use crate::{keys, text};
 /// Collects the first row of each duplicated key of a [`ViewReplay`]. The caller reads the same
 /// timestamps again with the diff envelope, which shows every row of a key.
 #[derive(Debug)]
-pub struct FirstRows {
+pub(super) struct FirstRows {
     sink_id: String,
     view: View,
     as_of: Timestamp,
@@ -28,7 +28,7 @@ impl FirstRows {
     ///
     /// # Errors
     /// Returns an error if the row cannot be decoded.
-    pub fn accept(
+    pub(super) fn accept(
         &mut self,
         decoder: &Decoder,
         row: &(impl Fields + ?Sized),
@@ -58,12 +58,10 @@ impl FirstRows {
     }
 }
 
-/// Methods for repairing duplicated keys. Internal to the host.
-#[doc(hidden)]
 impl ViewReplay {
     /// Returns a collector for the duplicated keys that the replay found, or `None` if there are
     /// none.
-    pub fn duplicates(&self) -> Option<FirstRows> {
+    pub(super) fn duplicates(&self) -> Option<FirstRows> {
         let duplicated = self
             .stays
             .iter()
@@ -80,7 +78,7 @@ impl ViewReplay {
 
     /// Adds the collected rows to the replay. A key for which no row was collected keeps its dead
     /// letter, and is not deleted from the target.
-    pub fn add_first_rows(&mut self, first: FirstRows) {
+    pub(super) fn add_first_rows(&mut self, first: FirstRows) {
         for (key, texts) in first.rows {
             let Some(texts) = texts else { continue };
             let names = self.view.columns.iter().map(|column| column.name.clone());

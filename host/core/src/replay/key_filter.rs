@@ -14,13 +14,11 @@ const MAX_KEYS: usize = 100;
 /// bytes.
 const MAX_FILTER_BYTES: usize = 256 << 10;
 
-/// Methods for reading only the replayed keys. Internal to the host.
-#[doc(hidden)]
 impl ViewReplay {
     /// Adds a filter to `relation` that selects only the replayed keys. Returns `None` if there are
     /// too many keys, or if a key's SQL literal might not match its row. The replay would wrongly
     /// delete a row that the filter missed.
-    pub fn select_keys(&self, mut relation: Relation) -> Option<Relation> {
+    pub(super) fn select_keys(&self, mut relation: Relation) -> Option<Relation> {
         let view = &self.view;
         let has_exact_key = view.key.iter().all(|at| is_exact(&view.columns[*at].ty));
         if !has_exact_key || self.entries.len() > MAX_KEYS {
@@ -35,20 +33,15 @@ impl ViewReplay {
     /// Returns whether the rows from a read filtered by [`Self::select_keys`] are sufficient. If a
     /// key is duplicated, or the filter has missed a key that is known to be in the view, the whole
     /// view must be read instead.
-    pub fn has_exact_rows(&self) -> bool {
+    pub(super) fn has_exact_rows(&self) -> bool {
         let mut puts = self.entries.iter().filter(|entry| entry.change.op == "put");
         puts.all(|entry| !self.missing.contains(&entry.key)) && self.duplicates().is_none()
-    }
-
-    /// Returns the frontier below which all changes have been read.
-    pub fn progress(&self) -> Frontier {
-        self.progress
     }
 
     /// Moves the replay to a later committed `frontier`, reusing the rows from a read filtered by
     /// [`Self::select_keys`]. Returns `None` unless the subscription has shown that those rows are
     /// still current at `frontier`.
-    pub fn advance_to(mut self, frontier: Frontier) -> Option<Self> {
+    pub(super) fn advance_to(mut self, frontier: Frontier) -> Option<Self> {
         let last = resume_as_of(frontier);
         let is_current = !self.has_changes && self.last <= last && frontier <= self.progress;
         self.last = last;

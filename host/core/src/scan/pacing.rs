@@ -9,6 +9,7 @@ use crate::catalog::ResolvedObject;
 use crate::decode::Fields;
 use crate::release::Start;
 use crate::session::Now;
+use crate::slice::scale;
 use crate::types::{CLOSED, Frontier};
 
 /// The width of the first window, in milliseconds. An ordinary reconnect or restart has a shorter
@@ -59,7 +60,7 @@ impl Pacing {
         let Some((width, bytes)) = self.sample else {
             return FIRST_WIDTH;
         };
-        let fitting = scaled(width, self.budget.max_result() / HEADROOM, bytes);
+        let fitting = scale(width, self.budget.max_result() / HEADROOM, bytes);
         fitting.min(width.saturating_mul(GROWTH)).max(MIN_WIDTH)
     }
 
@@ -73,14 +74,8 @@ impl Pacing {
     }
 }
 
-/// Returns `value * numerator / denominator`, saturating instead of overflowing.
-fn scaled(value: u64, numerator: u64, denominator: u64) -> u64 {
-    let product = u128::from(value) * u128::from(numerator);
-    u64::try_from(product / u128::from(denominator.max(1))).unwrap_or(u64::MAX)
-}
-
 impl Scan {
-    /// Enables pacing: [`Self::fit`] then limits each SUBSCRIBE so that its result fits into
+    /// Enables pacing: `fit` then limits each SUBSCRIBE so that its result fits into
     /// `budget`. Internal.
     #[doc(hidden)]
     pub fn pace(
@@ -121,7 +116,7 @@ impl Scan {
             return None;
         }
         let expected = pacing.sample.map_or(0, |(width, bytes)| {
-            scaled(bytes, backlog.min(pacing.width()), width).saturating_mul(HEADROOM)
+            scale(bytes, backlog.min(pacing.width()), width).saturating_mul(HEADROOM)
         });
         Some(expected.max(pacing.budget.min_backlog()).min(most))
     }
@@ -133,9 +128,8 @@ impl Scan {
 
     /// Limits the next SUBSCRIBE to a time window if the backlog is long. No window is set unless
     /// `stays_readable` is true, meaning that the server will keep the history for the later
-    /// windows. Call this before [`Self::statements`]. Internal.
-    #[doc(hidden)]
-    pub fn fit(&mut self, now: Now, stays_readable: bool) {
+    /// windows. Call this before [`Self::statements`].
+    pub(crate) fn fit(&mut self, now: Now, stays_readable: bool) {
         let lower = self.lower();
         let Some(mut pacing) = self.pacing.take() else {
             return;
@@ -169,7 +163,7 @@ impl Scan {
     /// Returns whether a paced scan may still open a SUBSCRIBE, which would need the object's
     /// history.
     pub(crate) fn needs_history(&self) -> bool {
-        self.pacing.is_some() && !(self.is_last_piece() && self.has_piece_started)
+        self.pacing.is_some() && !self.holds_history()
     }
 
     /// Returns the AS OF of the next SUBSCRIBE, or `None` if the server chooses it.

@@ -2,23 +2,17 @@
 //! fetches from a cursor.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use super::command::{Command, SourceCommand, SourceEvent};
-use super::{Now, SessionConfig, SessionError};
+use super::{Now, SessionError};
 use crate::catalog::{CatalogError, Table};
 use crate::classify::{Phase, view_error};
 use crate::decode::Fields;
-use crate::planted::{self, Planted};
+use crate::fetch::{Fetch, Fetched};
+use crate::scan::ProgressRow;
 use crate::server_error::ServerError;
 use crate::slice::Size;
 use crate::statements;
-
-/// How long one FETCH stays open. Rows are streamed during the FETCH, so this adds no latency.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The connection counts as dead if the server stays silent for this long beyond a FETCH's timeout.
-const SILENCE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
 enum State {
@@ -31,9 +25,7 @@ enum State {
     Fetching {
         since: Now,
         has_rows: bool,
-        /// Whether this FETCH has no timeout. An empty response to such a FETCH proves that the
-        /// stream has ended.
-        proves_end: bool,
+        fetch: Fetch,
     },
     Ended,
 }
@@ -62,6 +54,9 @@ pub(super) enum Step {
     Selected,
     /// A FETCH reached its timeout without a row.
     Quiet,
+    /// A piece of a [subscription](super::subscription) has ended or was refused, and the next one
+    /// is due. The row closes the timestamps that are now complete.
+    NextPiece(Option<ProgressRow>),
     /// The stream has ended.
     Ended,
 }
@@ -88,6 +83,9 @@ pub(super) struct Connection {
     index: usize,
     state: State,
     queue: VecDeque<(String, Phase, OnResult)>,
+    first_fetch: Fetch,
+    /// Whether a command has opened the connection, and uses it again after the cursor.
+    is_borrowed: bool,
 }
 
 impl Connection {
@@ -96,6 +94,18 @@ impl Connection {
             index,
             state: State::Closed,
             queue: VecDeque::new(),
+            first_fetch: Fetch::WORKER,
+            is_borrowed: false,
+        }
+    }
+
+    /// Wraps a connection that is open, and is never closed.
+    pub(super) fn borrowed(first_fetch: Fetch) -> Self {
+        Self {
+            state: State::Idle,
+            first_fetch,
+            is_borrowed: true,
+            ..Self::new(0)
         }
     }
 
@@ -105,6 +115,10 @@ impl Connection {
 
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.state, State::Idle)
+    }
+
+    pub(super) fn is_fetching(&self) -> bool {
+        matches!(self.state, State::Fetching { .. })
     }
 
     pub(super) fn is_ended(&self) -> bool {
@@ -139,6 +153,16 @@ impl Connection {
         }
         self.state = State::Closed;
         self.queue.clear();
+    }
+
+    /// Ends the transaction of a cursor that has ended or failed.
+    pub(super) fn reset(&mut self, out: &mut VecDeque<Command>) {
+        if self.is_borrowed {
+            *self = Self::borrowed(self.first_fetch);
+            self.execute("ROLLBACK".into(), Phase::SetUp, out);
+        } else {
+            self.disconnect(out);
+        }
     }
 
     /// Runs a statement and discards its rows.
@@ -217,7 +241,7 @@ impl Connection {
         &mut self,
         now: Now,
         event: SourceEvent,
-        config: &SessionConfig,
+        cluster: Option<&str>,
         out: &mut VecDeque<Command>,
     ) -> Result<Step, SourceError> {
         let failed = |phase, error| SourceError::Server(phase, view_error::redact(error));
@@ -225,7 +249,7 @@ impl Connection {
             (State::Closed | State::Ended, _) => Ok(Step::Pending),
             (State::Connecting, SourceEvent::Connected(result)) => {
                 result.map_err(|error| failed(Phase::SetUp, error))?;
-                let settings = statements::session_settings(config.cluster.as_deref());
+                let settings = statements::session_settings(cluster);
                 for sql in settings.into_iter().rev() {
                     self.queue
                         .push_front((sql, Phase::SetUp, OnResult::Continue));
@@ -242,7 +266,7 @@ impl Connection {
                         Step::Response(table)
                     }
                     OnResult::Fetch => {
-                        self.fetch(now, false, out);
+                        self.fetch(now, self.first_fetch, out);
                         Step::Pending
                     }
                 })
@@ -251,24 +275,24 @@ impl Connection {
                 State::Fetching {
                     since,
                     has_rows,
-                    proves_end,
+                    mut fetch,
                 },
                 SourceEvent::Fetched(result),
             ) => {
                 result.map_err(|error| failed(Phase::Fetch, error))?;
-                if (proves_end || planted::is(Planted::EmptyFetchIsEnd)) && !has_rows {
+                let fetched = fetch.complete(has_rows, now.saturating_sub(since));
+                if fetched != Fetched::Ended {
+                    self.fetch(now, fetch, out);
+                } else if self.is_borrowed {
+                    self.state = State::Idle;
+                } else {
                     self.disconnect(out);
                     self.state = State::Ended;
-                    return Ok(Step::Ended);
                 }
-                // A FETCH without rows returns immediately if the stream has ended. If the stream
-                // is merely idle, the FETCH returns at its timeout.
-                let is_early = now.saturating_sub(since) < FETCH_TIMEOUT / 2;
-                self.fetch(now, !has_rows && is_early, out);
-                Ok(if has_rows || is_early {
-                    Step::Pending
-                } else {
-                    Step::Quiet
+                Ok(match fetched {
+                    Fetched::More => Step::Pending,
+                    Fetched::Quiet => Step::Quiet,
+                    Fetched::Ended => Step::Ended,
                 })
             }
             (State::Sizing(size), SourceEvent::Fetched(result)) => {
@@ -297,17 +321,13 @@ impl Connection {
         }
     }
 
-    fn fetch(&mut self, now: Now, proves_end: bool, out: &mut VecDeque<Command>) {
-        let (sql, silence) = if proves_end {
-            (statements::fetch_or_end(), SILENCE)
-        } else {
-            (statements::fetch(FETCH_TIMEOUT), FETCH_TIMEOUT + SILENCE)
-        };
+    fn fetch(&mut self, now: Now, fetch: Fetch, out: &mut VecDeque<Command>) {
+        let (sql, silence) = fetch.statement();
         self.send(SourceCommand::Fetch { sql, silence }, out);
         self.state = State::Fetching {
             since: now,
             has_rows: false,
-            proves_end,
+            fetch,
         };
     }
 }

@@ -259,7 +259,10 @@ impl KeyWatch {
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
         if connection == self.subscription.index() {
-            let closed = match self.subscription.handle(now, event, config, out) {
+            let closed = match self
+                .subscription
+                .handle(now, event, config.cluster.as_deref(), out)
+            {
                 Ok(Step::Ended) => self.duplicates.close(CLOSED),
                 Ok(_) => Ok(()),
                 Err(error) if is_too_large(&error) => Err(Overflow),

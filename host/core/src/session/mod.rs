@@ -38,6 +38,7 @@ mod recover;
 mod reservation;
 mod schedule;
 mod side;
+mod subscription;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -57,6 +58,8 @@ pub use config::{
 };
 pub use error::{FailedCall, SessionError};
 pub use policy::SourcePolicy;
+#[doc(hidden)]
+pub use subscription::ViewReader;
 
 use crate::batch::SinkError;
 use crate::catalog::Change;

@@ -104,7 +104,10 @@ impl Side {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<SideResponse, SourceError> {
-        let response = match self.connection.handle(now, event, config, out) {
+        let response = match self
+            .connection
+            .handle(now, event, config.cluster.as_deref(), out)
+        {
             Ok(Step::Response(table)) => Ok(table),
             Ok(_) => return Ok(SideResponse::Pending),
             Err(error) => Err(error),

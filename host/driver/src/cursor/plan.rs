@@ -11,7 +11,7 @@ use mz_sink_core::session::{SessionConfig, SessionError};
 use mz_sink_core::slice::ranges::{RangePlanner, Ranges};
 use mz_sink_core::slice::{self, Relation, Size};
 use mz_sink_core::statements::{self, Isolation};
-use mz_sink_core::types::{Frontier, Timestamp, View};
+use mz_sink_core::types::{Envelope, Frontier, Timestamp, View};
 
 use super::SnapshotCost;
 use crate::budget::BudgetShare;
@@ -19,10 +19,10 @@ use crate::look_up::{connect, run, server_error};
 use crate::source::{BlockEnd, RowBlock, Source};
 
 /// How a view's snapshot is divided into slices, and its backlog into windows of time.
-#[derive(Clone)]
 pub(crate) struct ReadPlan<'a> {
     found: &'a ResolvedObject,
     relation: Relation,
+    envelope: Envelope,
     pub(crate) size: Size,
     slices: u64,
     ranges: Option<Ranges>,
@@ -36,6 +36,7 @@ impl<'a> ReadPlan<'a> {
         Self {
             found,
             relation: Relation::new(&found.object, view, config),
+            envelope: config.envelope,
             size: Size::default(),
             slices: 0,
             ranges: None,
@@ -65,12 +66,13 @@ impl<'a> ReadPlan<'a> {
         Ok(plan)
     }
 
-    /// The same number of slices for another envelope, which divides them by hash.
-    pub(crate) fn with_config(&self, view: &View, config: &SessionConfig) -> Self {
+    /// The plan for reading the view again. Another envelope divides the same number of slices by hash.
+    pub(crate) fn with_config(self, view: &View, config: &SessionConfig) -> Self {
         Self {
             relation: Relation::new(&self.found.object, view, config),
-            ranges: None,
-            ..self.clone()
+            ranges: self.ranges.filter(|_| config.envelope == self.envelope),
+            envelope: config.envelope,
+            ..self
         }
     }
 
@@ -113,6 +115,41 @@ impl<'a> ReadPlan<'a> {
         } else {
             Ok(Start::Snapshot)
         }
+    }
+}
+
+/// A read of a view's current rows and then its changes, within the memory budget.
+pub struct PresentRead<S> {
+    pub(crate) scan: Scan,
+    /// A second connection, which keeps the snapshot's timestamp readable for all of its slices.
+    pub(crate) hold: Option<S>,
+}
+
+impl<S: Source> PresentRead<S> {
+    /// Plans a read that ends at `config.up_to`. `side` connects only if the snapshot needs slices.
+    ///
+    /// # Errors
+    /// Returns the server's error.
+    pub async fn plan(
+        source: &mut S,
+        mut side: S,
+        found: &ResolvedObject,
+        view: &View,
+        config: &SessionConfig,
+    ) -> Result<Self, SessionError> {
+        let plan = ReadPlan::measure(source, found, view, config).await?;
+        if plan.is_sliced() {
+            connect(&mut side, config.cluster.as_deref()).await?;
+        }
+        let (start, hold) = match plan.present(&mut side).await? {
+            // Slices would deliver a snapshot from beyond the end.
+            start @ Start::SnapshotAt(time) if config.up_to.is_none_or(|end| time < end) => {
+                (start, Some(side))
+            }
+            _ => (Start::Snapshot, None),
+        };
+        let scan = plan.scan(start, config.up_to);
+        Ok(Self { scan, hold })
     }
 }
 

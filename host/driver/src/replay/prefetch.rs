@@ -11,16 +11,13 @@
 //! the claim.
 
 use futures::future::join_all;
-use mz_sink_core::catalog::ResolvedObject;
 use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::release::Start;
-use mz_sink_core::replay::{Replayed, ViewReplay};
-use mz_sink_core::scan::Scan;
+use mz_sink_core::replay::Replayed;
+use mz_sink_core::replay::plan::by_view;
+use mz_sink_core::replay::read::{Committed, ReplayOptions, ViewRead};
 use mz_sink_core::session::SessionConfig;
-use mz_sink_core::slice::Relation;
-use mz_sink_core::types::{CLOSED, Frontier, Guarantee};
+use mz_sink_core::types::Frontier;
 
-use super::read::{CurrentRows, by_view};
 use crate::cursor::Cursor;
 use crate::look_up;
 use crate::open::{Inspection, Opened};
@@ -28,10 +25,8 @@ use crate::source::Source;
 
 /// An open subscription to the keys of one view that need a repair.
 pub(super) struct Prefetch<'a, S: Source> {
-    index: usize,
-    object: ResolvedObject,
     cursor: Cursor<'a, S>,
-    rows: CurrentRows<ViewReplay>,
+    read: ViewRead,
 }
 
 impl<'a, S: Source> Prefetch<'a, S> {
@@ -66,31 +61,24 @@ impl<'a, S: Source> Prefetch<'a, S> {
         index: usize,
         entries: Vec<Entry>,
     ) -> Option<Self> {
-        let frontier = inspection.checkpoint(config)?.frontier?;
-        let (view, object) = (&inspection.views[index], &inspection.objects[index]);
-        let sends_events = config.guarantee == Guarantee::AtLeastOnce;
-        if sends_events || frontier == CLOSED || !object.follows_clock() {
-            return None;
-        }
-        let (sink_id, envelope) = (&config.sink_id, config.envelope);
-        let replay =
-            ViewReplay::new(sink_id, index as u32, view, envelope, frontier, entries).ok()?;
-        let start = Start::SnapshotAt(replay.reads_at()?);
-        let relation = replay.select_keys(Relation::new(&object.object, view, config))?;
+        let committed = Committed {
+            checkpoint: &inspection.checkpoint(config)?,
+            objects: &inspection.objects,
+            views: &inspection.views,
+        };
+        // There are no objects if their lookup has failed, which the claim reports.
+        let (object, options) = (committed.objects.get(index)?, ReplayOptions::default());
+        let mut read = ViewRead::new(committed, index, config.clone(), entries, options).ok()?;
+        let scan = read.prefetch()?;
 
         let cluster = config.cluster.as_deref();
         look_up::log_in(source, cluster).await.ok()?;
         if !look_up::is_server_of(source, object).await.ok()? {
             return None;
         }
-        let scan = Scan::new(relation, start, None);
-        let mut prefetch = Self {
-            index,
-            object: object.clone(),
-            cursor: Cursor::open(source, scan).await.ok()?,
-            rows: CurrentRows::new(view, envelope, replay),
-        };
-        prefetch.read_to(frontier).await?;
+        let cursor = Cursor::open(source, scan, None).await.ok()?;
+        let mut prefetch = Self { cursor, read };
+        prefetch.read_to(committed.checkpoint.frontier?).await?;
         Some(prefetch)
     }
 
@@ -101,25 +89,18 @@ impl<'a, S: Source> Prefetch<'a, S> {
         opened: &Opened,
         entries: &mut Vec<Entry>,
     ) -> Option<Replayed> {
-        let frontier = opened.found.frontier.filter(|at| *at != CLOSED)?;
-        let object = &opened.objects[self.index];
-        let is_same_view = opened.views[self.index] == self.rows.view
-            && object.object.id == self.object.object.id
-            && object.environment == self.object.environment;
-        let awaits_snapshot = opened.found.views.iter().any(|view| view.needs_snapshot);
-        if !is_same_view || awaits_snapshot {
-            return None;
-        }
+        let frontier = self.read.prefetch_end(opened.committed())?;
         self.read_to(frontier).await?;
-        let replayed = self.rows.replay.advance_to(frontier)?.finish().ok()?;
-        entries.retain(|entry| entry.view != self.rows.view.name);
+        let view = &opened.views[self.read.index];
+        let replayed = self.read.finish_prefetch(frontier)?;
+        entries.retain(|entry| entry.view != view.name);
         Some(replayed)
     }
 
     /// Reads all changes below `frontier`. Returns `None` if the subscription fails or ends.
     async fn read_to(&mut self, frontier: Frontier) -> Option<()> {
-        while self.rows.replay.progress() < frontier {
-            let has_more = self.cursor.step(&mut self.rows).await.ok()?;
+        while self.read.is_behind(frontier) {
+            let has_more = self.cursor.step(&mut self.read).await.ok()?;
             has_more.then_some(())?;
         }
         Some(())

@@ -96,7 +96,7 @@ impl<'a, S: Source> Reading<'a, S> {
             Start::SnapshotAt(before(committed))
         };
         let mut reading = Self {
-            cursor: Cursor::open_within(source, plan.scan(start, None), cost).await?,
+            cursor: Cursor::open(source, plan.scan(start, None), cost).await?,
             rows,
             estimated_rows: plan.size.rows,
             is_held: is_sliced && reads_present,

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use mz_sink_core::dead_letter::Entry;
 use mz_sink_core::message::{Message, short_command};
+use mz_sink_core::replay::read::ReplayOptions;
 use mz_sink_core::replay::{Replayed, wrong_row};
 use mz_sink_core::verification::Unrepaired;
 use mz_sink_core::verify::Fault;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{
-    DeadLetters, PauseWorker, RepairHooks, ReplayOptions, Verified, VerifyProgress,
-    overlapping_views,
+    DeadLetters, PauseWorker, RepairHooks, Verified, VerifyProgress, overlapping_views,
 };
 
 use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys};
 use crate::dead_letters::WorkerDeadLetters;
-use crate::{Deployment, Failure, checkpoints, dead_letters, random_seed};
+use crate::{Deployment, Failure, checkpoints, dead_letters};
 
 /// Converts the differences to dead-letter entries, which [`repair`] replays.
 ///
@@ -158,13 +158,13 @@ pub(super) async fn write_rows(
     dry_run: bool,
     worker: Option<(PauseWorker<'_>, BudgetShare)>,
 ) -> Result<Vec<Replayed>, Failure> {
-    let mut options = ReplayOptions::default();
-    options.is_rehearsal = dry_run;
-    options.selects_keys = true;
-    options.prepares_rows = deployment.prepares_repairs();
-    options.writes_first_rows = keeps_duplicated_keys(deployment);
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-    let (session, seed) = (deployment.session(), random_seed());
+    let options = ReplayOptions {
+        is_rehearsal: dry_run,
+        selects_keys: true,
+        writes_first_rows: keeps_duplicated_keys(deployment),
+        ..ReplayOptions::default()
+    };
+    let session = deployment.session();
     let letters: Option<Arc<dyn DeadLetters>> = if options.is_rehearsal {
         None
     } else {
@@ -178,14 +178,5 @@ pub(super) async fn write_rows(
         pause,
         prefetch_sources: session.views.iter().map(|_| deployment.source()).collect(),
     };
-    let replayed = mz_sink_driver::repair(
-        &mut source,
-        &mut sink,
-        &session,
-        seed,
-        wrong,
-        options,
-        hooks,
-    );
-    replayed.await.map_err(dead_letters::replay_failure)
+    dead_letters::rewrite(deployment, wrong, options, hooks).await
 }

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use e2e::{PATIENCE, Table, World, program};
+use e2e::{PATIENCE, Table, World, edited, program};
 use serde_json::Value;
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
@@ -142,6 +142,30 @@ async fn an_object_is_shown_with_its_snapshot_and_then_its_changes() {
     assert_eq!(told, [("put", 3), ("delete", 1), ("put", 4)]);
     let (code, said) = tail.end(Some(nix::sys::signal::SIGTERM));
     assert_eq!(code, Some(0), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_snapshot_is_read_within_the_budget_and_followed_by_its_changes() {
+    for key in [&[][..], &["--key", "k"]] {
+        let world = World::simulated(Default::default()).await.unwrap();
+        let control = world.control().unwrap();
+        let table = table(&world).await;
+        let rows = "SELECT g, repeat('x', 5000) FROM generate_series(3, 200) g";
+        let fill = format!("INSERT INTO {} {rows}", table.name);
+        world.sql(&[&fill]).await.unwrap();
+        let budget = "[materialize]\nmemory_budget = '1MiB'\n";
+        let config = edited(&world.config(&table).unwrap(), "[materialize]\n", budget);
+        let config = world.config_file(&config).unwrap();
+        let arguments = [&table.name, "--config", config.to_str().unwrap()];
+        let mut tail = Tail::start(&world, &[&arguments, key].concat());
+        let mut rows = tail.until("k", 1.into());
+        insert(&world, &table, 201).await;
+        rows.extend(tail.until("k", 201.into()));
+        let mut keys = Vec::from_iter(rows.iter().map(|row| row["row"]["k"].as_u64().unwrap()));
+        keys.sort_unstable();
+        assert_eq!(keys, Vec::from_iter(1..=201));
+        assert!((1..=512 << 10).contains(&control.take_peak_buffered_bytes()));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -266,7 +266,10 @@ impl Lookup {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
-        match self.connection.handle(now, event, config, out) {
+        match self
+            .connection
+            .handle(now, event, config.cluster.as_deref(), out)
+        {
             Ok(Step::Selected) => self.finish_select(out),
             Ok(_) => Ok(()),
             Err(error) if super::is_too_large(&error) => self.narrow(out),

@@ -355,7 +355,10 @@ impl Load {
         config: &SessionConfig,
         out: &mut VecDeque<Command>,
     ) -> Result<(), SourceError> {
-        match self.connection.handle(now, event, config, out) {
+        match self
+            .connection
+            .handle(now, event, config.cluster.as_deref(), out)
+        {
             Ok(Step::Ended) => {
                 self.end_slice(out);
                 self.retries.reset();

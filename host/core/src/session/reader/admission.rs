@@ -31,8 +31,7 @@ impl ViewStream {
                 self.readable,
                 Readable::Lost | Readable::For(Duration::ZERO)
             );
-            scan.fit(now, !is_expiring);
-            self.connection.subscribe(scan.statements(), out);
+            scan.open_piece(now, !is_expiring, &mut self.connection, out);
         }
     }
 

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use super::{Outcome, Phase, Reader};
 use crate::chunk::Chunk;
-use crate::classify::{ErrorClass, classify};
 use crate::decode::{Decoder, Fields};
 use crate::duplicates::DuplicateKeys;
 use crate::recovery::Keyword;
 use crate::release::{Accepted, Role, StreamError};
-use crate::scan::{NarrowError, Scan};
+use crate::scan::Scan;
 use crate::session::command::{Command, Notice, SourceEvent};
 use crate::session::connection::{Connection, SourceError, Step};
 use crate::session::key_watch::{KeyWatch, Output};
@@ -114,7 +113,8 @@ impl Reader {
             return Ok(Outcome::Nothing);
         }
         self.retries.was_connected |= matches!(event, SourceEvent::Connected(Ok(())));
-        let step = stream.connection.handle(now, event, &self.config, out);
+        let cluster = self.config.cluster.as_deref();
+        let mut step = stream.connection.handle(now, event, cluster, out);
         if matches!(self.phase, Phase::Resolving(_)) {
             return self.resolve(now, view, step, out);
         }
@@ -122,41 +122,18 @@ impl Reader {
             self.sizing_step(now, view, step, out)?;
             return Ok(Outcome::Nothing);
         }
-        if let (Err(SourceError::Server(_, error)), Some(scan)) = (&step, &mut stream.scan)
-            && scan.drop_refused_bound(error)
-        {
-            stream.connection.disconnect(out);
-            self.open_piece(view, out);
-            return Ok(Outcome::Nothing);
+        if let Some(scan) = &mut stream.scan {
+            step = scan.handle(step, stream.names.len(), &mut stream.connection, out);
         }
-        match (step, &mut stream.scan) {
-            (Err(SourceError::Server(phase, error)), Some(scan))
-                if classify(phase, error.code.as_deref(), &error.message)
-                    == ErrorClass::ResultTooLarge =>
-            {
-                let error = SessionError::Server {
-                    class: ErrorClass::ResultTooLarge,
-                    error,
-                };
-                scan.narrow().map_err(|cause| match cause {
-                    NarrowError::Indivisible => SourceError::Final(error),
-                    NarrowError::Interrupted => SourceError::Temporary(error),
-                })?;
-                stream.connection.disconnect(out);
-                self.open_piece(view, out);
-            }
-            (Ok(Step::Ended), Some(scan)) if !scan.is_last_piece() => {
-                let progress = scan.advance(stream.names.len());
-                // Reset the connection, so that the stream does not count as ended while the scan's
-                // next subscription waits for memory.
-                stream.connection.disconnect(out);
+        match step? {
+            Step::NextPiece(progress) => {
                 self.open_piece(view, out);
                 if let Some(row) = progress {
                     self.watch_or_accept(view, &row, out)?;
                     self.drain_watch(view, out)?;
                 }
             }
-            (Ok(Step::Ended), _) => {
+            Step::Ended => {
                 stream.reservation.release(out);
                 if stream.watch.is_some() {
                     self.drain_watch(view, out)?;
@@ -164,9 +141,8 @@ impl Reader {
                     self.end_if_drained(view, out)?;
                 }
             }
-            (Ok(Step::Quiet), _) => self.quiet(view, out),
-            (Ok(_), _) => {}
-            (Err(error), _) => return Err(error),
+            Step::Quiet => self.quiet(view, out),
+            _ => {}
         }
         Ok(Outcome::Nothing)
     }
