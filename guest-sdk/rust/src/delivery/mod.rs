@@ -9,14 +9,11 @@
 mod engine;
 mod progress;
 mod reader;
-mod rounds;
 mod settled;
 mod transport;
 
 pub use engine::Delivery;
 pub use progress::Progress;
 pub use reader::{Change, EventReader, Snapshot, ViewState};
-// `Rounds` was released under the name `Backoff`, which must keep working.
-pub use rounds::Rounds as Backoff;
 pub use settled::{RowId, SettledRows};
 pub use transport::{Deliverable, Outcome, RetryMode, Transport, Verdict};
