@@ -26,7 +26,7 @@ const MAX_TEST_BYTES: usize = 4096;
 /// The maximum number of texts to send before the service is known to return vectors of the
 /// configured size. With more texts, a single text is sent first as a probe, because vectors of the
 /// wrong size are billed too.
-pub(super) const PROBE_ABOVE: usize = 4;
+const PROBE_ABOVE: usize = 4;
 
 /// The memory budget for the responses of all requests in flight.
 const MAX_RESPONSE_BYTES: usize = 96 << 20;

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use super::endpoint::{Endpoint, Job};
-use super::{Embedded, Embedder};
+use super::endpoint::{Endpoint, Job, TEST_TEXT};
+use super::{Embedded, Embedder, Transform};
 use crate::requests::RequestLoop;
 use crate::{Clock, Error, Exchange, Http, Log};
 
@@ -24,6 +24,7 @@ const STALL_MS: u64 = 2000;
 
 /// How long to wait for the oldest request before polling the other requests again.
 const POLL_MS: u32 = 10;
+const CHECK_TIMEOUT_MS: u32 = 30_000;
 
 /// What the caller of [`EmbeddingQueue::wait`] must do.
 pub enum Event<'a, T> {
@@ -211,4 +212,15 @@ impl<'a, H: Http + Clock + Log, T> EmbeddingQueue<'a, H, T> {
     fn now_ms(&self) -> u64 {
         self.host.monotonic_ns() / 1_000_000
     }
+}
+
+/// Checks a transform's embeddings service by embedding a test text. The request is the same as in
+/// a running sink, but is not retried.
+pub fn check_service(host: &(impl Http + Clock + Log), transform: &Transform) -> Result<(), Error> {
+    let embedder = Embedder::new(transform, Vec::new());
+    let mut queue = EmbeddingQueue::new(host, CHECK_TIMEOUT_MS, 1);
+    queue.push(&embedder, TEST_TEXT.into(), ());
+    queue.seal();
+    while queue.wait()?.is_some() {}
+    Ok(())
 }

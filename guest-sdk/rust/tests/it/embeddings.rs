@@ -3,7 +3,9 @@
 
 use std::cell::Cell;
 
-use mz_sink_guest::embeddings::{Embedded, Embedder, Service, Transform, check_service};
+use mz_sink_guest::embeddings::{
+    Embedded, Embedder, EmbeddingQueue, Event, Transform, check_service,
+};
 use mz_sink_guest::{Column, ColumnType, Error, HttpError, Request, Response, View};
 use serde_json::{Value, json};
 
@@ -55,15 +57,20 @@ fn embed(service: impl Fn(&Value) -> Reply) -> Result<Vec<usize>, Error> {
         key: vec![0],
     };
     let embedders = Embedder::of_view(&[transform()], &view)?;
-    let service = Service {
-        host: &host(service),
-        embedder: &embedders[0],
-        timeout_ms: 1,
-        in_flight: 1,
-    };
-    let mut results = Vec::new();
-    service.embed(&TEXTS.map(String::from), &mut results)?;
-    let first = |result| match result {
+    let host = host(service);
+    let mut queue = EmbeddingQueue::new(&host, 1, 1);
+    for (index, text) in TEXTS.into_iter().enumerate() {
+        queue.push(&embedders[0], text.into(), index);
+    }
+    queue.seal();
+    let mut results: Vec<(usize, Embedded)> = Vec::new();
+    while let Some(event) = queue.wait()? {
+        if let Event::Embedded(_, embedded) = event {
+            results.extend(embedded);
+        }
+    }
+    results.sort_by_key(|(index, _)| *index);
+    let first = |(_, result)| match result {
         Embedded::Vector(numbers) => numbers[0] as usize,
         Embedded::Refused(_) => 0,
     };
