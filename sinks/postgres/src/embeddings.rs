@@ -94,8 +94,8 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
 
         // A write may replace `self.tables`.
         let tables = new_tables(&self.config, &self.views)?;
-        let extend = |chunk: Chunk, _: &mut B| {
-            let mut vectors = Vectors::new(&tables[chunk.view()].embedders, &chunk);
+        let extend = |chunk: Chunk| {
+            let mut vectors = Vectors::new(&tables[chunk.view()].embedders, chunk);
             staging.read(&mut vectors, "vector")?;
             vectors.refuse(|hash| refused.contains(hash));
             vectors.into_chunk()

@@ -24,7 +24,7 @@ pub struct Extended<'a, B, F> {
     error: Option<Error>,
 }
 
-impl<'a, B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Extended<'a, B, F> {
+impl<'a, B: Batch, F: FnMut(Chunk) -> Result<Chunk, Error>> Extended<'a, B, F> {
     /// Wraps `batch`. `embedders` yields the embedders of each view, in view order.
     pub fn new<'e>(
         batch: &'a mut B,
@@ -54,16 +54,13 @@ impl<'a, B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Extended<'a,
 
     /// Runs `write` on this batch. If `write` fails because `extend` failed, returns the original
     /// error of `extend`.
-    pub fn with<T, E: From<Error>>(
-        mut self,
-        write: impl FnOnce(&mut Self) -> Result<T, E>,
-    ) -> Result<T, E> {
+    pub fn with(mut self, write: impl FnOnce(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
         let written = write(&mut self);
-        written.map_err(|error| self.error.map_or(error, E::from))
+        written.map_err(|error| self.error.unwrap_or(error))
     }
 }
 
-impl<B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Batch for Extended<'_, B, F> {
+impl<B: Batch, F: FnMut(Chunk) -> Result<Chunk, Error>> Batch for Extended<'_, B, F> {
     fn info(&self) -> Info {
         self.batch.info()
     }
@@ -91,7 +88,7 @@ impl<B: Batch, F: FnMut(Chunk, &mut B) -> Result<Chunk, Error>> Batch for Extend
         let piece = Chunk::gather(&[(&chunk, start..end)]);
         let piece = piece.ok_or_else(|| PullError::Malformed("a chunk lacks rows".into()))?;
         self.rest = (end < chunk.len()).then_some((chunk, end));
-        let extended = (self.extend)(piece, self.batch).map_err(|error| {
+        let extended = (self.extend)(piece).map_err(|error| {
             let pull_error = PullError::SourceLost(error.to_string());
             self.error = Some(error);
             pull_error

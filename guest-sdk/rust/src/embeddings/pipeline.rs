@@ -10,7 +10,6 @@
 
 use std::collections::HashMap;
 
-use super::vectors::TIMEOUT_MS;
 use super::{Embedded, Embedder, EmbeddingQueue, Event, Extended, Vectors};
 use crate::{Batch, Clock, Error, Http, Log};
 
@@ -18,6 +17,7 @@ use crate::{Batch, Clock, Error, Http, Log};
 /// about 9 MiB of vectors.
 const MAX_PIECES: usize = 12;
 const PULL_BYTES: u32 = 4 << 20;
+const TIMEOUT_MS: u32 = 60_000;
 
 /// The number of new vectors at which a piece (a part of a chunk) stores its finished rows, without
 /// waiting for [`Event::Flush`].
@@ -79,9 +79,7 @@ pub fn embed_batch<B: Batch, S: VectorStore>(
     batch: &mut B,
     store: &mut S,
 ) -> Result<(), S::Error> {
-    let mut batch = Extended::new(batch, embedders.iter().copied(), |piece, _: &mut B| {
-        Ok(piece)
-    });
+    let mut batch = Extended::new(batch, embedders.iter().copied(), Ok);
     let pipeline = Pipeline {
         embedders,
         store,
@@ -140,7 +138,7 @@ impl<H: Http + Clock + Log, S: VectorStore> Pipeline<'_, H, S> {
             .get(chunk.view())
             .copied()
             .unwrap_or_default();
-        let mut vectors = Vectors::owning(embedders, chunk);
+        let mut vectors = Vectors::new(embedders, chunk);
         if !embedders.is_empty() {
             self.store.look_up(&mut vectors)?;
         }

@@ -1,23 +1,16 @@
 //! The vectors that the rows of one chunk need.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 
 use super::embedder::HASH_DIGITS;
-use super::{Embedded, Embedder, EmbeddingQueue, Event};
-use crate::{Batch, Chunk, Clock, ColumnData, Error, Http, Log, Op, Values};
-
-pub(super) const TIMEOUT_MS: u32 = 60_000;
-
-/// The number of concurrent requests to the embeddings service. With the default `batch_texts`,
-/// this is enough to embed the largest possible chunk in one round trip.
-const IN_FLIGHT: usize = 8;
+use super::{Embedded, Embedder};
+use crate::{Batch, Chunk, ColumnData, Error, Op, Values};
 
 /// Collects the vectors for a chunk's rows, from the target and from the embeddings service. Each
 /// vector is held in the text form of `real[]`.
 pub struct Vectors<'a> {
     embedders: &'a [Embedder],
-    chunk: Cow<'a, Chunk>,
+    chunk: Chunk,
     /// The hash of each text, indexed by embedder and then by row. `None` for a delete and for a
     /// row without text.
     hashes: Vec<Vec<Option<String>>>,
@@ -27,15 +20,7 @@ pub struct Vectors<'a> {
 
 impl<'a> Vectors<'a> {
     /// Hashes the texts of `chunk`. All vectors start out as missing.
-    pub fn new(embedders: &'a [Embedder], chunk: &'a Chunk) -> Self {
-        Self::of(embedders, Cow::Borrowed(chunk))
-    }
-
-    pub(super) fn owning(embedders: &'a [Embedder], chunk: Chunk) -> Self {
-        Self::of(embedders, Cow::Owned(chunk))
-    }
-
-    fn of(embedders: &'a [Embedder], chunk: Cow<'a, Chunk>) -> Self {
+    pub fn new(embedders: &'a [Embedder], chunk: Chunk) -> Self {
         let hash = |embedder: &Embedder, row| {
             let text = (chunk.op(row) == Op::Put).then(|| embedder.text(&chunk, row))?;
             (!text.is_empty()).then(|| embedder.hash(&text) + embedder.scope())
@@ -89,34 +74,6 @@ impl<'a> Vectors<'a> {
         let refused = self.missing().filter(|(.., hash)| is_refused(hash));
         let refused: Vec<_> = refused.map(|(.., hash)| hash.to_owned()).collect();
         self.refused.extend(refused);
-    }
-
-    /// Asks the service for the missing vectors, once for each distinct text, and makes dead
-    /// letters of the rows whose text it rejects. The vectors received before an error are kept.
-    pub fn compute(
-        &mut self,
-        host: &(impl Http + Clock + Log),
-        batch: &mut impl Batch,
-    ) -> Result<(), Error> {
-        for (at, embedder) in self.embedders.iter().enumerate() {
-            let mut rows: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-            for (_, row, hash) in self.missing().filter(|(of, ..)| *of == at) {
-                rows.entry(hash.to_owned()).or_default().push(row);
-            }
-            let mut queue = EmbeddingQueue::new(host, TIMEOUT_MS, IN_FLIGHT);
-            for (hash, rows) in rows {
-                queue.push(embedder, embedder.text(&self.chunk, rows[0]), (hash, rows));
-            }
-            queue.seal();
-            while let Some(event) = queue.wait()? {
-                if let Event::Embedded(_, results) = event {
-                    for ((hash, rows), result) in results {
-                        self.record(embedder, hash, &result, &rows, batch)?;
-                    }
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Stores the vector of a text, or makes dead letters of its `rows`.
