@@ -7,7 +7,7 @@ use crate::chunk::{Chunk, ChunkParts, ColumnData, PackedBytes, PackedTexts, Valu
 use crate::error::{Error, Failure, PullError};
 use crate::http::{Exchange, Http, HttpError, Request, Response};
 use crate::sink::{Context, Diagnose, Envelope, Guarantee, Maintain, ReadBack, Retire, Sink};
-use crate::view::{Column, ColumnType, View};
+use crate::view::View;
 
 mod postgres;
 mod redis;
@@ -20,6 +20,19 @@ pub mod bindings {
         pub_export_macro: true,
         export_macro_name: "export_component",
         default_bindings_module: "mz_sink_guest::component::bindings",
+        // These types have the fields and cases of the contract, so they need no conversion.
+        with: {
+            "materialize:sink/types@0.1.3/column": crate::Column,
+            "materialize:sink/types@0.1.3/column-type": crate::ColumnType,
+            "materialize:sink/changes@0.1.3/info": crate::Info,
+            "materialize:sink/changes@0.1.3/pull-error": crate::PullError,
+            "materialize:sink/http@0.1.3/request": crate::Request,
+            "materialize:sink/http@0.1.3/response": crate::Response,
+            "materialize:sink/http@0.1.3/http-error": crate::HttpError,
+            "materialize:sink/postgres@0.1.3/refusal": crate::postgres::Refusal,
+            "materialize:sink/postgres@0.1.3/postgres-error": crate::postgres::PostgresError,
+            "materialize:sink/redis@0.1.3/redis-error": crate::redis::RedisError,
+        },
     });
 }
 
@@ -205,17 +218,7 @@ fn ready<S>(opened: &mut Option<S>) -> Result<&mut S, Error> {
 
 impl Batch for wire::Batch {
     fn info(&self) -> Info {
-        let info = changes::Batch::info(self);
-        Info {
-            lower: info.lower,
-            upper: info.upper,
-            committed: info.committed,
-            generation: info.generation,
-            epoch: info.epoch,
-            rows: info.rows,
-            bytes: info.bytes,
-            snapshot_of: info.snapshot_of,
-        }
+        changes::Batch::info(self)
     }
 
     fn origin(&self, view: usize) -> Option<String> {
@@ -237,7 +240,7 @@ impl Batch for wire::Batch {
     }
 
     fn next_json(&mut self, max_bytes: u32) -> Result<Option<String>, PullError> {
-        Ok(changes::Batch::next_json(self, max_bytes)?)
+        changes::Batch::next_json(self, max_bytes)
     }
 
     fn rewind(&mut self) {
@@ -245,7 +248,7 @@ impl Batch for wire::Batch {
     }
 
     fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<(), PullError> {
-        Ok(changes::Batch::reject(self, row, category, message)?)
+        changes::Batch::reject(self, row, category, message)
     }
 
     fn reject_with_server_message(
@@ -255,13 +258,7 @@ impl Batch for wire::Batch {
         message: &str,
         server_message: &str,
     ) -> Result<(), PullError> {
-        Ok(changes::Batch::reject_with_server_message(
-            self,
-            row,
-            category,
-            message,
-            server_message,
-        )?)
+        changes::Batch::reject_with_server_message(self, row, category, message, server_message)
     }
 }
 
@@ -269,17 +266,17 @@ impl Http for Imports {
     type Exchange = http::Exchange;
 
     fn start(&self, request: Request) -> Result<http::Exchange, HttpError> {
-        Ok(http::start(&request.into())?)
+        http::start(&request)
     }
 
     fn send(&self, request: Request) -> Result<Response, HttpError> {
-        Ok(http::send(&request.into())?.into())
+        http::send(&request)
     }
 }
 
 impl Exchange for http::Exchange {
     fn wait(self) -> Result<Response, HttpError> {
-        Ok(http::Exchange::wait(&self)?.into())
+        http::Exchange::wait(&self)
     }
 
     fn poll_response(&self, timeout_ms: u32) -> Option<bool> {
@@ -325,49 +322,6 @@ impl Random for Imports {
     }
 }
 
-impl From<Request> for http::Request {
-    fn from(request: Request) -> Self {
-        http::Request {
-            method: request.method,
-            url: request.url,
-            headers: request.headers,
-            body: request.body,
-            timeout_ms: request.timeout_ms,
-        }
-    }
-}
-
-impl From<http::Response> for Response {
-    fn from(response: http::Response) -> Self {
-        Response {
-            status: response.status,
-            headers: response.headers,
-            body: response.body,
-        }
-    }
-}
-
-impl From<http::HttpError> for HttpError {
-    fn from(error: http::HttpError) -> Self {
-        match error {
-            http::HttpError::Denied(text) => HttpError::Denied(text),
-            http::HttpError::NotSent(text) => HttpError::NotSent(text),
-            http::HttpError::MaybeSent(text) => HttpError::MaybeSent(text),
-            http::HttpError::Limit(text) => HttpError::Limit(text),
-            http::HttpError::Invalid(text) => HttpError::Invalid(text),
-        }
-    }
-}
-
-impl From<changes::PullError> for PullError {
-    fn from(error: changes::PullError) -> Self {
-        match error {
-            changes::PullError::SourceLost(text) => PullError::SourceLost(text),
-            changes::PullError::Limit(text) => PullError::Limit(text),
-        }
-    }
-}
-
 impl From<Error> for wire::Error {
     fn from(error: Error) -> Self {
         let failure = |failure: Failure| types::Failure {
@@ -388,41 +342,8 @@ impl From<types::View> for View {
     fn from(view: types::View) -> Self {
         View {
             name: view.name,
-            columns: view.columns.into_iter().map(Column::from).collect(),
+            columns: view.columns,
             key: view.key.into_iter().map(|index| index as usize).collect(),
-        }
-    }
-}
-
-impl From<types::Column> for Column {
-    fn from(column: types::Column) -> Self {
-        use types::ColumnType as Wire;
-        Column {
-            name: column.name,
-            nullable: column.nullable,
-            ty: match column.ty {
-                Wire::Boolean => ColumnType::Boolean,
-                Wire::Int16 => ColumnType::Int16,
-                Wire::Int32 => ColumnType::Int32,
-                Wire::Int64 => ColumnType::Int64,
-                Wire::Uint16 => ColumnType::Uint16,
-                Wire::Uint32 => ColumnType::Uint32,
-                Wire::Uint64 => ColumnType::Uint64,
-                Wire::Float32 => ColumnType::Float32,
-                Wire::Float64 => ColumnType::Float64,
-                Wire::Numeric(scale) => ColumnType::Numeric(scale),
-                Wire::Text => ColumnType::Text,
-                Wire::Bytes => ColumnType::Bytes,
-                Wire::Uuid => ColumnType::Uuid,
-                Wire::Json => ColumnType::Json,
-                Wire::Date => ColumnType::Date,
-                Wire::Time => ColumnType::Time,
-                Wire::Timestamp => ColumnType::Timestamp,
-                Wire::TimestampTz => ColumnType::TimestampTz,
-                Wire::Interval => ColumnType::Interval,
-                Wire::MzTimestamp => ColumnType::MzTimestamp,
-                Wire::Other(name) => ColumnType::Other(name),
-            },
         }
     }
 }

@@ -2,15 +2,13 @@
 
 use super::Imports;
 use super::bindings::materialize::sink::postgres as wire;
-use crate::postgres::{
-    CopyIn, Outcome, Postgres, PostgresError, Refusal, Statement, Transaction, Value,
-};
+use crate::postgres::{CopyIn, Outcome, Postgres, PostgresError, Statement, Transaction, Value};
 
 impl Postgres for Imports {
     type Transaction = wire::Transaction;
 
     fn begin(&self, connection: &str) -> Result<wire::Transaction, PostgresError> {
-        Ok(wire::begin(connection)?)
+        wire::begin(connection)
     }
 
     fn run(&self, connection: &str, statement: Statement) -> Result<Outcome, PostgresError> {
@@ -28,25 +26,25 @@ impl Transaction for wire::Transaction {
     }
 
     fn copy_in(&self, sql: &str) -> Result<wire::CopyStream, PostgresError> {
-        Ok(wire::Transaction::copy_in(self, sql)?)
+        wire::Transaction::copy_in(self, sql)
     }
 
     fn commit(self) -> Result<(), PostgresError> {
-        Ok(wire::Transaction::commit(&self)?)
+        wire::Transaction::commit(&self)
     }
 
     fn rollback(self) -> Result<(), PostgresError> {
-        Ok(wire::Transaction::rollback(&self)?)
+        wire::Transaction::rollback(&self)
     }
 }
 
 impl CopyIn for wire::CopyStream {
     fn write(&self, data: &[u8]) -> Result<(), PostgresError> {
-        Ok(wire::CopyStream::write(self, data)?)
+        wire::CopyStream::write(self, data)
     }
 
     fn finish(self) -> Result<u64, PostgresError> {
-        Ok(wire::CopyStream::finish(&self)?)
+        wire::CopyStream::finish(&self)
     }
 }
 
@@ -95,25 +93,6 @@ impl From<wire::Value> for Value {
             wire::Value::Float(value) => Value::Float(value),
             wire::Value::Text(value) => Value::Text(value),
             wire::Value::Bytes(value) => Value::Bytes(value),
-        }
-    }
-}
-
-impl From<wire::PostgresError> for PostgresError {
-    fn from(error: wire::PostgresError) -> Self {
-        match error {
-            wire::PostgresError::Denied(text) => PostgresError::Denied(text),
-            wire::PostgresError::Lost(text) => PostgresError::Lost(text),
-            wire::PostgresError::OutcomeUnknown(text) => PostgresError::OutcomeUnknown(text),
-            wire::PostgresError::Limit(text) => PostgresError::Limit(text),
-            wire::PostgresError::Invalid(text) => PostgresError::Invalid(text),
-            wire::PostgresError::Refused(refusal) => PostgresError::Refused(Refusal {
-                code: refusal.code,
-                message: refusal.message,
-                table: refusal.table,
-                column: refusal.column,
-                constraint: refusal.constraint,
-            }),
         }
     }
 }

@@ -44,7 +44,7 @@ impl Redis for Imports {
     }
 
     fn is_cluster(&self, connection: &str) -> Result<bool, RedisError> {
-        Ok(wire::is_cluster(connection)?)
+        wire::is_cluster(connection)
     }
 
     fn declare_acl(&self, connection: &str, rules: &[String]) {
@@ -72,16 +72,4 @@ fn reply(values: &mut std::vec::IntoIter<wire::Value>) -> Option<Reply> {
             Reply::Array((0..length).map_while(|_| reply(values)).collect())
         }
     })
-}
-
-impl From<wire::RedisError> for RedisError {
-    fn from(error: wire::RedisError) -> Self {
-        match error {
-            wire::RedisError::Denied(text) => Self::Denied(text),
-            wire::RedisError::NotSent(text) => Self::NotSent(text),
-            wire::RedisError::OutcomeUnknown(text) => Self::OutcomeUnknown(text),
-            wire::RedisError::Limit(text) => Self::Limit(text),
-            wire::RedisError::Invalid(text) => Self::Invalid(text),
-        }
-    }
 }
