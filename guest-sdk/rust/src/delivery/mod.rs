@@ -9,11 +9,9 @@
 mod engine;
 mod progress;
 mod reader;
-mod settled;
 mod transport;
 
 pub use engine::Delivery;
-pub use progress::Progress;
+pub use progress::{Progress, RowId};
 pub use reader::{Change, EventReader, Snapshot, ViewState};
-pub use settled::{RowId, SettledRows};
 pub use transport::{Deliverable, Outcome, RetryMode, Transport, Verdict};

@@ -3,7 +3,11 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::{Deliverable, EventReader, RowId, SettledRows};
+use super::{Deliverable, EventReader, ViewState};
+
+/// A row's view index, and the row's index among the rows of that view. Unlike a position in the
+/// batch, the id stays the same when the host adds rows to a deferred batch.
+pub type RowId = (usize, usize);
 
 #[derive(Default)]
 struct Retry {
@@ -18,19 +22,36 @@ struct Retry {
 pub struct Progress {
     /// Whether the last attempt was deferred, in which case the host may add rows to the batch.
     pub(super) is_deferred: bool,
-    settled: SettledRows,
+    start: [u64; 2],
+    end: [u64; 2],
+    /// The state of each view in the batch, used to recognise a repeated batch. The time interval
+    /// alone is not enough, because a resync, a view swap or a replay can have different rows for
+    /// the same interval.
+    views: Vec<ViewState>,
+    /// For each view, a bit set of the indexes of its settled rows.
+    settled: Vec<Vec<u64>>,
     retries: HashMap<RowId, Retry>,
     /// The requests that were split in half, each identified by its first row and its event count.
     halved: HashSet<(RowId, usize)>,
 }
 
 impl Progress {
+    /// Starts a write attempt, and forgets all progress unless it has the same batch as the previous
+    /// attempt. After a deferral, a batch to which the host has added rows counts as the same batch.
     pub(super) fn begin(&mut self, reader: &EventReader) {
-        let was_deferred = std::mem::take(&mut self.is_deferred);
-        if !self.settled.begin(reader, was_deferred) {
+        let info = &reader.info;
+        let (start, end) = ([info.generation, info.lower], [info.upper, info.rows]);
+        let may_grow = std::mem::take(&mut self.is_deferred) && info.snapshot_of.is_empty();
+        let is_same =
+            start == self.start && reader.states == self.views && (end == self.end || may_grow);
+        if !is_same {
+            self.start = start;
+            self.views.clone_from(&reader.states);
+            self.settled = vec![Vec::new(); self.views.len()];
             self.retries.clear();
             self.halved.clear();
         }
+        self.end = end;
     }
 
     /// Records a failed attempt to send a row, and returns the row's number of failures so far.
@@ -69,12 +90,16 @@ impl Progress {
     }
 
     /// Returns whether the row was accepted, rejected or skipped.
-    pub fn is_settled(&self, id: RowId) -> bool {
-        self.settled.contains(id)
+    pub fn is_settled(&self, (view, index): RowId) -> bool {
+        let word = self.settled.get(view).and_then(|bits| bits.get(index / 64));
+        word.is_some_and(|word| word & (1 << (index % 64)) != 0)
     }
 
     /// Marks the row as settled, so that later attempts at this batch do not send it.
-    pub fn skip(&mut self, id: RowId) {
-        self.settled.insert(id);
+    pub fn skip(&mut self, (view, index): RowId) {
+        if let Some(words) = self.settled.get_mut(view) {
+            words.resize(words.len().max(index / 64 + 1), 0);
+            words[index / 64] |= 1 << (index % 64);
+        }
     }
 }
