@@ -10,10 +10,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
+use serde_json::value::RawValue;
 
-use crate::events::{Kind, Transition};
+use crate::events::{Event, Kind, Transition};
 use crate::transition::own_columns;
-use crate::{Error, Op, PullError, Result, View};
+use crate::{Error, Op, Result, View};
 
 /// The first millisecond of the year 10000, which RFC 3339 cannot express.
 const END_OF_RFC_3339_MS: u64 = 253_402_300_800_000;
@@ -50,16 +51,6 @@ impl EventFormat {
         })
     }
 
-    /// Extracts the kind of change and the previous row from a row's JSON. Returns `None` in the
-    /// plain format.
-    ///
-    /// # Errors
-    /// Returns any error of [`Transition::parse`].
-    pub fn transition(self, row: &str) -> Result<Option<Transition>, PullError> {
-        let transition = (self != Self::Plain).then(|| Transition::parse(row));
-        transition.transpose()
-    }
-
     /// Returns whether the format is an external standard that defines the whole event.
     pub fn is_envelope(self) -> bool {
         matches!(self, Self::Debezium | Self::Cloudevents)
@@ -73,78 +64,102 @@ impl EventFormat {
             _ => "application/json",
         }
     }
-
-    /// Encodes the event as JSON. Returns `None` unless the format [is an
-    /// envelope](Self::is_envelope).
-    pub fn envelope(self, change: &PairedChange) -> Option<String> {
-        match self {
-            Self::Plain | Self::BeforeAfter => None,
-            Self::Debezium => Some(change.debezium()),
-            Self::Cloudevents => Some(change.cloud_event()),
-        }
-    }
 }
 
-/// A change paired with its previous row, with all the data that any event format needs.
-pub struct PairedChange<'a> {
+/// A changed row, with all that any event format needs in addition to the row's JSON.
+pub struct Change<'a> {
+    /// The format of its event.
+    pub format: EventFormat,
     /// The sink's id.
     pub sink_id: &'a str,
-    /// The view's name.
-    pub view: &'a str,
+    /// The view that the row belongs to.
+    pub view: &'a View,
+    /// The row's position in the batch.
+    pub position: u64,
     /// Whether the row was added or removed.
     pub op: Op,
     /// The change's Materialize timestamp, in milliseconds.
     pub timestamp: u64,
     /// The row's multiplicity.
     pub count: u64,
+    /// Whether the change is part of a snapshot.
+    pub is_snapshot: bool,
     /// Whether the change is part of a resync.
     pub is_resync: bool,
     /// A digest that is the same each time this change is delivered.
-    pub idempotency_key: &'a str,
+    pub idempotency_key: String,
     /// The values of the key columns as a JSON array; see [`JsonRow::key`](crate::JsonRow::key).
-    pub key: &'a str,
-    /// The row before and after the change.
-    pub transition: &'a Transition,
+    pub key: String,
+    /// The row before and after the change, or `None` in the plain format.
+    pub transition: Option<Transition>,
 }
 
-impl PairedChange<'_> {
+impl Change<'_> {
+    /// Encodes the event as JSON. Returns `None` unless the format [is an
+    /// envelope](EventFormat::is_envelope).
+    pub fn envelope(&self) -> Option<String> {
+        let transition = self.transition.as_ref()?;
+        match self.format {
+            EventFormat::Plain | EventFormat::BeforeAfter => None,
+            EventFormat::Debezium => Some(self.debezium(transition)),
+            EventFormat::Cloudevents => Some(self.cloud_event(transition)),
+        }
+    }
+
+    /// Encodes the change of `row` as JSON. The Debezium and CloudEvents formats use their standard
+    /// envelopes. The plain format is an [`Event`], and the before-after format is an [`Event`]
+    /// extended by the previous row.
+    pub(crate) fn to_json(&self, row: &RawValue) -> Result<String> {
+        if let Some(envelope) = self.envelope() {
+            return Ok(envelope);
+        }
+        let event = Event {
+            view: &self.view.name,
+            op: self.op,
+            timestamp: self.timestamp,
+            count: self.count,
+            snapshot: self.is_snapshot,
+            resync: self.is_resync,
+            idempotency_key: self.idempotency_key.clone(),
+            row: match &self.transition {
+                Some(transition) => serde_json::from_str(&transition.row)?,
+                None => row,
+            },
+        };
+        let mut json = serde_json::to_string(&event)?;
+        if let Some(transition) = &self.transition {
+            json.pop();
+            json.extend([",", &self.members(transition), "}"]);
+        }
+        Ok(json)
+    }
+
     /// Returns the fields `before`, `after` and `changed`, each with its value as JSON.
-    pub fn fields(&self) -> [(&'static str, String); 3] {
+    pub fn fields(&self, transition: &Transition) -> [(&'static str, String); 3] {
         [
-            ("before", self.before().into()),
-            ("after", self.after().into()),
-            ("changed", json!(self.transition.changed).to_string()),
+            ("before", before(transition).into()),
+            ("after", after(self.op, transition).into()),
+            ("changed", json!(transition.changed).to_string()),
         ]
     }
 
     /// Returns `kind` and [`Self::fields`] as the members of a JSON object, without its braces.
-    pub fn members(&self) -> String {
-        let mut members = format!(r#""kind":"{}""#, self.transition.kind.as_str());
-        for (name, value) in self.fields() {
+    pub fn members(&self, transition: &Transition) -> String {
+        let mut members = format!(r#""kind":"{}""#, transition.kind.as_str());
+        for (name, value) in self.fields(transition) {
             members.extend([",\"", name, "\":", &value]);
         }
         members
     }
 
-    fn before(&self) -> &str {
-        self.transition.before.as_deref().unwrap_or("null")
-    }
-
-    fn after(&self) -> &str {
-        match self.op {
-            Op::Put => &self.transition.row,
-            Op::Delete => "null",
-        }
-    }
-
-    fn debezium(&self) -> String {
-        let Transition { kind, row, .. } = self.transition;
+    fn debezium(&self, transition: &Transition) -> String {
+        let Transition { kind, row, .. } = transition;
         let (op, before) = match (kind, self.op) {
             // For a delete, put the change's own row into `before`, even if the previous row is
             // unknown. Debezium consumers read the deleted key from `before`.
             (_, Op::Delete) => ("d", row.as_str()),
             (Kind::Insert, _) => ("c", "null"),
-            (Kind::Update, _) => ("u", self.before()),
+            (Kind::Update, _) => ("u", before(transition)),
             _ => ("r", "null"),
         };
         let source = json!({
@@ -155,9 +170,9 @@ impl PairedChange<'_> {
             "name": self.sink_id,
             "ts_ms": self.timestamp,
             "snapshot": (*kind == Kind::Snapshot).to_string(),
-            "table": self.view,
+            "table": self.view.name,
             "kind": kind.as_str(),
-            "changed": self.transition.changed,
+            "changed": transition.changed,
             "count": self.count,
             "resync": self.is_resync,
             "idempotency_key": self.idempotency_key,
@@ -166,18 +181,18 @@ impl PairedChange<'_> {
         // that a resent event has the same payload.
         format!(
             r#"{{"before":{before},"after":{},"source":{source},"op":"{op}","ts_ms":{}}}"#,
-            self.after(),
+            after(self.op, transition),
             self.timestamp
         )
     }
 
-    fn cloud_event(&self) -> String {
-        let (sink, view) = (path_segment(self.sink_id), path_segment(self.view));
+    fn cloud_event(&self, transition: &Transition) -> String {
+        let (sink, view) = (path_segment(self.sink_id), path_segment(&self.view.name));
         let mut attributes = json!({
             "specversion": "1.0",
             "id": self.idempotency_key,
             "source": format!("/mz-wasm-sink/{sink}/{view}"),
-            "type": format!("com.materialize.row.{}", self.transition.kind.as_str()),
+            "type": format!("com.materialize.row.{}", transition.kind.as_str()),
             "subject": self.key,
             "datacontenttype": "application/json",
         });
@@ -189,11 +204,22 @@ impl PairedChange<'_> {
         format!(
             r#"{},"data":{{"view":{},"count":{},"resync":{},{}}}}}"#,
             attributes.trim_end_matches('}'),
-            json!(self.view),
+            json!(self.view.name),
             self.count,
             self.is_resync,
-            self.members()
+            self.members(transition)
         )
+    }
+}
+
+fn before(transition: &Transition) -> &str {
+    transition.before.as_deref().unwrap_or("null")
+}
+
+fn after(op: Op, transition: &Transition) -> &str {
+    match op {
+        Op::Put => &transition.row,
+        Op::Delete => "null",
     }
 }
 

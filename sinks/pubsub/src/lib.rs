@@ -6,8 +6,8 @@ use std::num::NonZeroUsize;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mz_sink_guest::delivery::{Change, Snapshot};
-use mz_sink_guest::event_format::EventFormat;
+use mz_sink_guest::delivery::Snapshot;
+use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::queue::{
     Limits, Message, Options, Outcome, Outcomes, Packing, Queue, key_digest, split_url,
 };
@@ -231,7 +231,7 @@ impl Queue for Settings {
 
     fn message(&self, change: &Change, body: String) -> Result<Message> {
         let group = self.ordering_key(change);
-        let (view, op, key) = (&change.view.name, change.op_name(), &change.idempotency_key);
+        let (view, op, key) = (&change.view.name, change.op.name(), &change.idempotency_key);
         let (view, ordering_key) = (serde_json::to_string(view)?, serde_json::to_string(&group)?);
         // Without this attribute, the CloudEvents binding reads the message in binary mode.
         let content_type = match self.event_format {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use mz_sink_guest::delivery::{EventReader, Snapshot};
-use mz_sink_guest::event_format::{EventFormat, PairedChange};
+use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::redis::{Command, Redis};
 use mz_sink_guest::{
     Batch, Context, Description, Diagnose, Error, Log, Result, Retire, Sink, View, typed_rows,
@@ -234,21 +234,17 @@ fn append<'a>(
                 )?;
                 continue;
             }
-            let change = reader.change(row)?;
+            let change = reader.change(&row)?;
             let fields = [
                 ("view", view.name.clone()),
-                ("op", change.op_name().into()),
+                ("op", change.op.name().into()),
                 ("timestamp", row.timestamp.to_string()),
                 ("count", row.count.to_string()),
                 ("idempotency_key", change.idempotency_key.clone()),
             ];
             let fields = fields
                 .into_iter()
-                .chain(payload(
-                    settings.event_format,
-                    row.row.get(),
-                    change.paired(),
-                ))
+                .chain(payload(&change, row.row.get()))
                 .chain(change.is_resync.then(|| ("resync", "true".into())))
                 .flat_map(|(name, value)| [name.into(), value.into_bytes()]);
             let arguments = trim
@@ -269,22 +265,18 @@ fn append<'a>(
 }
 
 /// The fields of an entry that hold row values.
-fn payload(
-    format: EventFormat,
-    row: &str,
-    paired: Option<PairedChange>,
-) -> Vec<(&'static str, String)> {
-    let Some(change) = paired else {
+fn payload(change: &Change, row: &str) -> Vec<(&'static str, String)> {
+    let Some(transition) = &change.transition else {
         return vec![("row", row.into())];
     };
-    if let Some(event) = format.envelope(&change) {
+    if let Some(event) = change.envelope() {
         return vec![("event", event)];
     }
     let mut fields = vec![
-        ("row", change.transition.row.clone()),
-        ("kind", change.transition.kind.as_str().into()),
+        ("row", transition.row.clone()),
+        ("kind", transition.kind.as_str().into()),
     ];
-    fields.extend(change.fields());
+    fields.extend(change.fields(transition));
     fields
 }
 

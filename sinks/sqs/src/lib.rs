@@ -4,8 +4,8 @@
 
 use std::num::NonZeroUsize;
 
-use mz_sink_guest::delivery::{Change, Snapshot};
-use mz_sink_guest::event_format::EventFormat;
+use mz_sink_guest::delivery::Snapshot;
+use mz_sink_guest::event_format::{Change, EventFormat};
 use mz_sink_guest::queue::{
     Limits, Message, Options, Outcomes, Packing, Queue, key_digest, split_url,
 };
@@ -127,7 +127,7 @@ impl Queue for Settings {
                 body = body.replace(character, escape);
             }
         }
-        let (id, view, op) = (change.row.position, &change.view.name, change.op_name());
+        let (id, view, op) = (change.position, &change.view.name, change.op.name());
         let key = &change.idempotency_key;
         let attributes = ["view", view, "op", op, "idempotency_key", key];
         let size = body.len() + attributes.map(str::len).iter().sum::<usize>() + 3 * "String".len();

@@ -1,79 +1,58 @@
 //! One change of a view: its keys, its default event, and the variables of templates.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::rc::Rc;
 
 use mz_sink_guest::convergent::digest;
 use mz_sink_guest::delivery::{EventReader, RowId};
-use mz_sink_guest::event_format::{EventFormat, PairedChange};
+use mz_sink_guest::event_format::{self, EventFormat};
 use mz_sink_guest::events::{Kind, Transition};
 use mz_sink_guest::text::Type;
-use mz_sink_guest::{Column, ColumnType, Context, Op, Result, TypedRow, View};
+use mz_sink_guest::{Column, ColumnType, Op, Result, TypedRow, View};
 use serde_json::value::RawValue;
 
-use crate::config::Config;
 use crate::js_date::DateTime;
 use crate::liquid::{Object, Value, quoted};
 
+/// A change as all event sinks see it, with what only this sink needs.
 pub(crate) struct Change<'a> {
-    pub view: &'a View,
-    pub position: u64,
+    inner: event_format::Change<'a>,
     pub id: RowId,
-    pub time: u64,
-    pub op: Op,
     /// Whether `snapshot = "ignore"` applies to it.
     pub is_ignored: bool,
-    pub is_resync: bool,
-    pub idempotency_key: String,
     /// The same for all changes of a key, and for all changes of a view without a key.
     pub correlation_key: Rc<str>,
-    /// The key's values in the text form, as a JSON array.
-    key: String,
-    count: u64,
     /// The view's columns as the host wrote them.
     pub json: String,
-    /// Present unless `event_format` is plain.
-    previous: Option<Previous<'a>>,
 }
 
-/// What the formats with previous rows need.
-struct Previous<'a> {
-    format: EventFormat,
-    sink_id: &'a str,
-    transition: Transition,
+impl<'a> Deref for Change<'a> {
+    type Target = event_format::Change<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.inner
+    }
 }
 
 impl<'a> Change<'a> {
     /// The keys are pinned by `conformance/fixtures/vectors/keys.json`.
-    pub fn new(
-        row: &TypedRow,
-        id: RowId,
-        context: &'a Context<Config>,
-        reader: &EventReader<'a>,
-    ) -> Result<Self> {
+    pub fn new(row: &TypedRow, id: RowId, sink_id: &str, reader: &EventReader<'a>) -> Result<Self> {
         let (view, state) = reader.view(row)?;
-        let (sink_id, format) = (context.sink_id.as_str(), context.config.event_format);
         let (sink, name, key) = (quoted(sink_id), quoted(&view.name), row.key(view)?);
-        let transition = format.transition(row.row.get())?;
-        let json = transition.as_ref().map_or(row.row.get(), |it| &it.row);
+        let correlation_key = digest(&format!("[{sink},{name},{key}]")).into();
+        let idempotency_key = row.idempotency_key(sink_id, view, state.is_snapshot)?;
+        let inner = reader.change_with_keys(row, key, idempotency_key)?;
+        let json = match &inner.transition {
+            Some(transition) => transition.row.clone(),
+            None => row.row.get().to_owned(),
+        };
         Ok(Self {
-            view,
-            position: row.position,
+            inner,
             id,
-            time: row.timestamp,
-            op: row.op,
             is_ignored: state.is_ignored,
-            is_resync: state.is_resync,
-            idempotency_key: row.idempotency_key(sink_id, view, state.is_snapshot)?,
-            correlation_key: digest(&format!("[{sink},{name},{key}]")).into(),
-            key,
-            count: row.count,
-            json: json.into(),
-            previous: transition.map(|transition| Previous {
-                format,
-                sink_id,
-                transition,
-            }),
+            correlation_key,
+            json,
         })
     }
 
@@ -81,19 +60,24 @@ impl<'a> Change<'a> {
     pub fn example(view: &'a View, op: Op, is_resync: bool) -> Self {
         let key = view.key.iter().map(|&at| text_example(&view.columns[at]));
         Self {
-            view,
-            position: 0,
+            inner: event_format::Change {
+                format: EventFormat::Plain,
+                sink_id: "",
+                view,
+                position: 0,
+                op,
+                timestamp: 0,
+                count: 1,
+                is_snapshot: false,
+                is_resync,
+                idempotency_key: "0".repeat(64),
+                key: key.collect::<Value>().json(""),
+                transition: None,
+            },
             id: (0, 0),
-            time: 0,
-            op,
             is_ignored: false,
-            is_resync,
-            idempotency_key: "0".repeat(64),
             correlation_key: "0".repeat(64).into(),
-            key: key.collect::<Value>().json(""),
-            count: 1,
             json: String::new(),
-            previous: None,
         }
     }
 
@@ -111,36 +95,21 @@ impl<'a> Change<'a> {
                 .then(|| Value::Object(example_row(view, false)).json(""));
             let names = view.columns.iter().map(|column| column.name.clone());
             transition.changed = (*kind == Kind::Update).then(|| names.collect());
-            let previous = Previous {
-                format,
-                sink_id: "",
-                transition,
-            };
-            Self {
-                previous: Some(previous),
-                ..example()
-            }
+            let mut change = example();
+            change.inner.format = format;
+            change.inner.transition = Some(transition);
+            change
         };
         kinds.iter().map(of_kind).collect()
     }
 
     pub fn default_event(&self) -> String {
-        let Some(previous) = &self.previous else {
+        let Some(transition) = &self.transition else {
             return self.event_with(&format!(r#""row":{}"#, self.json));
         };
-        let change = PairedChange {
-            sink_id: previous.sink_id,
-            view: &self.view.name,
-            op: self.op,
-            timestamp: self.time,
-            count: self.count,
-            is_resync: self.is_resync,
-            idempotency_key: &self.idempotency_key,
-            key: &self.key,
-            transition: &previous.transition,
-        };
-        previous.format.envelope(&change).unwrap_or_else(|| {
-            self.event_with(&format!(r#""row":{},{}"#, self.json, change.members()))
+        self.envelope().unwrap_or_else(|| {
+            let members = self.members(transition);
+            self.event_with(&format!(r#""row":{},{members}"#, self.json))
         })
     }
 
@@ -150,7 +119,7 @@ impl<'a> Change<'a> {
             r#"{{"view":{},"op":"{}","timestamp":"{}","count":{},{}"idempotency_key":"{}","correlation_key":"{}",{members}}}"#,
             quoted(&self.view.name),
             self.op.name(),
-            self.timestamp(),
+            self.iso_timestamp(),
             self.count,
             if self.is_resync {
                 r#""resync":true,"#
@@ -164,15 +133,12 @@ impl<'a> Change<'a> {
 
     /// The variables of a body, which have the names of the default event.
     pub fn variables(&self, row: &Rc<Object>) -> Object {
-        let rows = self
-            .previous
-            .iter()
-            .flat_map(|Previous { transition, .. }| {
-                let before = transition.before.as_ref().and_then(|it| self.object(it));
-                let after = (self.op == Op::Put).then(|| row.clone());
-                [("before", before), ("after", after)]
-                    .map(|(name, row)| (name, row.map_or(Value::Null, Value::Object)))
-            });
+        let rows = self.transition.iter().flat_map(|transition| {
+            let before = transition.before.as_ref().and_then(|it| self.object(it));
+            let after = (self.op == Op::Put).then(|| row.clone());
+            [("before", before), ("after", after)]
+                .map(|(name, row)| (name, row.map_or(Value::Null, Value::Object)))
+        });
         Object::new(self.head_fields(row).chain(rows))
     }
 
@@ -185,7 +151,7 @@ impl<'a> Change<'a> {
         let variables = [
             ("view", self.view.name.as_str().into()),
             ("op", self.op.name().into()),
-            ("timestamp", self.timestamp().into()),
+            ("timestamp", self.iso_timestamp().into()),
             ("count", Value::Number(self.count as f64)),
             ("resync", Value::Bool(self.is_resync)),
             ("idempotency_key", self.idempotency_key.as_str().into()),
@@ -195,19 +161,16 @@ impl<'a> Change<'a> {
             ),
             ("row", Value::Object(row.clone())),
         ];
-        let of_previous = self
-            .previous
-            .iter()
-            .flat_map(|Previous { transition, .. }| {
-                let changed = transition.changed.as_ref().map(|names| {
-                    let names: Vec<Value> = names.iter().map(|name| name.as_str().into()).collect();
-                    Value::Array(names.into())
-                });
-                [
-                    ("kind", transition.kind.as_str().into()),
-                    ("changed", changed.unwrap_or(Value::Null)),
-                ]
+        let of_previous = self.transition.iter().flat_map(|transition| {
+            let changed = transition.changed.as_ref().map(|names| {
+                let names: Vec<Value> = names.iter().map(|name| name.as_str().into()).collect();
+                Value::Array(names.into())
             });
+            [
+                ("kind", transition.kind.as_str().into()),
+                ("changed", changed.unwrap_or(Value::Null)),
+            ]
+        });
         variables.into_iter().chain(of_previous)
     }
 
@@ -243,9 +206,9 @@ impl<'a> Change<'a> {
         Some(Object::new(fields.collect::<Option<Vec<_>>>()?).into())
     }
 
-    fn timestamp(&self) -> String {
-        DateTime::new(self.time as f64)
-            .map_or_else(|| self.time.to_string(), |date| date.to_string())
+    fn iso_timestamp(&self) -> String {
+        DateTime::new(self.timestamp as f64)
+            .map_or_else(|| self.timestamp.to_string(), |date| date.to_string())
     }
 }
 

@@ -36,7 +36,7 @@ impl<'a> Grouper<'a> {
             // If one event of a key may be retried alone, another one must not have overtaken it.
             let may_overtake =
                 config.results.is_some() && self.keys.contains(&event.change.correlation_key);
-            first.change.time == event.change.time
+            first.change.timestamp == event.change.timestamp
                 && ptr::eq(first.change.view, event.change.view)
                 && ptr::eq(first.endpoint, event.endpoint)
                 && self.events.len() < config.max_events()
@@ -75,7 +75,7 @@ pub(crate) fn last_of_each_key<'a>(
         }
         let earlier = latest.insert(change.correlation_key.clone(), kept.len());
         if let Some(earlier) = earlier.and_then(|index| kept[index].take()) {
-            if earlier.time == change.time {
+            if earlier.timestamp == change.timestamp {
                 return Err(Error::permanent(
                     "wrong-envelope",
                     "sink.request_per = \"key\" needs the upsert envelope: remove source.envelope",

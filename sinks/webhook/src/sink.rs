@@ -94,7 +94,7 @@ impl<H: Http + Clock + Log> Sink for Webhook<H> {
                 let id = reader.next_id(&row)?;
                 // Settled events still determine which others share a request.
                 if config.request_per == RequestPer::Batch || !delivery.progress.is_settled(id) {
-                    changes.push(Change::new(&row, id, &self.context, &reader)?);
+                    changes.push(Change::new(&row, id, &self.context.sink_id, &reader)?);
                 }
             }
             if per_key {

@@ -13,5 +13,5 @@ mod transport;
 
 pub use engine::Delivery;
 pub use progress::{Progress, RowId};
-pub use reader::{Change, EventReader, Snapshot, ViewState};
+pub use reader::{EventReader, Snapshot, ViewState};
 pub use transport::{Deliverable, Outcome, RetryMode, Transport, Verdict};

@@ -5,8 +5,8 @@ use serde::Deserialize;
 
 use super::RowId;
 use crate::convergent::digest;
-use crate::event_format::{EventFormat, PairedChange};
-use crate::events::{Event, Transition};
+use crate::event_format::{Change, EventFormat};
+use crate::events::Transition;
 use crate::{Batch, Context, Info, JsonRow, PullError, Result, TypedRow, View};
 
 /// What to do with the rows of the first snapshot.
@@ -97,15 +97,12 @@ impl<'a> EventReader<'a> {
     }
 
     /// Converts a row into a [`Change`], deriving its key and its idempotency key.
+    /// [`Batch::origin`] is one of the inputs of the latter.
     ///
     /// # Errors
     /// Returns an error if the row does not match its view.
-    pub fn change<'r>(&self, row: impl Into<TypedRow<'r>>) -> Result<Change<'r>>
-    where
-        'a: 'r,
-    {
-        let row: TypedRow = row.into();
-        let (view, state) = self.view(&row)?;
+    pub fn change(&self, row: &TypedRow) -> Result<Change<'a>> {
+        let (view, state) = self.view(row)?;
         let key = row.key(view)?;
         // The inputs of the idempotency key. They must never change, because receivers store
         // idempotency keys.
@@ -118,89 +115,33 @@ impl<'a> EventReader<'a> {
             &key,
             row.ordinal,
         );
+        let idempotency_key = digest(&serde_json::to_string(&identity)?);
+        self.change_with_keys(row, key, idempotency_key)
+    }
+
+    /// Like [`Self::change`], for a sink that derives the keys itself.
+    pub fn change_with_keys(
+        &self,
+        row: &JsonRow,
+        key: String,
+        idempotency_key: String,
+    ) -> Result<Change<'a>> {
+        let (view, state) = self.view(row)?;
+        let has_previous = self.format != EventFormat::Plain;
+        let transition = has_previous.then(|| Transition::parse(row.row.get()));
         Ok(Change {
-            view,
-            row: *row,
-            is_resync: state.is_resync,
-            idempotency_key: digest(&serde_json::to_string(&identity)?),
-            key,
-            is_snapshot: state.is_snapshot,
-            sink_id: self.sink_id,
             format: self.format,
-            transition: self.format.transition(row.row.get())?,
-        })
-    }
-}
-
-/// A changed row, with its key and its idempotency key.
-pub struct Change<'a> {
-    /// The view that the row belongs to.
-    pub view: &'a View,
-    /// The row as the host encoded it.
-    pub row: JsonRow<'a>,
-    /// Whether the row is part of a resync.
-    pub is_resync: bool,
-    /// A digest that is the same each time this change is delivered. [`Batch::origin`] is one of
-    /// its inputs.
-    pub idempotency_key: String,
-    /// The values of the key columns as a JSON array; see [`JsonRow::key`].
-    pub key: String,
-    is_snapshot: bool,
-    sink_id: &'a str,
-    format: EventFormat,
-    transition: Option<Transition>,
-}
-
-impl Change<'_> {
-    /// Returns the name of the operation: `put` or `delete`.
-    pub fn op_name(&self) -> &'static str {
-        self.row.op.name()
-    }
-
-    /// Returns the change together with its previous row, or `None` in the plain format.
-    pub fn paired(&self) -> Option<PairedChange<'_>> {
-        self.transition.as_ref().map(|transition| PairedChange {
             sink_id: self.sink_id,
-            view: &self.view.name,
-            op: self.row.op,
-            timestamp: self.row.timestamp,
-            count: self.row.count,
-            is_resync: self.is_resync,
-            idempotency_key: &self.idempotency_key,
-            key: &self.key,
-            transition,
+            view,
+            position: row.position,
+            op: row.op,
+            timestamp: row.timestamp,
+            count: row.count,
+            is_snapshot: state.is_snapshot,
+            is_resync: state.is_resync,
+            idempotency_key,
+            key,
+            transition: transition.transpose()?,
         })
-    }
-
-    /// Encodes the change as JSON. The Debezium and CloudEvents formats use their standard
-    /// envelopes. The plain format is an [`Event`], and the before-after format is an [`Event`]
-    /// extended by the previous row.
-    pub(crate) fn to_json(&self) -> Result<String> {
-        let paired = self.paired();
-        if let Some(envelope) = paired
-            .as_ref()
-            .and_then(|change| self.format.envelope(change))
-        {
-            return Ok(envelope);
-        }
-        let event = Event {
-            view: &self.view.name,
-            op: self.row.op,
-            timestamp: self.row.timestamp,
-            count: self.row.count,
-            snapshot: self.is_snapshot,
-            resync: self.is_resync,
-            idempotency_key: self.idempotency_key.clone(),
-            row: match &paired {
-                Some(paired) => serde_json::from_str(&paired.transition.row)?,
-                None => self.row.row,
-            },
-        };
-        let mut json = serde_json::to_string(&event)?;
-        if let Some(paired) = paired {
-            json.pop();
-            json.extend([",", &paired.members(), "}"]);
-        }
-        Ok(json)
     }
 }

@@ -19,9 +19,9 @@ use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
 pub use crate::delivery::Outcome;
-use crate::delivery::{Change, EventReader, Progress, Snapshot};
+use crate::delivery::{EventReader, Progress, Snapshot};
 use crate::documents::Host;
-use crate::event_format::EventFormat;
+use crate::event_format::{Change, EventFormat};
 use crate::{Batch, Context, Description, Diagnose, Error, Http, Request, Response, Result, Sink};
 use publisher::Publisher;
 

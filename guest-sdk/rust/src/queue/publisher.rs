@@ -121,8 +121,8 @@ impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
     }
 
     fn enqueue(&mut self, row: TypedRow, id: RowId) -> Result {
-        let change = self.reader.change(row)?;
-        let body = change.to_json()?;
+        let change = self.reader.change(&row)?;
+        let body = change.to_json(row.row)?;
         if self.options.max_bytes.is_some_and(|max| body.len() > max) {
             return self.reject_oversized(row.position, id, body.len(), "sink.max_bytes");
         }
