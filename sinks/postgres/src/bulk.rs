@@ -9,7 +9,6 @@ use mz_sink_guest::{Batch, Chunk};
 use crate::binary;
 use crate::cell::Cells;
 use crate::changes::Changes;
-use crate::config::OnViolation;
 use crate::rejected::reject;
 use crate::staging::{PIECE, Staging};
 use crate::table::{Room, Table};
@@ -57,7 +56,6 @@ impl<'t> BulkWriter<'t> {
         work: &mut Work<T>,
         batch: &mut B,
         first: Chunk,
-        on_violation: OnViolation,
     ) -> Result<Option<Chunk>, Stop> {
         let (table, view) = (self.table, first.view());
         let staged = Staging::create(work, table, view)?.name;
@@ -74,7 +72,7 @@ impl<'t> BulkWriter<'t> {
                     break;
                 };
                 let changes = Changes::new(table, &chunk, 0..chunk.len());
-                reject(batch, table, &chunk, &changes.refused, on_violation)?;
+                reject(batch, table, &chunk, &changes.refused)?;
                 if !changes.gone.is_empty() {
                     statements.extend(table.remove(&chunk, &changes.gone));
                 }

@@ -175,11 +175,11 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
     /// Deletes the rows that have left their views, and releases the unique values of changed rows.
     fn make_room(&mut self) -> Result<(), Stop> {
         let info = self.batch.info();
-        let (is_first, on_existing) = (info.committed.is_none(), self.config.on_existing);
+        let is_first = info.committed.is_none();
         let mut snapshots = BTreeMap::new();
         for view in info.snapshot_of.iter().map(|view| *view as usize) {
             let table = &self.tables[view];
-            if staging::is_empty(&mut self.work, table, is_first, on_existing)? {
+            if staging::is_empty(&mut self.work, table, is_first)? {
                 self.empty.insert(view);
             } else {
                 snapshots.insert(view, KeySet::new(table, view));
@@ -248,7 +248,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
                     changes.puts.reverse();
                 }
             } else {
-                reject(self.batch, table, &chunk, &changes.refused, on_violation)?;
+                reject(self.batch, table, &chunk, &changes.refused)?;
                 if table.is_counted {
                     self.deletes.remove(&mut self.work, &chunk, &changes.gone)?;
                 }

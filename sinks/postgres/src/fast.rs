@@ -51,23 +51,15 @@ pub(crate) fn write<T: Transaction, B: Batch>(
                 let message = "the snapshot of a changed view has several timestamps";
                 return Err(Error::permanent("malformed-batch", message).into());
             }
-            next = staged.load(&mut work, batch, chunk, stale, config.on_violation)?;
+            next = staged.load(&mut work, batch, chunk, stale)?;
             continue;
         }
         if replaced.remove(&view) {
-            next = replace(
-                &mut work,
-                &mut deletes,
-                batch,
-                tables,
-                view,
-                Some(chunk),
-                config,
-            )?;
+            next = replace(&mut work, &mut deletes, batch, tables, view, Some(chunk))?;
             continue;
         }
         if is_bulk && let Some(writer) = BulkWriter::new(table, &chunk) {
-            let following = writer.write(&mut work, batch, chunk, config.on_violation)?;
+            let following = writer.write(&mut work, batch, chunk)?;
             next = following.map(|chunk| (chunk, 0));
             continue;
         }
@@ -76,7 +68,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
             // A dead letter cannot be taken back if the table turns out to be altered.
             work.send()?;
         }
-        reject(batch, table, &chunk, &changes.refused, config.on_violation)?;
+        reject(batch, table, &chunk, &changes.refused)?;
         // Deletes come first where they can, so that their unique values are free.
         deletes.remove(&mut work, &chunk, &changes.gone)?;
         if !changes.puts.is_empty() {
@@ -85,7 +77,7 @@ pub(crate) fn write<T: Transaction, B: Batch>(
         next = pull(batch)?;
     }
     for view in replaced {
-        replace(&mut work, &mut deletes, batch, tables, view, None, config)?;
+        replace(&mut work, &mut deletes, batch, tables, view, None)?;
     }
     for (ddl, ..) in altered.values() {
         work.alter(ddl)?;
@@ -112,23 +104,22 @@ fn replace<'t, T: Transaction, B: Batch>(
     tables: &'t [Table],
     view: usize,
     first: Option<Chunk>,
-    config: &Settings,
 ) -> Result<Option<(Chunk, usize)>, Stop> {
     let (table, is_first) = (&tables[view], batch.info().committed.is_none());
-    let is_empty = staging::is_empty(work, table, is_first, config.on_existing)?;
+    let is_empty = staging::is_empty(work, table, is_first)?;
     if !is_empty && (first.is_none() || table.is_counted) {
         deletes.retain(work, view, KeySet::new(table, view), None)?;
     }
     let Some(first) = first else {
         return Ok(None);
     };
-    let (mut stale, on_violation) = (KeySet::new(table, view), config.on_violation);
+    let mut stale = KeySet::new(table, view);
     if is_empty || table.is_counted {
         let into = format!("{} ({})", table.sql, table.names(0..table.columns.len()));
-        return staging::copy(work, batch, table, &into, first, &mut stale, on_violation);
+        return staging::copy(work, batch, table, &into, first, &mut stale);
     }
     let staged = Staging::create(work, table, view)?;
-    let next = staged.load(work, batch, first, &mut stale, on_violation)?;
+    let next = staged.load(work, batch, first, &mut stale)?;
     deletes.retain(work, view, stale, Some(staged.name.clone()))?;
     staged.write_different(work)?;
     Ok(next)

@@ -22,7 +22,6 @@ pub(crate) fn reject<B: Batch>(
     table: &Table,
     chunk: &Chunk,
     refused: &[Refused],
-    on_violation: OnViolation,
 ) -> Result<(), Stop> {
     for Refused { row, column, why } in refused {
         let (is_key, ty) = (table.is_key(*column), &table.columns[*column].declared_type);
@@ -71,7 +70,7 @@ pub(crate) fn reject<B: Batch>(
                 ),
             ),
         };
-        if !matches!(why, Why::Nul | Why::NegativeZero) && on_violation == OnViolation::Stop {
+        if !matches!(why, Why::Nul | Why::NegativeZero) && table.on_violation == OnViolation::Stop {
             let message = format!(
                 "a row of the view {:?} cannot be stored: {message}. Or set `on_violation = \
                  \"reject\"` in [sink]",

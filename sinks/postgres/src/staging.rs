@@ -8,7 +8,7 @@ use mz_sink_guest::{Batch, Chunk, Error};
 use crate::binary;
 use crate::cell::Cells;
 use crate::changes::Change;
-use crate::config::{OnExisting, OnViolation};
+use crate::config::OnExisting;
 use crate::key_set::KeySet;
 use crate::rejected::reject;
 use crate::table::Table;
@@ -27,11 +27,10 @@ pub(crate) fn is_empty<T: Transaction>(
     work: &mut Work<T>,
     table: &Table,
     is_first: bool,
-    on_existing: OnExisting,
 ) -> Result<bool, Stop> {
     let outcome = work.run(Statement::new(has_rows(table)))?;
     let has_rows = outcome.rows.first().and_then(|row| row.first()) == Some(&Value::Bool(true));
-    if has_rows && is_first && on_existing == OnExisting::Refuse {
+    if has_rows && is_first && table.on_existing == OnExisting::Refuse {
         return Err(not_empty(table).into());
     }
     Ok(!has_rows)
@@ -61,7 +60,6 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
     into: &str,
     first: Chunk,
     stale: &mut KeySet<'_>,
-    on_violation: OnViolation,
 ) -> Result<Option<(Chunk, usize)>, Stop> {
     let binary = binary::Rows::new(table);
     let mut buffer = Vec::with_capacity(COPIED_AT_ONCE * 2);
@@ -93,7 +91,7 @@ pub(crate) fn copy<T: Transaction, B: Batch>(
             break;
         }
         let changes = validate::changes(work, table, chunk, 0..end)?;
-        reject(batch, table, chunk, &changes.refused, on_violation)?;
+        reject(batch, table, chunk, &changes.refused)?;
         stale.extend(chunk, &changes.stale);
         let stream = match running.take() {
             Some(stream) => stream,
@@ -172,10 +170,9 @@ impl<'t> Staging<'t> {
         batch: &mut B,
         first: Chunk,
         stale: &mut KeySet<'_>,
-        on_violation: OnViolation,
     ) -> Result<Option<(Chunk, usize)>, Stop> {
         let (table, name) = (self.table, &self.name);
-        let next = copy(work, batch, table, name, first, stale, on_violation)?;
+        let next = copy(work, batch, table, name, first, stale)?;
         // Autovacuum does not analyze temporary tables, and the planner needs the statistics.
         work.push(Statement::new(format!("ANALYZE {name}")))?;
         Ok(next)

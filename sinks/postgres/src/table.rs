@@ -7,7 +7,7 @@ use mz_sink_guest::text::Type;
 use mz_sink_guest::{Column as ViewColumn, ColumnType, Error, View};
 
 use crate::catalog::Reference;
-use crate::config::{OnNul, Settings, TableSettings};
+use crate::config::{OnExisting, OnNul, OnViolation, Settings, TableSettings};
 use crate::conversion::Conversion;
 use crate::deferred::Deferred;
 use crate::form::Form;
@@ -46,6 +46,8 @@ pub(crate) struct Table {
     pub is_counted: bool,
     /// See [`OnNul::Replace`].
     pub replaces_nul: bool,
+    pub on_existing: OnExisting,
+    pub on_violation: OnViolation,
     /// How rows release their unique values, so that they can swap them.
     pub room: Room,
     /// Whether the old row stays when its update is rejected, because deleting it could destroy the
@@ -165,6 +167,8 @@ impl Table {
             key,
             is_counted,
             replaces_nul: config.on_nul == OnNul::Replace,
+            on_existing: config.on_existing,
+            on_violation: config.on_violation,
             room: Room::NotNeeded,
             keeps_stale_rows: false,
             children: Vec::new(),
