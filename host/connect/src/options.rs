@@ -146,12 +146,6 @@ impl ConnectOptions {
         self.longest_message = longest;
     }
 
-    /// The same options: every connection has a working [`RowTap`](crate::RowTap). Internal.
-    #[doc(hidden)]
-    pub fn tapped(&self) -> Self {
-        self.clone()
-    }
-
     /// Prefers the host that accepts writes, if the URL has several and asks for no kind. Internal.
     #[doc(hidden)]
     pub fn prefer_primary(&mut self) {

@@ -24,16 +24,11 @@ pub struct Created {
 /// When the name does not fit the language, or the folder is there and not empty: then nothing is
 /// written. [`Error::File`] when a file cannot be written.
 pub fn create(folder: &Path, language: Language) -> Result<Created, Error> {
-    create_with(folder, language, Form::Full)
+    create_for(folder, language, Form::Full, &[])
 }
 
-/// Like [`create`], with a sink of this form.
-#[doc(hidden)]
-pub fn create_with(folder: &Path, language: Language, form: Form) -> Result<Created, Error> {
-    create_for(folder, language, form, &[])
-}
-
-/// Like [`create_with`]. A sink in the short form declares the columns of `views`, if there are any.
+/// Like [`create`], with a sink of this form. A sink in the short form declares the columns of
+/// `views`, if there are any.
 pub fn create_for(
     folder: &Path,
     language: Language,

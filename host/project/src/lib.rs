@@ -24,7 +24,7 @@ mod stale;
 mod template;
 
 pub use build::{Built, build, build_with};
-pub use create::{Created, create, create_with, quoted};
+pub use create::{Created, create, quoted};
 pub use error::Error;
 pub use language::{Form, Language};
 #[doc(hidden)]

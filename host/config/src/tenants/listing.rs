@@ -102,15 +102,6 @@ impl Listing {
         self.tokens("deploy_token", |tenant| &tenant.deploy_token, env)
     }
 
-    /// The same for the tokens with which they can recover their sinks.
-    #[doc(hidden)]
-    pub fn recovery_tokens(
-        &self,
-        env: impl Fn(&str) -> Option<String>,
-    ) -> Vec<(&str, Result<String, ConfigError>)> {
-        self.tokens("recovery_token", |tenant| &tenant.recovery_token, env)
-    }
-
     /// `limits.component.size` of each valid tenant.
     pub fn max_component_bytes(&self) -> BTreeMap<String, u64> {
         let tenants = self.tenants.iter();
