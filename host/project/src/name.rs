@@ -4,65 +4,20 @@ use crate::error::Error;
 use crate::language::Language;
 use crate::template;
 
-/// What cargo refuses: keywords, and names of crates that come with the compiler.
-const NOT_IN_RUST: [&str; 59] = [
-    "abstract",
+/// The keywords of Rust, which can name neither a package nor a field.
+const KEYWORDS: &str = "abstract as async await become box break const continue crate do dyn else enum \
+    extern false final fn for gen if impl in let loop macro match mod move mut override priv pub ref \
+    return self static struct super trait true try type typeof unsafe unsized use virtual where while \
+    yield";
+
+/// What else cargo refuses: the names of its own folders, and of crates that come with the compiler.
+const NOT_IN_CARGO: [&str; 8] = [
     "alloc",
-    "as",
-    "async",
-    "await",
-    "become",
-    "box",
-    "break",
-    "const",
-    "continue",
     "core",
-    "crate",
-    "do",
-    "dyn",
-    "else",
-    "enum",
-    "extern",
-    "false",
-    "final",
-    "fn",
-    "for",
-    "gen",
-    "if",
-    "impl",
-    "in",
-    "let",
-    "loop",
-    "macro",
-    "match",
-    "mod",
-    "move",
-    "mut",
-    "override",
-    "priv",
     "proc-macro",
     "proc_macro",
-    "pub",
-    "ref",
-    "return",
-    "self",
-    "static",
     "std",
-    "struct",
-    "super",
     "test",
-    "trait",
-    "true",
-    "try",
-    "type",
-    "typeof",
-    "unsafe",
-    "unsized",
-    "use",
-    "virtual",
-    "where",
-    "while",
-    "yield",
     "build",
     "deps",
 ];
@@ -72,6 +27,10 @@ const NOT_IN_NPM: [&str; 2] = ["node_modules", "favicon.ico"];
 
 /// Names of the SDKs. A project depends on one of them, so it cannot have the same name.
 const SDKS: [&str; 3] = ["mz-sink-guest", "mz-wasm-sink-sdk", "mz-sink"];
+
+pub(crate) fn is_rust_keyword(name: &str) -> bool {
+    KEYWORDS.split(' ').any(|keyword| keyword == name)
+}
 
 /// Checks that a package of this language may have the name.
 pub(crate) fn check(name: &str, language: Language) -> Result<(), Error> {
@@ -106,7 +65,7 @@ fn fault(name: &str, language: Language) -> Option<&'static str> {
                 Some("it may only contain letters, digits, - and _")
             } else if !first.is_some_and(|c| c.is_ascii_alphabetic()) {
                 Some("it must begin with a letter")
-            } else if NOT_IN_RUST.contains(&name) {
+            } else if is_rust_keyword(name) || NOT_IN_CARGO.contains(&name) {
                 Some("it is reserved by the language or by cargo")
             } else {
                 None

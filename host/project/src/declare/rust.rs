@@ -1,11 +1,7 @@
 //! Declares columns with the SDK's `columns!`.
 
 use super::{SourceColumn, SourceView, is_identifier, type_names};
-
-const KEYWORDS: &str = "abstract as async await become box break const continue crate do dyn else enum \
-    extern false final fn for gen if impl in let loop macro match mod move mut override priv pub ref \
-    return self static struct super trait true try type typeof unsafe unsized use virtual where while \
-    yield";
+use crate::name::is_rust_keyword;
 
 /// The Rust type of a value, and whether the SDK derives exactly this SQL type from it.
 fn value_type(sql: &str) -> (String, bool) {
@@ -43,7 +39,7 @@ fn field(column: &SourceColumn, taken: &mut Vec<String>) -> String {
     if !is_identifier(&name) || name.contains("__") {
         name = format!("column_{}", taken.len() + 1);
     }
-    while taken.contains(&name) || KEYWORDS.split(' ').any(|keyword| keyword == name) {
+    while taken.contains(&name) || is_rust_keyword(&name) {
         name.push('_');
     }
     taken.push(name.clone());
