@@ -38,11 +38,20 @@ const CONTRACT_0_1_2: (&str, Option<&str>) =
 const CONTRACT_0_1_3: (&str, Option<&str>) =
     ("wit/v0.1.3/", Some("wit/deps/materialize-sink-0.1.3/"));
 
+/// The files of every language. They are matched after a language's own.
+const SHARED: Places = &[PAGE, TESTING, STARTER];
+
+/// The files of the languages whose projects have their own WIT world.
+const OWN_WORLD: Places = &[
+    OWN_README,
+    CONTRACT_0_1_0,
+    CONTRACT_0_1_1,
+    CONTRACT_0_1_2,
+    CONTRACT_0_1_3,
+];
+
 const RUST: Places = &[
-    PAGE,
-    TESTING,
     ("guest-sdk/rust/template/", Some("")),
-    STARTER,
     ("guest-sdk/rust/starters/FORM/", Some("")),
     ("guest-sdk/rust/starters/", None),
     ("guest-sdk/rust/", Some("sdk/rust/")),
@@ -57,9 +66,6 @@ const RUST: Places = &[
 const RUST_FULL: (&str, Option<&str>) = ("sinks/examples/kv/rust/src/", Some("src/"));
 
 const JAVASCRIPT: Places = &[
-    PAGE,
-    TESTING,
-    STARTER,
     ("guest-sdk/javascript/starters/FORM/src/sink.ts", None),
     ("guest-sdk/javascript/starters/FORM/test/sink.test.ts", None),
     ("guest-sdk/javascript/starters/FORM/", Some("")),
@@ -70,9 +76,6 @@ const JAVASCRIPT: Places = &[
 ];
 
 const TYPESCRIPT: Places = &[
-    PAGE,
-    TESTING,
-    STARTER,
     ("guest-sdk/javascript/starters/FORM/src/sink.js", None),
     ("guest-sdk/javascript/starters/FORM/test/sink.test.js", None),
     ("guest-sdk/javascript/starters/FORM/", Some("")),
@@ -83,50 +86,21 @@ const TYPESCRIPT: Places = &[
 ];
 
 const C: Places = &[
-    PAGE,
-    TESTING,
-    OWN_README,
-    STARTER,
     ("guest-sdk/c/template/", Some("")),
     ("guest-sdk/c/", Some("sdk/")),
     ("sinks/examples/kv/c/src/", Some("src/")),
-    CONTRACT_0_1_0,
-    CONTRACT_0_1_1,
-    CONTRACT_0_1_2,
-    CONTRACT_0_1_3,
 ];
 
 const GO: Places = &[
-    PAGE,
-    TESTING,
-    OWN_README,
-    STARTER,
     ("guest-sdk/go/template/", Some("")),
     ("guest-sdk/go/", Some("sdk/")),
     ("sinks/examples/kv/go/main", Some("main")),
     ("sinks/examples/kv/go/optional", Some("optional")),
-    CONTRACT_0_1_0,
-    CONTRACT_0_1_1,
-    CONTRACT_0_1_2,
-    CONTRACT_0_1_3,
 ];
 
-const WIT: Places = &[
-    PAGE,
-    TESTING,
-    OWN_README,
-    STARTER,
-    ("guest-sdk/wit/template/", Some("")),
-    CONTRACT_0_1_0,
-    CONTRACT_0_1_1,
-    CONTRACT_0_1_2,
-    CONTRACT_0_1_3,
-];
+const WIT: Places = &[("guest-sdk/wit/template/", Some(""))];
 
 const PYTHON: Places = &[
-    PAGE,
-    TESTING,
-    STARTER,
     ("guest-sdk/python/starters/FORM/", Some("")),
     ("guest-sdk/python/starters/", None),
     ("guest-sdk/python/template/", Some("")),
@@ -144,13 +118,13 @@ pub(crate) struct File {
 /// All files of a project with this name.
 pub(crate) fn files(name: &str, language: Language, form: Form) -> Vec<File> {
     let places = match language {
-        Language::Rust => RUST,
-        Language::JavaScript => JAVASCRIPT,
-        Language::TypeScript => TYPESCRIPT,
-        Language::Python => PYTHON,
-        Language::C => C,
-        Language::Go => GO,
-        Language::Wit => WIT,
+        Language::Rust => [RUST, SHARED].concat(),
+        Language::JavaScript => [JAVASCRIPT, SHARED].concat(),
+        Language::TypeScript => [TYPESCRIPT, SHARED].concat(),
+        Language::Python => [PYTHON, SHARED].concat(),
+        Language::C => [C, OWN_WORLD, SHARED].concat(),
+        Language::Go => [GO, OWN_WORLD, SHARED].concat(),
+        Language::Wit => [WIT, OWN_WORLD, SHARED].concat(),
     };
     let folder = match form {
         Form::Keyed => "keyed",
