@@ -6,12 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_connect::tls::{CaFile, system_roots, system_verifier};
+use mz_sink_connect::tls::{CaFile, client_config, system_roots, system_verifier};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, LOCATION};
 use reqwest::{Response, StatusCode, redirect};
-use rustls::ClientConfig;
-use rustls::crypto::ring;
+use rustls::{ClientConfig, DEFAULT_VERSIONS};
 use url::{Host, Url};
 
 use crate::access::{self, AuthMethod};
@@ -373,11 +372,5 @@ pub fn tls(file: Option<&Path>) -> Result<ClientConfig, FetchError> {
     let file = file.map(CaFile::open).transpose();
     let file = file.map_err(|error| FetchError::Setup(format!("{error}; check certificates")))?;
     let verifier = system_verifier(Arc::new(system_roots()), file);
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| FetchError::Setup(error.to_string()))?;
-    let builder = builder
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
-    Ok(builder.with_no_client_auth())
+    client_config(DEFAULT_VERSIONS, verifier).map_err(|error| FetchError::Setup(error.to_string()))
 }

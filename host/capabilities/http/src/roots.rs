@@ -3,8 +3,8 @@
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use rustls::crypto::ring;
-use rustls::{ClientConfig, RootCertStore};
+use mz_sink_connect::tls::{client_config, system_roots, system_verifier};
+use rustls::{ClientConfig, DEFAULT_VERSIONS, RootCertStore};
 use tokio::time::Instant;
 
 /// How long the system's roots are cached. Reading them takes some milliseconds.
@@ -36,8 +36,7 @@ impl std::fmt::Debug for Roots {
 impl Default for Roots {
     fn default() -> Self {
         /// Shared by all clients, because reading the roots is the slowest part of creating one.
-        static SYSTEM: LazyLock<Roots> =
-            LazyLock::new(|| Roots::lazy(FRESH, mz_sink_connect::tls::system_roots));
+        static SYSTEM: LazyLock<Roots> = LazyLock::new(|| Roots::lazy(FRESH, system_roots));
         SYSTEM.clone()
     }
 }
@@ -99,13 +98,7 @@ impl Roots {
 /// # Errors
 /// When the library has no usable version of TLS.
 pub(super) fn tls(roots: Arc<RootCertStore>) -> Result<ClientConfig, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions()?;
-    let verifier = mz_sink_connect::tls::system_verifier(roots, None);
-    let builder = builder
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
-    let mut config = builder.with_no_client_auth();
+    let mut config = client_config(DEFAULT_VERSIONS, system_verifier(roots, None))?;
     // A client talks to one server and perhaps a proxy, and the default cache takes 13 KiB.
     config.resumption = rustls::client::Resumption::in_memory_sessions(32);
     Ok(config)

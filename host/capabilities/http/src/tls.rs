@@ -69,22 +69,9 @@ impl TlsSettings {
         let verifier = ca
             .map_err(|error| invalid("ca_file", &error))?
             .map(CaFile::into_verifier);
-        let identity = match (&files.client_cert_file, &files.client_key_file) {
-            (None, None) => None,
-            (None, Some(_)) => {
-                return Err(invalid(
-                    "client_cert_file",
-                    &"is missing; add it, or remove client_key_file",
-                ));
-            }
-            (Some(certificate), key) => {
-                let identity =
-                    ClientCertificate::open(certificate, key.as_ref().unwrap_or(certificate));
-                Some(Arc::new(
-                    identity.map_err(|error| invalid("client_cert_file", &error))?,
-                ))
-            }
-        };
+        let (certificate, key) = (&files.client_cert_file, &files.client_key_file);
+        let identity = ClientCertificate::from_settings(certificate.as_deref(), key.as_deref())
+            .map_err(|error| invalid("client_cert_file", &error))?;
         self.0.insert(
             origin,
             ServerTls {

@@ -7,10 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mz_sink_config::{Config, ConfigError, deserialize_duration, deserialize_size};
-use mz_sink_connect::tls::{CaFile, ClientCertificate, system_roots, system_verifier};
+use mz_sink_connect::tls::{
+    CaFile, ClientCertificate, client_config, system_roots, system_verifier,
+};
 use percent_encoding::percent_decode_str;
 use redis::RedisConnectionInfo;
-use rustls::ClientConfig;
+use rustls::{ClientConfig, DEFAULT_VERSIONS};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use url::Url;
@@ -257,37 +259,20 @@ impl Endpoint {
 
     fn tls(&self) -> Result<Arc<ClientConfig>, ConfigError> {
         let settings = &self.settings;
-        let builder =
-            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-                .with_safe_default_protocol_versions()
-                .map_err(|error| self.invalid("url", error))?;
         let verifier = if let Some(path) = &settings.ca_file {
             let file = CaFile::open(path).map_err(|error| self.invalid("ca_file", error))?;
             file.into_verifier()
         } else {
             system_verifier(Arc::new(system_roots()), None)
         };
-        let builder = builder
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
-        Ok(Arc::new(
-            match (&settings.client_cert_file, &settings.client_key_file) {
-                (None, None) => builder.with_no_client_auth(),
-                (None, Some(_)) => {
-                    return Err(self.invalid(
-                        "client_cert_file",
-                        "is missing; add it, or remove client_key_file",
-                    ));
-                }
-                (Some(certificate), key) => {
-                    let identity =
-                        ClientCertificate::open(certificate, key.as_ref().unwrap_or(certificate));
-                    let identity =
-                        identity.map_err(|error| self.invalid("client_cert_file", error))?;
-                    builder.with_client_cert_resolver(Arc::new(identity))
-                }
-            },
-        ))
+        let mut tls = client_config(DEFAULT_VERSIONS, verifier)
+            .map_err(|error| self.invalid("url", error))?;
+        let (certificate, key) = (&settings.client_cert_file, &settings.client_key_file);
+        let identity = ClientCertificate::from_settings(certificate.as_deref(), key.as_deref());
+        if let Some(identity) = identity.map_err(|error| self.invalid("client_cert_file", error))? {
+            tls.client_auth_cert_resolver = identity;
+        }
+        Ok(Arc::new(tls))
     }
 
     fn invalid(&self, field: &str, message: impl ToString) -> ConfigError {

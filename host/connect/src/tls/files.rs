@@ -74,6 +74,22 @@ impl ClientCertificate {
             key: key.to_owned(),
         })
     }
+
+    /// Opens the files of the settings `client_cert_file` and `client_key_file`. An error is about
+    /// the first setting. Internal.
+    #[doc(hidden)]
+    pub fn from_settings(
+        certificate: Option<&Path>,
+        key: Option<&Path>,
+    ) -> Result<Option<Arc<Self>>, String> {
+        match (certificate, key) {
+            (None, None) => Ok(None),
+            (None, Some(_)) => Err("is missing; add it, or remove client_key_file".into()),
+            (Some(certificate), key) => Self::open(certificate, key.unwrap_or(certificate))
+                .map(|identity| Some(Arc::new(identity)))
+                .map_err(|error| error.to_string()),
+        }
+    }
 }
 
 impl ResolvesClientCert for ClientCertificate {

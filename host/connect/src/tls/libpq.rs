@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::Resumption;
-use rustls::crypto::ring;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 use tokio_postgres::Config;
@@ -30,25 +29,20 @@ pub(crate) fn configure(
             .all(|host| matches!(host, Host::Unix(_)));
     let mode = if is_unix { SslMode::Disable } else { mode };
     config.ssl_mode(mode);
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_protocol_versions(&versions(parameters)?)
-        .map_err(|error| Problem::Tls(error.to_string()))?;
+    let versions = versions(parameters)?;
     let verifier = match verifier {
         Some(verifier) => Arc::new(verifier),
         None => super::system_verifier(Arc::new(system_roots()?), None),
     };
-    let builder = builder
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
-    let mut tls = match parameters.get("sslcert") {
-        Some(certificate) if mode != SslMode::Disable => {
-            let key = parameters.get("sslkey").unwrap_or(certificate);
-            let identity = ClientCertificate::open(Path::new(certificate), Path::new(key));
-            builder
-                .with_client_cert_resolver(Arc::new(identity.map_err(Problem::ClientCertificate)?))
-        }
-        _ => builder.with_no_client_auth(),
-    };
+    let mut tls = super::client_config(&versions, verifier)
+        .map_err(|error| Problem::Tls(error.to_string()))?;
+    if let Some(certificate) = parameters.get("sslcert")
+        && mode != SslMode::Disable
+    {
+        let key = parameters.get("sslkey").unwrap_or(certificate);
+        let identity = ClientCertificate::open(Path::new(certificate), Path::new(key));
+        tls.client_auth_cert_resolver = Arc::new(identity.map_err(Problem::ClientCertificate)?);
+    }
     tls.enable_sni = parameters.get("sslsni") != Some("0");
     // A resumed session would skip renewed files.
     tls.resumption = Resumption::disabled();

@@ -6,6 +6,7 @@
 //!
 //! rustls also trusts a root to sign anything, for ever. So `policy` checks the issuers of every path.
 
+mod client;
 mod files;
 mod libpq;
 mod policy;
@@ -14,6 +15,8 @@ mod system;
 mod verifier;
 
 pub use crate::refusal::FileError;
+#[doc(hidden)]
+pub use client::client_config;
 pub use files::{CaFile, ClientCertificate};
 pub(crate) use libpq::configure;
 pub(crate) use policy::{Violation, parse};
