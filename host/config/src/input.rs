@@ -1,7 +1,6 @@
 //! Reads files and values that users supply, checking their size and nesting first. Internal.
 
-use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::shape;
@@ -17,11 +16,7 @@ pub const MAX_GENERATED_FILE: u64 = 1 << 30;
 /// # Errors
 /// Returns [`ErrorKind::FileTooLarge`] if it is larger, and [`ErrorKind::InvalidData`] if it is not UTF-8.
 pub fn read_text(path: &Path, max: u64) -> io::Result<String> {
-    let (file, mut bytes) = (File::open(path)?, Vec::new());
-    if file.metadata()?.len() > max || file.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
-        let message = format!("it is larger than the limit of {max} bytes");
-        return Err(io::Error::new(ErrorKind::FileTooLarge, message));
-    }
+    let bytes = mz_sink_connect::secret::read_file(path, max)?;
     String::from_utf8(bytes).map_err(|_| io::Error::new(ErrorKind::InvalidData, "it is not UTF-8"))
 }
 

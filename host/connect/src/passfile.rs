@@ -8,7 +8,7 @@ use crate::refusal::Problem;
 
 /// The password for `config`. As in libpq, an unreadable file is no error: the server may not ask for one.
 pub(crate) fn password(path: &str, config: &Config) -> Result<Option<Vec<u8>>, Problem> {
-    let content = crate::secret::read_file(path.as_ref());
+    let content = crate::secret::read_file(path.as_ref(), crate::secret::MAX_FILE);
     let content = content.unwrap_or_else(|error| {
         tracing::warn!("cannot read {path}, which passfile names: {error}");
         Vec::new()

@@ -18,17 +18,13 @@ pub fn read(from: impl Read) -> io::Result<Option<String>> {
 }
 
 /// The largest file of certificates, keys or passwords, in bytes.
-const MAX_FILE: u64 = 16 << 20;
+pub(crate) const MAX_FILE: u64 = 16 << 20;
 
-/// Reads a file that a URL or a setting names. A device or a pipe is not read beyond the limit.
-pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if File::open(path)?
-        .take(MAX_FILE + 1)
-        .read_to_end(&mut bytes)? as u64
-        > MAX_FILE
-    {
-        let message = format!("it is larger than the limit of {MAX_FILE} bytes");
+/// Reads a file of at most `max` bytes. A device or a pipe is not read beyond the limit.
+pub fn read_file(path: &Path, max: u64) -> io::Result<Vec<u8>> {
+    let (file, mut bytes) = (File::open(path)?, Vec::new());
+    if file.metadata()?.len() > max || file.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
+        let message = format!("it is larger than the limit of {max} bytes");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
     Ok(bytes)

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mz_sink_connect::{ConnectOptions, secret};
+use mz_sink_connect::{ConnectOptions, not_connected, secret};
 use mz_sink_core::budget::MemoryBudget;
 use mz_sink_core::catalog::{ResolvedObject, Table};
-use mz_sink_core::server_error::{ErrorKind, ServerError};
+use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::BlockEnd;
 
 use crate::{Row, RowBlock, Session};
@@ -70,16 +70,6 @@ impl Materialize {
         self.session
             .as_mut()
             .ok_or_else(|| not_connected("there is no connection".into()))
-    }
-}
-
-fn not_connected(message: String) -> ServerError {
-    ServerError {
-        kind: ErrorKind::Connection,
-        code: None,
-        message,
-        detail: None,
-        hint: None,
     }
 }
 

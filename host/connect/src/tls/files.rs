@@ -13,6 +13,7 @@ use x509_cert::Certificate;
 use x509_cert::der::{Decode as _, Encode as _};
 
 use crate::refusal::FileError;
+use crate::secret::{MAX_FILE, read_file};
 
 fn unusable(path: &Path, reason: impl ToString) -> FileError {
     FileError {
@@ -121,7 +122,7 @@ fn reload<T>(
 }
 
 fn read_without_bom(path: &Path) -> Result<Vec<u8>, FileError> {
-    let bytes = crate::secret::read_file(path).map_err(|error| unusable(path, error))?;
+    let bytes = read_file(path, MAX_FILE).map_err(|error| unusable(path, error))?;
     Ok(bytes
         .strip_prefix("\u{feff}".as_bytes())
         .unwrap_or(&bytes)
