@@ -9,10 +9,8 @@
 //!   component A: 1 instance    component B: A + A = 2    component C: B + B = 4    ...
 //! ```
 
-use std::fmt::Display;
-
 use wasmparser::{
-    BinaryReaderError, ComponentAlias, ComponentExternalKind, ComponentInstance,
+    BinaryReaderError, ComponentAlias, ComponentExternalKind as Kind, ComponentInstance,
     ComponentOuterAliasKind, ElementItems, Instance, Parser, Payload, SectionLimited,
 };
 
@@ -264,11 +262,7 @@ impl Reader<'_> {
                         self.structure.exports.push(name);
                     }
                     // An export gets a new index, too.
-                    let same = match export.kind {
-                        ComponentExternalKind::Module => self.module(0, export.index)?,
-                        ComponentExternalKind::Component => self.component(0, export.index)?,
-                        _ => None,
-                    };
+                    let same = self.lookup(export.kind, 0, export.index)?;
                     self.define(export.kind, same);
                 }
                 Ok(())
@@ -276,7 +270,7 @@ impl Reader<'_> {
             Payload::InstanceSection(section) => self.each(section, |reader, instance| {
                 let (makes, parts) = match instance {
                     Instance::Instantiate { module_index, args } => {
-                        let module = reader.module(0, module_index)?;
+                        let module = reader.lookup(Kind::Module, 0, module_index)?;
                         (module.ok_or(Refusal::HandedOn)?, args.len())
                     }
                     Instance::FromExports(exports) => (Makes::default(), exports.len()),
@@ -290,7 +284,7 @@ impl Reader<'_> {
                         component_index,
                         args,
                     } => {
-                        let component = reader.component(0, component_index)?;
+                        let component = reader.lookup(Kind::Component, 0, component_index)?;
                         (component.ok_or(Refusal::HandedOn)?, args.len())
                     }
                     ComponentInstance::FromExports(exports) => (Makes::default(), exports.len()),
@@ -321,17 +315,15 @@ impl Reader<'_> {
     fn alias(&mut self, alias: ComponentAlias) -> Result<(), Refusal> {
         match alias {
             ComponentAlias::InstanceExport { kind, .. } => self.define(kind, None),
-            ComponentAlias::Outer { kind, count, index } => match kind {
-                ComponentOuterAliasKind::CoreModule => {
-                    let module = self.module(count, index)?;
-                    self.define(ComponentExternalKind::Module, module);
-                }
-                ComponentOuterAliasKind::Component => {
-                    let component = self.component(count, index)?;
-                    self.define(ComponentExternalKind::Component, component);
-                }
-                _ => {}
-            },
+            ComponentAlias::Outer { kind, count, index } => {
+                let kind = match kind {
+                    ComponentOuterAliasKind::CoreModule => Kind::Module,
+                    ComponentOuterAliasKind::Component => Kind::Component,
+                    _ => return Ok(()),
+                };
+                let makes = self.lookup(kind, count, index)?;
+                self.define(kind, makes);
+            }
             ComponentAlias::CoreInstanceExport { .. } => {}
         }
         Ok(())
@@ -356,38 +348,36 @@ impl Reader<'_> {
         if let Some(outer) = self.around.pop() {
             let scope = std::mem::replace(&mut self.scope, outer);
             let kind = match scope.is_module {
-                true => ComponentExternalKind::Module,
-                false => ComponentExternalKind::Component,
+                true => Kind::Module,
+                false => Kind::Component,
             };
             self.define(kind, Some(scope.makes));
         }
     }
 
     /// Gives the next index to a module or component. Other items need no index here.
-    fn define(&mut self, kind: ComponentExternalKind, makes: Option<Makes>) {
+    fn define(&mut self, kind: Kind, makes: Option<Makes>) {
         match kind {
-            ComponentExternalKind::Module => self.scope.modules.push(makes),
-            ComponentExternalKind::Component => self.scope.components.push(makes),
+            Kind::Module => self.scope.modules.push(makes),
+            Kind::Component => self.scope.components.push(makes),
             _ => {}
         }
     }
 
-    /// Looks up the module `index` in the scope that is `outward` levels above the current one.
-    fn module(&self, outward: u32, index: u32) -> Result<Option<Makes>, Refusal> {
-        let scope = self.outer(outward)?;
-        found(scope.modules.get(index as usize), "module", index)
-    }
-
-    fn component(&self, outward: u32, index: u32) -> Result<Option<Makes>, Refusal> {
-        let scope = self.outer(outward)?;
-        found(scope.components.get(index as usize), "component", index)
-    }
-
-    fn outer(&self, outward: u32) -> Result<&Scope, Refusal> {
+    /// Looks up a module or component in the scope that is `outward` levels above the current one.
+    /// Returns `None` for other kinds of items.
+    fn lookup(&self, kind: Kind, outward: u32, index: u32) -> Result<Option<Makes>, Refusal> {
         let mut scopes = std::iter::once(&self.scope).chain(self.around.iter().rev());
-        let scope = scopes.nth(outward as usize);
-        scope.ok_or_else(|| {
+        let scope = scopes.nth(outward as usize).ok_or_else(|| {
             Refusal::Invalid("it refers to a component that does not enclose it".to_owned())
+        })?;
+        let (definitions, kind) = match kind {
+            Kind::Module => (&scope.modules, "module"),
+            Kind::Component => (&scope.components, "component"),
+            _ => return Ok(None),
+        };
+        definitions.get(index as usize).copied().ok_or_else(|| {
+            Refusal::Invalid(format!("it refers to {kind} {index}, which does not exist"))
         })
     }
 
@@ -426,75 +416,43 @@ impl Reader<'_> {
         self.check()
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
-        let Makes {
-            definitions,
-            instances,
-            instance_size,
-            memories,
-            tables,
-            table_elements,
-        } = self.scope.makes;
-        let counted = &self.counted;
-        let limits = self.limits;
-        let nesting = self.around.len() as u64;
-        for (found, what, setting, allowed) in [
-            (
-                nesting,
-                "levels of nested components",
-                "nesting",
-                limits.nesting,
-            ),
-            (counted.modules, "modules", "modules", limits.modules),
-            (
-                counted.functions,
-                "functions",
-                "functions",
-                limits.functions,
-            ),
-            (counted.types, "types", "types", limits.types),
-            (counted.imports, "imports", "imports", limits.imports),
-            (counted.exports, "exports", "exports", limits.exports),
-            (
-                definitions,
-                "definitions in all its instances",
-                "definitions",
-                limits.definitions,
-            ),
-            (instances, "instances", "instances", limits.instances),
-            (
-                instance_size,
-                "bytes of functions, globals, imports and elements in all its instances",
-                "instance_size",
-                limits.instance_size,
-            ),
-            (memories, "memories", "memories", limits.memories),
-            (tables, "tables", "tables", limits.tables),
-            (
-                table_elements,
-                "elements in its tables",
-                "table_elements",
-                limits.table_elements,
-            ),
-        ] {
-            if found > allowed {
-                return Err(Refusal::Over {
-                    found,
-                    what,
-                    setting,
-                    allowed,
-                });
-            }
-        }
-        Ok(())
+    fn check(&self) -> Result<(), Refusal> {
+        let (counted, makes, limits) = (&self.counted, &self.scope.makes, self.limits);
+        within("nesting", self.around.len() as u64, limits.nesting)?;
+        within("modules", counted.modules, limits.modules)?;
+        within("functions", counted.functions, limits.functions)?;
+        within("types", counted.types, limits.types)?;
+        within("imports", counted.imports, limits.imports)?;
+        within("exports", counted.exports, limits.exports)?;
+        within("definitions", makes.definitions, limits.definitions)?;
+        within("instances", makes.instances, limits.instances)?;
+        within("instance_size", makes.instance_size, limits.instance_size)?;
+        within("memories", makes.memories, limits.memories)?;
+        within("tables", makes.tables, limits.tables)?;
+        within(
+            "table_elements",
+            makes.table_elements,
+            limits.table_elements,
+        )
     }
 }
 
-fn found(
-    definition: Option<&Option<Makes>>,
-    kind: &str,
-    index: impl Display,
-) -> Result<Option<Makes>, Refusal> {
-    let missing = || Refusal::Invalid(format!("it refers to {kind} {index}, which does not exist"));
-    definition.copied().ok_or_else(missing)
+/// Checks a count against a setting under `limits.component`.
+fn within(setting: &'static str, found: u64, allowed: u64) -> Result<(), Refusal> {
+    if found <= allowed {
+        return Ok(());
+    }
+    let what = match setting {
+        "nesting" => "levels of nested components",
+        "definitions" => "definitions in all its instances",
+        "instance_size" => "bytes of functions, globals, imports and elements in all its instances",
+        "table_elements" => "elements in its tables",
+        items => items,
+    };
+    Err(Refusal::Over {
+        found,
+        what,
+        setting,
+        allowed,
+    })
 }
