@@ -54,20 +54,6 @@ type NextRows = Result<Option<(u64, Arc<Chunk>)>, PullError>;
 /// Pulled rows, and the position of the first of them.
 pub(super) type Pulled = (u64, Held<Arc<Chunk>>);
 
-/// Why a row could not be rejected.
-enum RefuseError {
-    /// The guest gets this error, and can continue.
-    Told(PullError),
-    /// The guest must not continue: the row would be lost.
-    Stop(wasmtime::Error),
-}
-
-impl From<Exceeded> for RefuseError {
-    fn from(exceeded: Exceeded) -> Self {
-        Self::Stop(exceeded.into())
-    }
-}
-
 impl State {
     /// Lends `rows` to the guest for one `write`, and returns the batch handle to pass to it.
     ///
@@ -269,6 +255,8 @@ impl State {
         Ok(rejected.await?.map_err(convert::pull_error))
     }
 
+    /// Makes a dead letter of a row. The guest gets the inner error, and can continue. The outer
+    /// error stops the guest, because the row would be lost.
     async fn reject_row(
         &mut self,
         batch: &Resource<BatchHandle>,
@@ -277,35 +265,17 @@ impl State {
         message: &str,
         server_message: Option<&str>,
     ) -> wasmtime::Result<Result<(), PullError>> {
-        if self
-            .open(batch)
-            .is_ok_and(|lent| !lent.refused.contains(row))
-        {
-            self.wait_for_rows(batch, Access::Reject(row)).await;
+        match self.open(batch).map(|lent| lent.refused.contains(row)) {
+            Ok(false) => {}
+            // A guest may reject the same row again after a rewind. The row is already durable.
+            Ok(true) => return Ok(Ok(())),
+            Err(error) => return Ok(Err(error)),
         }
-        match self.refuse(batch, row, category, message, server_message) {
-            Ok(()) => Ok(Ok(())),
-            Err(RefuseError::Told(error)) => Ok(Err(error)),
-            Err(RefuseError::Stop(error)) => Err(error),
-        }
-    }
-
-    fn refuse(
-        &mut self,
-        handle: &Resource<BatchHandle>,
-        row: u64,
-        category: &str,
-        message: &str,
-        server_message: Option<&str>,
-    ) -> Result<(), RefuseError> {
+        self.wait_for_rows(batch, Access::Reject(row)).await;
         let responses = self.host.reporter.responses();
         let account = self.host.account.clone();
         let limits = &account.limits;
-        let lent = self.open(handle).map_err(RefuseError::Told)?;
-        // A guest may reject the same row again after a rewind. The row is already durable.
-        if lent.refused.contains(row) {
-            return Ok(());
-        }
+        let lent = self.open(batch)?;
         let usage = &account.usage;
         let rows = lent.refused.rows() + 1;
         usage.check(Limit::RejectRows, rows, limits.reject_rows)?;
@@ -320,10 +290,8 @@ impl State {
         );
         let bytes = match rejected {
             Ok(bytes) => bytes,
-            Err(PullError::NotKept(text)) => {
-                return Err(RefuseError::Stop(Stop::NotKept(text).into()));
-            }
-            Err(told) => return Err(RefuseError::Told(told)),
+            Err(PullError::NotKept(text)) => return Err(Stop::NotKept(text).into()),
+            Err(error) => return Ok(Err(error)),
         };
         lent.refused.insert(row, bytes)?;
         usage.check(
@@ -333,7 +301,7 @@ impl State {
         )?;
         account.refuse()?;
         self.clocks.progress();
-        Ok(())
+        Ok(Ok(()))
     }
 }
 
