@@ -14,7 +14,6 @@ use mz_sink_core::types::{Envelope, Frontier, View};
 use wasmtime_wasi::I32Exit;
 
 use crate::bindings::exports::materialize::sink::sink::Context;
-use crate::bindings::materialize::sink::types;
 use crate::call::Clocks;
 use crate::capability::Capabilities;
 use crate::component::{Instance, SinkComponent};
@@ -194,14 +193,12 @@ impl PluginSink {
         let store = &mut instance.store;
         let call = instance.sink.call_write(store, batch, expected, &next);
         let result = clocks.run(call).await;
-        if has_effects
-            && matches!(result, Ok(Ok(())))
-            && let Some((hazard, warning)) = instance.store.data().host.reporter.requests().hazard()
-        {
-            self.account.usage.traffic.record_unconfirmed_commit();
-            self.account.warn(hazard, &warning);
-        }
         if has_effects && matches!(result, Ok(Ok(()))) {
+            let requests = instance.store.data().host.reporter.requests();
+            if let Some((hazard, warning)) = requests.hazard() {
+                self.account.usage.traffic.record_unconfirmed_commit();
+                self.account.warn(hazard, &warning);
+            }
             self.account.usage.throttling.record_progress();
         }
         self.end_call("write", instance, result)
@@ -404,22 +401,6 @@ impl PluginSink {
         })?;
         let clocks = instance.store.data_mut().begin_call();
         Ok((instance, clocks))
-    }
-
-    /// Puts the instance back unless it trapped.
-    fn put_back<T>(
-        &mut self,
-        mut instance: Instance,
-        result: wasmtime::Result<Result<T, types::Error>>,
-    ) -> Result<T, SinkError> {
-        let report = instance.store.data_mut().take_report();
-        let explained = |error| convert::with_report(error, &report);
-        let checked = instance.store.data().check_wasi();
-        let result = checked.map_err(Into::into).and(result);
-        let answer = result.map_err(|error| explained(stopped(error)))?;
-        instance.store.data_mut().end_call();
-        self.instance = Some(instance);
-        answer.map_err(|error| explained(report.classify(convert::sink_error(error))))
     }
 }
 

@@ -29,7 +29,7 @@ use crate::bindings::materialize::sink::types;
 use crate::budget::Permit;
 use crate::call::Clocks;
 use crate::capability::{Capabilities, Capability, CapabilityStates, StoreData};
-use crate::host::{Account, HostState, Report, SMALL_GROWTH};
+use crate::host::{Account, HostState, SMALL_GROWTH};
 use crate::json_size;
 use crate::limits::{Exceeded, Limits};
 use wasi_context::WasiContext;
@@ -133,11 +133,6 @@ impl State {
         self.clocks.clone()
     }
 
-    /// Takes the report on why requests failed in this call. The guest must not see it.
-    pub(crate) fn take_report(&mut self) -> Report {
-        self.host.reporter.take()
-    }
-
     /// Ends a call: whatever the guest left open is closed.
     pub(crate) fn end_call(&mut self) {
         self.batch = None;
@@ -153,11 +148,6 @@ impl State {
     pub(crate) fn tick(&mut self) -> Result<(), Exceeded> {
         self.host.wasi.check()?;
         self.clocks.check()
-    }
-
-    /// Fails if the WASI resources have exceeded a limit, which is then the cause of any trap.
-    pub(crate) fn check_wasi(&self) -> Result<(), Exceeded> {
-        self.host.wasi.check()
     }
 
     /// Why the guest needs a new instance, if it does: it holds too much memory or too many

@@ -2,24 +2,42 @@
 
 use mz_sink_core::batch::SinkError;
 
-use super::PluginSink;
+use super::{PluginSink, stopped};
 use crate::bindings::materialize::sink::types;
 use crate::component::Instance;
+use crate::convert;
 use crate::failed_call::{self, Evidence};
 
 impl PluginSink {
-    /// Ends a call, and records its outcome.
+    /// Ends a call, and records its outcome. Puts the instance back unless it trapped.
     pub(super) fn end_call<T>(
         &mut self,
         call: &'static str,
-        instance: Instance,
+        mut instance: Instance,
         result: wasmtime::Result<Result<T, types::Error>>,
     ) -> Result<T, SinkError> {
+        // The report says why requests failed in this call. The guest must not see it.
+        let report = instance.store.data().host.reporter.take();
         let evidence = Evidence {
-            responses: instance.store.data().host.reporter.responses(),
+            responses: report.requests.responses(),
             ..self.evidence(result.as_ref().err())
         };
-        let result = self.put_back(instance, result);
+        // If the WASI resources have exceeded a limit, that is the cause of any trap.
+        let checked = instance.store.data().host.wasi.check();
+        let result = match checked.map_err(Into::into).and(result) {
+            Ok(returned) => {
+                instance.store.data_mut().end_call();
+                self.instance = Some(instance);
+                returned.map_err(|error| report.classify(convert::sink_error(error)))
+            }
+            Err(trap) => {
+                let error = stopped(trap);
+                // Release the instance's transactions before the recorder writes to disk.
+                drop(instance);
+                Err(error)
+            }
+        };
+        let result = result.map_err(|error| convert::with_report(error, &report));
         self.record(call, evidence, result)
     }
 
