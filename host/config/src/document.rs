@@ -71,10 +71,7 @@ impl Document {
         let mut document = Self::load(path)?;
         for Edit { flag, key, value } in edits {
             let replayed = document.set(&flag, &key, value);
-            replayed.map_err(|message| ConfigError::Refused {
-                file: path.into(),
-                message: message.to_string(),
-            })?;
+            replayed.map_err(|message| crate::error::refused(path, message))?;
         }
         Ok(document)
     }

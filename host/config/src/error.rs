@@ -57,6 +57,16 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
+    /// An error about a field.
+    pub(crate) fn at(file: &Path, line: Option<usize>, field: &str, why: impl ToString) -> Self {
+        Self::Field {
+            file: file.to_owned(),
+            line,
+            field: field.to_owned(),
+            message: why.to_string(),
+        }
+    }
+
     /// The file that has the mistake, if it is in one.
     pub fn file(&self) -> Option<&Path> {
         match self {
@@ -143,6 +153,14 @@ fn located(file: &Path, line: Option<usize>, field: &str, message: &str) -> Mess
         .after(file.display())
 }
 
+/// An error about a file.
+pub(crate) fn refused(path: &Path, message: impl ToString) -> ConfigError {
+    ConfigError::Refused {
+        file: path.to_owned(),
+        message: message.to_string(),
+    }
+}
+
 /// Advice for a misspelled name, if one of `known` is close to it.
 pub(crate) fn correction<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
     closest(name, known).map(|closest| format!("; rename it to `{closest}`"))
@@ -175,12 +193,8 @@ impl Issue {
     }
 
     pub fn in_file(&self, text: &str, path: &Path) -> ConfigError {
-        ConfigError::Field {
-            file: path.to_owned(),
-            line: line(text, Some(self.span.clone())),
-            field: self.field.clone(),
-            message: self.message.clone(),
-        }
+        let line = line(text, Some(self.span.clone()));
+        ConfigError::at(path, line, &self.field, &self.message)
     }
 }
 

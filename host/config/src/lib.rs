@@ -274,12 +274,7 @@ impl Config {
         url_from_environment: bool,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let wrong = |field: String, message: String| ConfigError::Field {
-            file: path.to_owned(),
-            line: None,
-            field,
-            message,
-        };
+        let wrong = |field: String, message: String| ConfigError::at(path, None, &field, message);
         check::check(&file).map_err(|(field, message)| wrong(field, message))?;
         let sink = values::object("sink", &file.sink).map_err(|field| {
             let message = "nan and inf cannot be passed to a sink; use a finite number or a string";
@@ -456,20 +451,12 @@ impl Config {
     pub fn wrong(&self, field: &str, message: impl ToString) -> ConfigError {
         let is_granted = GRANTED.iter().any(|section| field.starts_with(section));
         let of_operator = self.operator_file.as_ref().filter(|_| is_granted);
-        ConfigError::Field {
-            file: of_operator.unwrap_or(&self.file).clone(),
-            line: None,
-            field: field.to_owned(),
-            message: message.to_string(),
-        }
+        ConfigError::at(of_operator.unwrap_or(&self.file), None, field, message)
     }
 
     /// An error about what is granted, whose text names the field.
     pub fn refused(&self, message: impl ToString) -> ConfigError {
-        ConfigError::Refused {
-            file: self.operator_file.as_ref().unwrap_or(&self.file).clone(),
-            message: message.to_string(),
-        }
+        error::refused(self.operator_file.as_ref().unwrap_or(&self.file), message)
     }
 
     /// An error about the URL of Materialize, which may come from elsewhere.

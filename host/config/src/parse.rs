@@ -1,5 +1,6 @@
 //! Reads a TOML file of ours, and says what is wrong with it and where.
 
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
 
@@ -7,7 +8,7 @@ use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::error::{ConfigError, Issue, line};
+use super::error::{ConfigError, Issue, line, refused};
 use super::expand::{Notes, expand};
 use super::{input, postgres, shape};
 
@@ -30,19 +31,16 @@ impl Notes {
 }
 
 pub(super) fn read_file(path: &Path) -> Result<String, ConfigError> {
-    input::read_text(path, input::MAX_FILE).map_err(|source| {
-        let file = path.to_owned();
-        match source.kind() {
-            std::io::ErrorKind::InvalidData => ConfigError::Refused {
-                file,
-                message: "is not UTF-8; save it as UTF-8".into(),
-            },
-            std::io::ErrorKind::FileTooLarge => ConfigError::Refused {
-                file,
-                message: format!("{source}; check the path, or shorten the file"),
-            },
-            _ => ConfigError::Read { file, source },
-        }
+    input::read_text(path, input::MAX_FILE).map_err(|source| match source.kind() {
+        ErrorKind::InvalidData => refused(path, "is not UTF-8; save it as UTF-8"),
+        ErrorKind::FileTooLarge => refused(
+            path,
+            format!("{source}; check the path, or shorten the file"),
+        ),
+        _ => ConfigError::Read {
+            file: path.to_owned(),
+            source,
+        },
     })
 }
 
@@ -72,12 +70,6 @@ fn document<'a>(text: &'a str, path: &Path) -> Result<Spanned<DeTable<'a>>, Conf
         line: line(text, error.span()).unwrap_or(1),
         message: without_values(error.message()) + paste_hint(text, error.span()),
     };
-    let wrong = |line, field: &str, message: String| ConfigError::Field {
-        file: path.to_owned(),
-        line,
-        field: field.to_owned(),
-        message,
-    };
     shape::check(text).map_err(|(at, why)| ConfigError::Syntax {
         file: path.to_owned(),
         line: line(text, Some(at..at)).unwrap_or(1),
@@ -86,7 +78,7 @@ fn document<'a>(text: &'a str, path: &Path) -> Result<Spanned<DeTable<'a>>, Conf
     // The version comes first, because a newer file may have fields that this program does not
     // know.
     let table: toml::Table = text.parse().map_err(syntax)?;
-    check_version(&table).map_err(|message| wrong(None, "version", message))?;
+    check_version(&table).map_err(|message| ConfigError::at(path, None, "version", message))?;
 
     DeTable::parse(text).map_err(syntax)
 }
@@ -98,12 +90,7 @@ fn deserialize<T: DeserializeOwned>(
 ) -> Result<T, ConfigError> {
     serde_path_to_error::deserialize(toml::Deserializer::from(table)).map_err(|error| {
         let (field, message) = explain(&error);
-        ConfigError::Field {
-            file: path.to_owned(),
-            line: line(text, error.inner().span()),
-            field,
-            message,
-        }
+        ConfigError::at(path, line(text, error.inner().span()), &field, message)
     })
 }
 

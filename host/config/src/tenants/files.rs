@@ -5,7 +5,8 @@ use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
-use crate::error::ConfigError;
+use crate::error::{ConfigError, refused};
+use crate::parse::line_of;
 
 /// The longest file, in bytes. The time for reading a larger one could delay changes of others.
 pub const LONGEST: u64 = 128 << 10;
@@ -59,6 +60,11 @@ impl File {
     /// An error about this file.
     pub fn refused(&self, message: impl ToString) -> ConfigError {
         refused(&self.path, message)
+    }
+
+    /// An error about a field of this file, with the field's line.
+    pub fn invalid(&self, field: &str, message: impl ToString) -> ConfigError {
+        ConfigError::at(&self.path, line_of(&self.text, field), field, message)
     }
 }
 
@@ -224,14 +230,6 @@ pub(super) fn file_inside(folder: &Path, path: &Path) -> Option<Metadata> {
         .ok()
         .filter(|found| found.starts_with(&root))?;
     fs::metadata(found).ok().filter(Metadata::is_file)
-}
-
-/// An error about a file.
-pub(super) fn refused(path: &Path, message: impl ToString) -> ConfigError {
-    ConfigError::Refused {
-        file: path.to_owned(),
-        message: message.to_string(),
-    }
 }
 
 /// When a file was written, in nanoseconds since the epoch.

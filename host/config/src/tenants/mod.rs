@@ -25,9 +25,9 @@ mod tokens;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::error::ConfigError;
+use crate::error::{ConfigError, refused};
 use crate::{ComponentPlace, parse};
-use files::{File, Folder, refused};
+use files::{File, Folder};
 use listing::Tenants;
 use mz_sink_core::plural::counted;
 use schemars::{Schema, SchemaGenerator};
@@ -178,27 +178,19 @@ fn tenant_of<'a>(
     path: &Path,
 ) -> Result<&'a (Tenant, Arc<File>), ConfigError> {
     let of_tenant = format!("tenants/{}.toml", name.tenant);
-    match tenants.get(&name.tenant) {
-        None => Err(refused(
-            path,
-            format!(
-                "there is no tenant {}; the operator can add {of_tenant}",
-                name.tenant
-            ),
-        )),
-        // The mistake is told for the tenant's file.
-        Some(None) => Err(refused(
-            path,
-            format!("{of_tenant} has an error; fix it first"),
-        )),
-        Some(Some((tenant, _))) if before >= tenant.sinks => Err(refused(
-            path,
-            format!(
-                "the tenant is limited to {}; remove one, or have the operator raise `sinks` in \
+    let message = match tenants.get(&name.tenant) {
+        None => format!(
+            "there is no tenant {}; the operator can add {of_tenant}",
+            name.tenant
+        ),
+        // The error itself is reported for the tenant's file.
+        Some(None) => format!("{of_tenant} has an error; fix it first"),
+        Some(Some((tenant, _))) if before >= tenant.sinks => format!(
+            "the tenant is limited to {}; remove one, or have the operator raise `sinks` in \
              {of_tenant}",
-                counted(tenant.sinks, "sink", "sinks")
-            ),
-        )),
-        Some(Some(tenant)) => Ok(tenant),
-    }
+            counted(tenant.sinks, "sink", "sinks")
+        ),
+        Some(Some(tenant)) => return Ok(tenant),
+    };
+    Err(refused(path, message))
 }

@@ -306,15 +306,9 @@ impl SinkFile {
             if tenant.allow_queries {
                 return Ok(());
             }
-            return Err(ConfigError::Field {
-                file: own.path.clone(),
-                line: parse::line_of(&own.text, "source.query"),
-                field: "source.query".into(),
-                message:
-                    "is not allowed for this tenant; name a view in source.object, or ask the \
-                          operator to set allow_queries = true"
-                        .into(),
-            });
+            let message = "is not allowed for this tenant; name a view in source.object, or ask \
+                           the operator to set allow_queries = true";
+            return Err(own.invalid("source.query", message));
         }
         let source = Source::from(self.source.clone());
         let views = source.views();
@@ -328,27 +322,18 @@ impl SinkFile {
             Some(_) => "source.object",
             None => "source.views",
         };
-        Err(ConfigError::Field {
-            file: own.path.clone(),
-            line: parse::line_of(&own.text, field),
-            field: field.into(),
-            message: format!(
-                "{} is not among the tenant's objects ({}); use a fully qualified name \
-                 (database.schema.object), or ask the operator",
-                view.object,
-                tenant.objects.join(", ")
-            ),
-        })
+        let message = format!(
+            "{} is not among the tenant's objects ({}); use a fully qualified name \
+             (database.schema.object), or ask the operator",
+            view.object,
+            tenant.objects.join(", ")
+        );
+        Err(own.invalid(field, message))
     }
 
     /// The name of a component, which must be in a registry of the tenant.
     fn image(&self, name: &str, tenant: &Tenant, own: &File) -> Result<Image, ConfigError> {
-        let wrong = |message: String| ConfigError::Field {
-            file: own.path.clone(),
-            line: parse::line_of(&own.text, "component.image"),
-            field: "component.image".into(),
-            message,
-        };
+        let wrong = |message: String| own.invalid("component.image", message);
         if self.component.file.is_some() {
             let message = "conflicts with component.file; keep one of them";
             return Err(wrong(message.into()));
@@ -380,11 +365,8 @@ impl SinkFile {
         let folder = own.path.parent().unwrap_or(Path::new(""));
         let file = self.component.file.clone();
         let file = file.unwrap_or_else(|| format!("{}.wasm", own.name).into());
-        let wrong = |message: String| ConfigError::Field {
-            file: own.path.clone(),
-            line: parse::line_of(&own.text, "component.file"),
-            field: "component.file".into(),
-            message: format!("{} {message}", file.display()),
+        let wrong = |message: String| {
+            own.invalid("component.file", format!("{} {message}", file.display()))
         };
         let path = folder.join(&file);
         // One message for every cause, so that it says nothing about the files of others.
