@@ -8,7 +8,7 @@ use url::Url;
 use super::file::{Commit, File, MOST_ATTEMPTS};
 use super::signing::SigningScheme;
 use super::source::{MOST_VIEWS, Source, SourceView};
-use super::{postgres, registry, secrets};
+use super::{registry, secrets};
 
 /// Longest `sink_id`, in characters.
 const SINK_ID_LENGTH: usize = 128;
@@ -48,31 +48,30 @@ pub(super) fn check(file: &File) -> Result<(), Wrong> {
     file.limits.check()?;
     check_commit(file)?;
     check_digest(file)?;
-    postgres::check(&file.postgres, &file.secrets)?;
-    if let Some(name) = file.checkpoint.connection()
-        && !file.postgres.contains_key(name)
-    {
-        let message = format!("names a connection that does not exist; add [postgres.{name}]");
-        return wrong("checkpoint.store", message);
+    for (name, connection) in &file.postgres {
+        let checked = connection.check(&file.secrets);
+        checked.map_err(|(field, message)| (format!("postgres.{name}.{field}"), message))?;
     }
-    if let Some(name) = file.ledger.connection()
-        && !file.postgres.contains_key(name)
-    {
-        let message = format!("names a connection that does not exist; add [postgres.{name}]");
-        return wrong("ledger.store", message);
-    }
+    let check_store = |field: &str, connection: Option<&String>| match connection {
+        Some(name) if !file.postgres.contains_key(name) => {
+            let message = format!("names a connection that does not exist; add [postgres.{name}]");
+            wrong(field, message)
+        }
+        _ => Ok(()),
+    };
+    check_store("checkpoint.store", file.checkpoint.connection())?;
+    check_store("ledger.store", file.ledger.connection())?;
     if let Some(store) = &file.dead_letter.store {
-        let name = &store.connection;
         if file.dead_letter.path.is_some() {
             let message = "conflicts with dead_letter.path; keep one of them";
-            return wrong("dead_letter.store", message.to_owned());
-        }
-        if !file.postgres.contains_key(name) {
-            let message = format!("names a connection that does not exist; add [postgres.{name}]");
             return wrong("dead_letter.store", message);
         }
+        check_store("dead_letter.store", Some(&store.connection))?;
     }
-    registry::check(&file.registries, &file.secrets)?;
+    for (name, registry) in &file.registries {
+        let checked = registry.check(&file.secrets);
+        checked.map_err(|(field, message)| (format!("registries.{name}.{field}"), message))?;
+    }
     check_secrets(file)
 }
 

@@ -71,7 +71,7 @@ impl PostgresConnection {
     }
 
     /// Checks what serde cannot see. The error is the field and what is wrong with it.
-    fn check(
+    pub(super) fn check(
         &self,
         secrets: &BTreeMap<String, SecretSource>,
     ) -> Result<(), (&'static str, String)> {
@@ -101,18 +101,6 @@ impl PostgresConnection {
         }
         Ok(())
     }
-}
-
-/// Checks all connections. The error is the field and what is wrong with it.
-pub(super) fn check(
-    connections: &BTreeMap<String, PostgresConnection>,
-    secrets: &BTreeMap<String, SecretSource>,
-) -> Result<(), (String, String)> {
-    for (name, connection) in connections {
-        let checked = connection.check(secrets);
-        checked.map_err(|(field, message)| (format!("postgres.{name}.{field}"), message))?;
-    }
-    Ok(())
 }
 
 /// Rewrites `password_env` and `password_file` of each connection to a secret of its own, so that

@@ -174,7 +174,7 @@ impl Registry {
         (registry == image.registry && is_whole).then_some(begin.len())
     }
 
-    fn check(
+    pub(super) fn check(
         &self,
         secrets: &BTreeMap<String, SecretSource>,
     ) -> Result<(), (&'static str, String)> {
@@ -195,18 +195,6 @@ impl Registry {
             }
         }
     }
-}
-
-/// Checks all registries. The error is the field and what is wrong with it.
-pub(super) fn check(
-    registries: &BTreeMap<String, Registry>,
-    secrets: &BTreeMap<String, SecretSource>,
-) -> Result<(), (String, String)> {
-    for (name, registry) in registries {
-        let checked = registry.check(secrets);
-        checked.map_err(|(field, message)| (format!("registries.{name}.{field}"), message))?;
-    }
-    Ok(())
 }
 
 /// The registry with the longest beginning that fits.
