@@ -103,10 +103,10 @@ impl PostgresHost<'_> {
         }
     }
 
-    /// Keeps the server's message for the sink's last failure.
-    fn observe<T>(&self, result: &Result<T, PostgresError>) {
+    /// Converts a result for the guest, and keeps the server's message for the sink's last failure.
+    fn reply<T>(&self, result: Result<T, PostgresError>) -> HostResult<T> {
         let responses = self.host.reporter().responses();
-        match result {
+        match &result {
             Err(PostgresError::Refused(_, Some(response))) => {
                 responses.failed(None, response.as_ref().clone());
             }
@@ -114,6 +114,7 @@ impl PostgresHost<'_> {
             Err(PostgresError::Invalid(_)) => {}
             _ => responses.set_handled(),
         }
+        Ok(result.map_err(Into::into))
     }
 
     /// Takes outcomes out of the host's memory to give them to the guest.
@@ -134,8 +135,7 @@ type HostResult<T> = wasmtime::Result<Result<T, wire::PostgresError>>;
 impl wire::Host for PostgresHost<'_> {
     async fn begin(&mut self, connection: String) -> HostResult<Resource<wire::Transaction>> {
         let begun = Self::begin(self, &connection).await;
-        self.observe(&begun);
-        Ok(begun.map(Resource::new_own).map_err(Into::into))
+        self.reply(begun.map(Resource::new_own))
     }
 
     async fn run(
@@ -150,10 +150,8 @@ impl wire::Host for PostgresHost<'_> {
         let ran = client.run(&connection, statement, budget);
         let in_doubt = PostgresError::OutcomeUnknown;
         let outcome = through(&interposer, "run", &sql, in_doubt, ran).await;
-        self.observe(&outcome);
-        Ok(outcome
-            .map(|outcome| self.host.hand_over(outcome))
-            .map_err(Into::into))
+        let outcome = outcome.map(|outcome| self.host.hand_over(outcome));
+        self.reply(outcome)
     }
 }
 
@@ -173,10 +171,8 @@ impl wire::HostTransaction for PostgresHost<'_> {
             Err(over) => Err(over),
         };
         let outcomes = self.transactions.checked(transaction.rep(), outcomes);
-        self.observe(&outcomes);
-        Ok(outcomes
-            .map(|outcomes| self.outcomes(outcomes))
-            .map_err(Into::into))
+        let outcomes = outcomes.map(|outcomes| self.outcomes(outcomes));
+        self.reply(outcomes)
     }
 
     async fn copy_in(
@@ -185,41 +181,27 @@ impl wire::HostTransaction for PostgresHost<'_> {
         sql: String,
     ) -> HostResult<Resource<wire::CopyStream>> {
         let copy = Self::copy_in(self, transaction.rep(), &sql).await;
-        self.observe(&copy);
-        Ok(copy.map(Resource::new_own).map_err(Into::into))
+        self.reply(copy.map(Resource::new_own))
     }
 
     async fn commit(&mut self, transaction: Resource<wire::Transaction>) -> HostResult<()> {
+        let interposer = self.host.interposer();
         let committed = match self.transactions.take(transaction.rep()) {
             Ok(transaction) => {
                 let in_doubt = PostgresError::OutcomeUnknown;
-                through(
-                    &self.host.interposer(),
-                    "commit",
-                    "",
-                    in_doubt,
-                    transaction.commit(),
-                )
-                .await
+                through(&interposer, "commit", "", in_doubt, transaction.commit()).await
             }
             Err(over) => Err(over),
         };
-        self.observe(&committed);
-        Ok(committed.map_err(Into::into))
+        self.reply(committed)
     }
 
     async fn rollback(&mut self, transaction: Resource<wire::Transaction>) -> HostResult<()> {
+        let interposer = self.host.interposer();
         let rolled_back = match self.transactions.take(transaction.rep()) {
             Ok(transaction) => {
                 let ended = transaction.rollback();
-                through(
-                    &self.host.interposer(),
-                    "rollback",
-                    "",
-                    PostgresError::Lost,
-                    ended,
-                )
-                .await
+                through(&interposer, "rollback", "", PostgresError::Lost, ended).await
             }
             Err(over) => Err(over),
         };
@@ -236,8 +218,7 @@ impl wire::HostTransaction for PostgresHost<'_> {
 impl wire::HostCopyStream for PostgresHost<'_> {
     async fn write(&mut self, copy: Resource<wire::CopyStream>, data: Vec<u8>) -> HostResult<()> {
         let sent = self.copy(copy.rep(), data).await;
-        self.observe(&sent);
-        Ok(sent.map_err(Into::into))
+        self.reply(sent)
     }
 
     async fn write_text(
@@ -245,10 +226,7 @@ impl wire::HostCopyStream for PostgresHost<'_> {
         copy: Resource<wire::CopyStream>,
         data: String,
     ) -> HostResult<()> {
-        let data = data.into_bytes();
-        let sent = self.copy(copy.rep(), data).await;
-        self.observe(&sent);
-        Ok(sent.map_err(Into::into))
+        wire::HostCopyStream::write(self, copy, data.into_bytes()).await
     }
 
     async fn finish(&mut self, copy: Resource<wire::CopyStream>) -> HostResult<u64> {
@@ -261,8 +239,7 @@ impl wire::HostCopyStream for PostgresHost<'_> {
             Err(over) => Err(over),
         };
         self.transactions.copies.remove(&copy.rep());
-        self.observe(&rows);
-        Ok(rows.map_err(Into::into))
+        self.reply(rows)
     }
 
     fn drop(&mut self, copy: Resource<wire::CopyStream>) -> wasmtime::Result<()> {

@@ -68,27 +68,17 @@ impl Transaction {
 
     /// Sends a piece of the COPY.
     pub(crate) async fn copy(&mut self, data: Held<Vec<u8>>) -> Result<(), PostgresError> {
-        let Some(Open {
-            connection,
-            copying: Some(copying),
-            ..
-        }) = &mut self.open
-        else {
-            return Err(no_copy());
-        };
-        let sent = connection.copy(copying, data).await;
+        let open = self.open.as_mut().ok_or_else(no_copy)?;
+        let copying = open.copying.as_mut().ok_or_else(no_copy)?;
+        let sent = open.connection.copy(copying, data).await;
         self.checked(sent)
     }
 
     /// Ends the COPY. Returns the number of rows.
     pub(crate) async fn finish_copy(&mut self) -> Result<u64, PostgresError> {
-        let open = self.open.as_mut();
-        let Some((connection, copying)) =
-            open.and_then(|open| Some((&mut open.connection, open.copying.take()?)))
-        else {
-            return Err(no_copy());
-        };
-        let finished = connection.finish_copy(copying).await;
+        let open = self.open.as_mut().ok_or_else(no_copy)?;
+        let copying = open.copying.take().ok_or_else(no_copy)?;
+        let finished = open.connection.finish_copy(copying).await;
         self.checked(finished)
     }
 
@@ -112,9 +102,7 @@ impl Transaction {
     /// [`PostgresError::OutcomeUnknown`] when it may have been.
     pub(crate) async fn commit(mut self) -> Result<(), PostgresError> {
         self.free()?;
-        let Some(mut open) = self.open.take() else {
-            return Err(over());
-        };
+        let mut open = self.open.take().ok_or_else(over)?;
         if open.connection.is_closed() {
             let text = "the connection was closed before the commit";
             return Err(PostgresError::Lost(text.into()));
@@ -133,8 +121,13 @@ impl Transaction {
 
     /// Rolls back, and waits until the server has done it.
     pub(crate) async fn rollback(mut self) -> Result<(), PostgresError> {
-        let open = self.open.take().ok_or_else(over)?;
-        open.roll_back(&self.pool).await
+        let mut open = self.open.take().ok_or_else(over)?;
+        // Dropping an unfinished COPY aborts it, which must precede the ROLLBACK.
+        open.copying = None;
+        open.connection.execute("ROLLBACK").await?;
+        self.pool.put(open.connection);
+        drop(open.slot);
+        Ok(())
     }
 
     /// The open transaction, if nothing is being copied.
@@ -158,17 +151,6 @@ impl Transaction {
             self.open = None;
         }
         result
-    }
-}
-
-impl Open {
-    async fn roll_back(mut self, pool: &Pool) -> Result<(), PostgresError> {
-        // Dropping an unfinished COPY aborts it, which must precede the ROLLBACK.
-        self.copying = None;
-        self.connection.execute("ROLLBACK").await?;
-        pool.put(self.connection);
-        drop(self.slot);
-        Ok(())
     }
 }
 
