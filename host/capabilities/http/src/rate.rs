@@ -62,12 +62,12 @@ impl RateLimiter {
         if self.limiters().rate == rate {
             return;
         }
-        let limiter = |allowed: Option<NonZeroU32>| allowed.map(Limiter::new);
+        let limiter = |name, rate: Option<NonZeroU32>| rate.map(|rate| Limiter::new(name, rate));
         let limiters = Arc::new(Limiters {
             rate,
-            requests: limiter(rate.requests),
-            sent: limiter(rate.sent),
-            received: limiter(rate.received),
+            requests: limiter("requests_per_second", rate.requests),
+            sent: limiter("sent_per_second", rate.sent),
+            received: limiter("received_per_second", rate.received),
         });
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = limiters;
     }
@@ -112,13 +112,6 @@ impl<'a> Waiter<'a> {
     }
 }
 
-/// A rate limiter cannot admit an amount in time.
-struct Refused {
-    wait: Duration,
-    /// Whether the amount would be admitted in time without competing requests.
-    ever_fits: bool,
-}
-
 impl RateLimiters {
     /// Waits until a request with a body of `bytes` may be sent.
     ///
@@ -136,13 +129,9 @@ impl RateLimiters {
         };
         for (setting, limiter) in &self.0 {
             let limiters = limiter.limiters();
-            for (of, limiter, amount) in [
-                ("requests_per_second", &limiters.requests, 1),
-                ("sent_per_second", &limiters.sent, bytes),
-            ] {
+            for (limiter, amount) in [(&limiters.requests, 1), (&limiters.sent, bytes)] {
                 if let Some(limiter) = limiter {
-                    let taken = limiter.take(amount, amount, time, waiter).await;
-                    taken.map_err(|refused| refused.told(setting, of))?;
+                    limiter.take(setting, amount, amount, time, waiter).await?;
                 }
             }
         }
@@ -162,42 +151,30 @@ impl RateLimiters {
     ) -> Result<(), HttpError> {
         for (setting, limiter) in &self.0 {
             if let Some(limiter) = &limiter.limiters().received {
-                let taken = limiter
-                    .take(bytes, received, time, Waiter::new(usage))
-                    .await;
-                taken.map_err(|refused| refused.told(setting, "received_per_second"))?;
+                let waiter = Waiter::new(usage);
+                limiter.take(setting, bytes, received, time, waiter).await?;
             }
         }
         Ok(())
     }
 }
 
-impl Refused {
-    fn told(self, setting: &str, of: &str) -> HttpError {
-        let setting = format!("{setting}.{of}");
-        match self.ever_fits {
-            true => HttpError::TooFast {
-                setting,
-                wait: self.wait,
-            },
-            false => HttpError::NeverFits { setting },
-        }
-    }
-}
-
 /// Limits one quantity, requests or bytes, to a rate per second.
 #[derive(Debug)]
 struct Limiter {
+    /// The last part of the setting's name.
+    name: &'static str,
     per_second: NonZeroU32,
     clock: Tokio,
     limiter: governor::RateLimiter<NotKeyed, InMemoryState, Tokio, NoOpMiddleware<Duration>>,
 }
 
 impl Limiter {
-    fn new(per_second: NonZeroU32) -> Self {
+    fn new(name: &'static str, per_second: NonZeroU32) -> Self {
         let clock = Tokio(Instant::now());
         Self {
             limiter: governor::RateLimiter::direct_with_clock(Quota::per_second(per_second), clock),
+            name,
             per_second,
             clock,
         }
@@ -207,11 +184,12 @@ impl Limiter {
     /// with the necessary wait, if that would take longer than `time` allows.
     async fn take(
         &self,
+        setting: &str,
         amount: usize,
         whole: usize,
         time: Time,
         waiter: Waiter<'_>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), HttpError> {
         let per_second = self.per_second.get();
         let most = (per_second / SHARE).max(1);
         let mut left = amount as u64;
@@ -226,12 +204,15 @@ impl Limiter {
             let in_all = wait + Duration::from_secs_f64(rest);
             // The burst covers the first second's worth without a wait.
             let least = (whole as f64 / f64::from(per_second) - 1.0).max(0.0);
+            // Whether the body would be admitted in time without competing requests.
             let ever_fits = least <= time.allowed.as_secs_f64();
             let is_late = |until| Instant::now() + in_all > until;
             if time.until.map_or(!ever_fits, is_late) {
-                return Err(Refused {
-                    wait: in_all,
-                    ever_fits,
+                let (setting, wait) = (format!("{setting}.{}", self.name), in_all);
+                return Err(if ever_fits {
+                    HttpError::TooFast { setting, wait }
+                } else {
+                    HttpError::NeverFits { setting }
                 });
             }
             waiter.sleep(wait).await;
