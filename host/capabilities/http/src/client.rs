@@ -196,11 +196,6 @@ impl HttpClient {
         self.needs_bodies = false;
     }
 
-    #[cfg(test)]
-    pub(super) fn keyring(&self) -> &Keyring {
-        &self.shared.keyring
-    }
-
     /// Bytes of a request body, at most.
     pub(crate) fn request_bytes(&self) -> usize {
         self.shared.options.request_bytes

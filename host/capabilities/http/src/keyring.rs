@@ -353,7 +353,7 @@ mod tests {
         while store.read.load(Relaxed) == 0 {
             tokio::task::yield_now().await;
         }
-        let current = || client.keyring().current();
+        let current = || client.shared.keyring.current();
         let first = current();
         drop(exchange);
         drop(hold);

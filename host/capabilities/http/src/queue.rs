@@ -10,7 +10,6 @@ use mz_sink_config::RequestQuota;
 use mz_sink_sandbox::budget::{Budget, Held};
 use mz_sink_sandbox::interpose::Interposed;
 use mz_sink_sandbox::{Hazard, Reporter, RequestOutcome};
-use percent_encoding::percent_decode;
 use tokio::sync::SemaphorePermit;
 use tracing::Span;
 use url::Origin;
@@ -20,7 +19,7 @@ use super::pause::{OriginQueue, Ticket};
 use super::quota::Quotas;
 use super::rate::{RateLimiters, Waiter};
 use super::request::PreparedRequest;
-use super::{HttpError, Response, retry_after};
+use super::{HttpError, Response, placeholder, retry_after};
 
 /// The most bytes of a body that are searched for a placeholder.
 const MAX_LOGIN_BYTES: usize = 4096;
@@ -103,17 +102,10 @@ impl PendingRequest {
 
     /// Bodies are large and mostly rows, so only those of refused requests are searched for placeholders.
     fn explain_refusal(&self, status: u16) {
-        let Some(reporter) = self
-            .reporter
-            .as_ref()
-            .filter(|_| matches!(status, 400 | 401 | 403))
-        else {
-            return;
-        };
         let start = &self.ready.body[..self.ready.body.len().min(MAX_LOGIN_BYTES)];
-        if percent_decode(start)
-            .decode_utf8_lossy()
-            .contains("{{secret:")
+        if let Some(reporter) = &self.reporter
+            && matches!(status, 400 | 401 | 403)
+            && placeholder::is_in(start)
         {
             reporter.warn(Hazard::PlaceholderSent, Hazard::PLACEHOLDER_IN_BODY);
             reporter.explain(Hazard::PLACEHOLDER_IN_BODY.into());

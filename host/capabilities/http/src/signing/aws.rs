@@ -6,7 +6,7 @@ use aws_sigv4::http_request::{
     UriPathNormalizationMode, sign,
 };
 use aws_sigv4::sign::v4::SigningParams;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
 use url::Position;
 
 use super::scheme::{Message, Scheme, SettingError, Signed};
@@ -97,10 +97,6 @@ impl Scheme for AwsV4 {
 
     fn sets(&self) -> &[HeaderName] {
         &SETS
-    }
-
-    fn check(&self, _: &HeaderMap) -> Result<(), String> {
-        Ok(())
     }
 
     fn sign(&self, message: &Message<'_>) -> Result<Signed, String> {

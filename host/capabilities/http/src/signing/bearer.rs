@@ -1,6 +1,6 @@
 //! An OAuth bearer token that the host has obtained.
 
-use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use http::header::{AUTHORIZATION, HeaderName, HeaderValue};
 
 use super::scheme::{Message, Scheme, SettingError, Signed};
 use crate::config_error::MIN_SECRET;
@@ -29,10 +29,6 @@ impl Scheme for Bearer {
 
     fn sets(&self) -> &[HeaderName] {
         &[]
-    }
-
-    fn check(&self, _: &HeaderMap) -> Result<(), String> {
-        Ok(())
     }
 
     fn sign(&self, _: &Message<'_>) -> Result<Signed, String> {

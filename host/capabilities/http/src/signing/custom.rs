@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http::header::{HeaderMap, HeaderName, HeaderValue};
+use http::header::{HeaderName, HeaderValue};
 use url::Position;
 
 use super::key::Key;
@@ -115,10 +115,6 @@ impl Scheme for HmacSha256 {
 
     fn sets(&self) -> &[HeaderName] {
         self.timestamp_header.as_slice()
-    }
-
-    fn check(&self, _: &HeaderMap) -> Result<(), String> {
-        Ok(())
     }
 
     fn sign(&self, message: &Message<'_>) -> Result<Signed, String> {

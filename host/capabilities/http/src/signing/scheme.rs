@@ -25,7 +25,9 @@ pub(crate) trait Scheme: Send + Sync {
     ///
     /// # Errors
     /// What is missing.
-    fn check(&self, headers: &HeaderMap) -> Result<(), String>;
+    fn check(&self, _headers: &HeaderMap) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Returns all headers of the signature, or the reason why signing failed.
     fn sign(&self, message: &Message<'_>) -> Result<Signed, String>;
