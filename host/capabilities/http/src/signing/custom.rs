@@ -3,9 +3,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{HeaderName, HeaderValue};
+use ring::hmac::{Context, HMAC_SHA256, Key};
 use url::Position;
 
-use super::key::Key;
 use super::scheme::{Message, Scheme, SettingError, Signed};
 use crate::headers;
 use crate::template::Template;
@@ -99,7 +99,7 @@ impl HmacSha256 {
             return Err(("timestamp_header", reason.into()));
         }
         Ok(Self {
-            key: Key::new(settings.secret.as_bytes())?,
+            key: Key::new(HMAC_SHA256, settings.secret.as_bytes()),
             header,
             template,
             message,
@@ -126,7 +126,9 @@ impl Scheme for HmacSha256 {
             InMessage::Path => path.as_bytes(),
             InMessage::Body => message.body,
         };
-        let signature = self.key.sign(|put| self.message.write(in_message, put));
+        let mut mac = Context::with_key(&self.key);
+        self.message.write(in_message, |piece| mac.update(piece));
+        let signature = mac.sign();
         let (hex, base64) = (hex::encode(signature), STANDARD.encode(signature));
         let text = self.template.fill(|field| match field {
             InHeader::Timestamp => timestamp.as_bytes(),

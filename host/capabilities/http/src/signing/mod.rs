@@ -7,7 +7,6 @@
 mod aws;
 mod bearer;
 mod custom;
-mod key;
 mod scheme;
 #[cfg(test)]
 mod tests;

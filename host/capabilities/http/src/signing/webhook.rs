@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
+use ring::hmac::{Context, HMAC_SHA256, Key};
 
-use super::key::Key;
 use super::scheme::{Message, Scheme, SettingError, Signed};
 
 /// The specification's prefix for symmetric keys.
@@ -42,7 +42,7 @@ impl Webhook {
                  whsec_$(head -c 32 /dev/urandom | base64)",
             )
         })?;
-        Ok(Self(Key::new(&key)?))
+        Ok(Self(Key::new(HMAC_SHA256, &key)))
     }
 }
 
@@ -77,12 +77,11 @@ impl Scheme for Webhook {
             .headers
             .get(ID)
             .map_or(&b""[..], HeaderValue::as_bytes);
-        let signature = self.0.sign(|put| {
-            for piece in [id, b".", timestamp.as_bytes(), b".", message.body] {
-                put(piece);
-            }
-        });
-        let signature = format!("v1,{}", STANDARD.encode(signature));
+        let mut mac = Context::with_key(&self.0);
+        for piece in [id, b".", timestamp.as_bytes(), b".", message.body] {
+            mac.update(piece);
+        }
+        let signature = format!("v1,{}", STANDARD.encode(mac.sign()));
         let value = |text: &str| HeaderValue::from_str(text).map_err(|e| e.to_string());
         Ok(vec![
             (TIMESTAMP[0].clone(), value(&timestamp)?),
