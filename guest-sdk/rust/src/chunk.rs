@@ -53,25 +53,33 @@ impl ValueRef<'_> {
     /// of the value's column.
     #[must_use]
     pub fn text(self, ty: &ColumnType) -> String {
-        let mut text = Vec::new();
-        match (self, ty) {
-            (ValueRef::Bool(value), _) => text.push(if value { b't' } else { b'f' }),
-            (ValueRef::Int(days), ColumnType::Date) => text::write_date(days, &mut text),
-            (ValueRef::Int(micros), ColumnType::Time) => text::write_time(micros, &mut text),
-            (ValueRef::Int(micros), ColumnType::Timestamp) => {
-                text::write_timestamp(micros, false, &mut text);
-            }
-            (ValueRef::Int(micros), ColumnType::TimestampTz) => {
-                text::write_timestamp(micros, true, &mut text);
-            }
-            (ValueRef::Int(value), _) => return value.to_string(),
-            (ValueRef::Uint(value), _) => return value.to_string(),
-            (ValueRef::Float(value), ColumnType::Float32) => text::write_float32(value, &mut text),
-            (ValueRef::Float(value), _) => text::write_float64(value, &mut text),
-            (ValueRef::Text(value), _) => return value.to_owned(),
-            (ValueRef::Bytes(value), _) => text::write_bytes(value, &mut text),
+        if let ValueRef::Text(value) = self {
+            return value.to_owned();
         }
-        String::from_utf8_lossy(&text).into_owned()
+        let mut text = Vec::new();
+        self.write_text(ty, &mut text);
+        String::from_utf8(text).unwrap_or_default()
+    }
+
+    /// Appends the result of [`Self::text`]. Internal.
+    #[doc(hidden)]
+    #[inline]
+    pub fn write_text(self, ty: &ColumnType, out: &mut Vec<u8>) {
+        let mut digits = itoa::Buffer::new();
+        match (self, ty) {
+            (Self::Bool(value), _) => out.push(if value { b't' } else { b'f' }),
+            (Self::Int(days), ColumnType::Date) => text::write_date(days, out),
+            (Self::Int(micros), ColumnType::Time) => text::write_time(micros, out),
+            (Self::Int(micros), ColumnType::Timestamp | ColumnType::TimestampTz) => {
+                text::write_timestamp(micros, matches!(ty, ColumnType::TimestampTz), out);
+            }
+            (Self::Int(value), _) => out.extend_from_slice(digits.format(value).as_bytes()),
+            (Self::Uint(value), _) => out.extend_from_slice(digits.format(value).as_bytes()),
+            (Self::Float(value), ColumnType::Float32) => text::write_float32(value, out),
+            (Self::Float(value), _) => text::write_float64(value, out),
+            (Self::Text(value), _) => out.extend_from_slice(value.as_bytes()),
+            (Self::Bytes(value), _) => text::write_bytes(value, out),
+        }
     }
 }
 

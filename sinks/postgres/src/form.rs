@@ -158,28 +158,8 @@ impl Form {
                 }));
             }
             (ValueRef::Text(value), _) => return value.as_bytes(),
-            (ValueRef::Bool(value), _) => space.push(if value { b't' } else { b'f' }),
-            (ValueRef::Int(days), Form::Scalar(ColumnType::Date)) => text::write_date(days, space),
-            (ValueRef::Int(micros), Form::Scalar(ColumnType::Time)) => {
-                text::write_time(micros, space);
-            }
-            (ValueRef::Int(micros), Form::Scalar(ColumnType::Timestamp)) => {
-                text::write_timestamp(micros, false, space);
-            }
-            (ValueRef::Int(micros), Form::Scalar(ColumnType::TimestampTz)) => {
-                text::write_timestamp(micros, true, space);
-            }
-            (ValueRef::Int(value), _) => {
-                space.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
-            }
-            (ValueRef::Uint(value), _) => {
-                space.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
-            }
-            (ValueRef::Float(value), Form::Scalar(ColumnType::Float32)) => {
-                text::write_float32(value, space);
-            }
-            (ValueRef::Float(value), _) => text::write_float64(value, space),
-            (ValueRef::Bytes(value), _) => text::write_bytes(value, space),
+            (value, Form::Scalar(ty)) => value.write_text(ty, space),
+            (value, _) => value.write_text(&ColumnType::Text, space),
         }
         space
     }
