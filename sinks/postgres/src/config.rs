@@ -58,6 +58,13 @@ pub struct Settings {
     pub(crate) transforms: Vec<Transform>,
 }
 
+impl Settings {
+    /// The settings of a view's table, or the defaults.
+    pub(crate) fn table(&self, view: &str) -> TableSettings {
+        self.tables.get(view).cloned().unwrap_or_default()
+    }
+}
+
 /// The table of a view.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -322,11 +322,7 @@ impl Planner<'_> {
     }
 
     fn key(&self) -> Vec<String> {
-        self.table
-            .key
-            .iter()
-            .map(|at| self.table.columns[*at].name.clone())
-            .collect()
+        Vec::from_iter(self.table.key_columns().map(|column| column.name.clone()))
     }
 
     fn changes_key(&self) -> bool {
@@ -456,7 +452,7 @@ impl Planner<'_> {
         let message = format!(
             "the table {table} has application columns or is referenced, and has rows without a value for \
              the new key ({}). Either delete these rows, or set their key with UPDATE after you run {};",
-            self.table.names(self.table.key.iter().copied()),
+            self.table.key_sql(),
             statements.join("; ")
         );
         Err(Error::permanent("ddl-refused", message))
@@ -468,10 +464,7 @@ impl Planner<'_> {
         } else {
             "PRIMARY KEY"
         };
-        self.alter(&format!(
-            "ADD {kind} ({})",
-            self.table.names(self.table.key.iter().copied())
-        ));
+        self.alter(&format!("ADD {kind} ({})", self.table.key_sql()));
         self.relation.indexes.append(&mut self.model.indexes);
     }
 }

@@ -236,21 +236,16 @@ fn keeps_digits(form: &Form, ty: &catalog::Type) -> bool {
 }
 
 fn check_key(table: &mut Table, found: &Relation) -> Result<(), Error> {
-    let is_interval =
-        |at: &&usize| table.columns[**at].sql_type.trim_end_matches("[]") == "interval";
-    if let Some(at) = table.key.iter().find(is_interval) {
+    let is_interval = |key: &&Column| key.sql_type.trim_end_matches("[]") == "interval";
+    if let Some(key) = table.key_columns().find(is_interval) {
         return Err(misfit(format!(
             "the column {:?} cannot be in the key: two intervals such as 1 month and 30 days are \
              equal in PostgreSQL. Cast it to text in Materialize",
-            table.columns[*at].name
+            key.name
         )));
     }
     let is_inexact = |column: &&catalog::Column| {
-        !column.is_exact
-            && table
-                .key
-                .iter()
-                .any(|at| table.columns[*at].name == column.name)
+        !column.is_exact && table.key_columns().any(|key| key.name == column.name)
     };
     if let Some(column) = found.columns.iter().find(is_inexact) {
         return Err(misfit(format!(
@@ -279,7 +274,7 @@ fn check_key(table: &mut Table, found: &Relation) -> Result<(), Error> {
         }
         return Ok(());
     }
-    let names = table.names(table.key.iter().copied());
+    let names = table.key_sql();
     let partitioned = match found.kind {
         'p' => " (a partitioned table needs its partition columns in the key of the view, too)",
         _ => "",
@@ -293,7 +288,7 @@ fn check_key(table: &mut Table, found: &Relation) -> Result<(), Error> {
 
 /// Whether an index is on exactly the key columns.
 pub(crate) fn is_key(table: &Table, index: &catalog::Index) -> bool {
-    let key = || table.key.iter().map(|at| &table.columns[*at].name);
+    let key = || table.key_columns().map(|column| &column.name);
     index.is_plain
         && index.columns.len() == table.key.len()
         && key().all(|name| index.columns.contains(name))

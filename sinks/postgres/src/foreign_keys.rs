@@ -69,7 +69,7 @@ enum Referenced {
 
 impl Referenced {
     fn of(table: &Table, found: &Relation, key: &Reference) -> Self {
-        let key_names = || table.key.iter().map(|at| &table.columns[*at].name);
+        let key_names = || table.key_columns().map(|column| &column.name);
         let is_from_view = |name: &String| {
             let mut columns = found.columns.iter();
             table.writes(name) || columns.any(|c| c.name == *name && c.is_generated)
@@ -122,7 +122,7 @@ fn check_actions(
     let (problem, remedy) = if parent.is_counted {
         ("whose view has no key", "give the view a key".into())
     } else {
-        let names = parent.names(parent.key.iter().copied());
+        let names = parent.key_sql();
         ("but not to its key", format!("refer to ({names})"))
     };
     Err(misfit(format!(

@@ -26,12 +26,7 @@ impl<H: Postgres + Log> TableSink<H> {
         let mut relations = self.relations.clone();
         for at in info.snapshot_of.iter().map(|view| *view as usize) {
             let (view, table) = (&self.views[at], &tables[at]);
-            let settings = self
-                .config
-                .tables
-                .get(&view.name)
-                .cloned()
-                .unwrap_or_default();
+            let settings = self.config.table(&view.name);
             let mut former = stored
                 .iter()
                 .find(|former| former.name == view.name)

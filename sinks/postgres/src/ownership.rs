@@ -121,13 +121,7 @@ impl<H: Postgres + Log> TableSink<H> {
         then: &StoredView,
         now: &StoredView,
     ) -> Result {
-        let settings = self
-            .config
-            .tables
-            .get(&table.view)
-            .cloned()
-            .unwrap_or_default();
-        let rename = &settings.rename;
+        let rename = &self.config.table(&table.view).rename;
         let unwritten = found.columns.iter().map(|column| &column.name);
         let unwritten: Vec<_> = unwritten.filter(|name| !table.writes(name)).collect();
         // A changed `rename` leaves its old column behind, unless the user has renamed that too.

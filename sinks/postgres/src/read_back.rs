@@ -88,14 +88,13 @@ impl<H: Postgres + Log> TableSink<H> {
         omits_values: bool,
     ) -> Result<Outcome, PostgresError> {
         // Without `t.`, ORDER BY would sort by the text form of the key.
-        let key = table.key.iter().map(|at| table.columns[*at].operand());
+        let key = table.key_columns().map(Column::operand);
         let values = table.columns.iter().enumerate().map(|(at, column)| {
             let is_needed = table.key.contains(&at) || column.source == Source::Count;
             let sql = expression(column).filter(|_| is_needed || !omits_values);
             sql.unwrap_or_else(|| "NULL::text".into())
         });
-        let position = table.key.iter().map(|at| {
-            let column = &table.columns[*at];
+        let position = table.key_columns().map(|column| {
             // An integer is taken from its own field, which saves the server a tenth of its time.
             if expression(column).is_some_and(|sql| sql.ends_with("::bigint")) {
                 "NULL::text".into()
@@ -116,10 +115,8 @@ impl<H: Postgres + Log> TableSink<H> {
         select.sql += &format!(" WHERE ({is_set}) = {}", null_keys.is_none());
         if let Some(after) = after.filter(|_| null_keys.is_none()) {
             let operator = if after.returned > 0 { ">=" } else { ">" };
-            let last = table.key.iter().zip(1..).map(|(at, number)| {
-                let ty = &table.columns[*at].sql_type;
-                format!("${number}::{ty}")
-            });
+            let key_types = table.key_columns().map(|column| &column.sql_type).zip(1..);
+            let last = key_types.map(|(ty, number)| format!("${number}::{ty}"));
             let last: Vec<_> = last.collect();
             select.sql += &format!(" AND ROW({key}) {operator} ROW({})", last.join(", "));
             select.params = after.key.iter().map(|text| text.as_str().into()).collect();

@@ -70,7 +70,7 @@ impl Table {
             self.sql,
             self.names(all()),
             values.join(", "),
-            self.names(self.key.iter().copied()),
+            self.key_sql(),
             if set.is_empty() {
                 "NOTHING"
             } else {

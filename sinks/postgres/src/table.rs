@@ -115,7 +115,7 @@ pub(crate) enum Room {
 impl Table {
     /// Names the table and the columns of a view.
     pub fn new(config: &Settings, view: &View) -> Result<Self, Error> {
-        let mut own = config.tables.get(&view.name).cloned().unwrap_or_default();
+        let mut own = config.table(&view.name);
         let embedders = Embedder::of_view(&config.transforms, view)?;
         let (of_view, view) = (view.columns.len(), &with_columns(view, &embedders)?);
         for Embedder { settings, .. } in &embedders {
@@ -205,6 +205,16 @@ impl Table {
         self.key.contains(&column)
     }
 
+    /// The columns that identify a row.
+    pub fn key_columns(&self) -> impl Iterator<Item = &Column> + Clone {
+        self.key.iter().map(|at| &self.columns[*at])
+    }
+
+    /// The names of the key columns in SQL, with commas.
+    pub fn key_sql(&self) -> String {
+        self.names(self.key.iter().copied())
+    }
+
     /// Whether the sink writes the column with this name.
     pub fn writes(&self, name: &str) -> bool {
         self.columns.iter().any(|column| column.name == name)
@@ -240,11 +250,7 @@ impl Table {
             format!("{} {ty}{rule}", column.sql)
         });
         let columns: Vec<_> = columns.collect();
-        format!(
-            "({}, PRIMARY KEY ({}))",
-            columns.join(", "),
-            self.names(self.key.iter().copied())
-        )
+        format!("({}, PRIMARY KEY ({}))", columns.join(", "), self.key_sql())
     }
 }
 
