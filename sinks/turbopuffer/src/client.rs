@@ -18,10 +18,10 @@ use crate::config::Config;
 use crate::namespace_settings::Pinning;
 use crate::schema::Table;
 
+use response::answered;
 pub(crate) use response::{
-    CHECK_BASE_URL, CHECK_SCHEMA, FIX_THE_CAUSE, Rejection, Trouble, with_advice,
+    CHECK_BASE_URL, CHECK_SCHEMA, FIX_THE_CAUSE, Operation, Rejection, Trouble, with_advice,
 };
-use response::{Operation, answered};
 
 /// Namespaces in a page of a listing: the maximum that turbopuffer returns.
 const PAGE: usize = 1000;
@@ -143,16 +143,8 @@ impl<H: Http + Clock + Log> Client<H> {
         }
     }
 
-    /// Starts a write of rows to a namespace.
-    pub(crate) fn start_write_of_rows(
-        &self,
-        namespace: &str,
-        body: Vec<u8>,
-    ) -> Pending<H::Exchange> {
-        self.start_write(namespace, body, Operation::WriteRows)
-    }
-
-    fn start_write(
+    /// Starts a write. `operation` decides whether errors include the server's message.
+    pub(crate) fn start_write(
         &self,
         namespace: &str,
         body: Vec<u8>,
@@ -182,11 +174,6 @@ impl<H: Http + Clock + Log> Client<H> {
     pub(crate) fn write(&self, namespace: &str, body: Vec<u8>) -> Result<Written, Trouble> {
         let response = self.send(self.write_request(namespace, body));
         written(namespace, answered(namespace, response, Operation::Write)?)
-    }
-
-    /// Writes a document with made-up values. Unlike for rows, errors include the server's message.
-    pub(crate) fn write_probe(&self, namespace: &str, body: Vec<u8>) -> Result<Written, Trouble> {
-        self.start_write(namespace, body, Operation::Probe).wait()
     }
 
     /// Declares the schema of a namespace that must exist.

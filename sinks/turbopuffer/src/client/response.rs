@@ -29,7 +29,7 @@ const SCHEMA_WORDS: [&str; 7] = [
 
 /// What a request does. This determines the permission that it needs, and what its errors may show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Read,
     /// A query whose filter has keys of rows.
     ReadByKey,

@@ -6,7 +6,7 @@ use mz_sink_guest::throttle::is_throttling;
 use mz_sink_guest::{Batch, Clock, Error, Http, Log};
 
 use super::writes::{Content, Write, Writes};
-use crate::client::{Pending, Trouble};
+use crate::client::{Operation, Pending, Trouble};
 
 /// How long the responses of turbopuffer may go unread while the sink waits for embeddings.
 const OVERDUE_NS: u64 = 10_000_000_000;
@@ -98,9 +98,8 @@ impl<'a, H: Http + Clock + Log, B: Batch> RequestLoop<'a, H, B> for Writes<'a, H
 
     fn start(&mut self, job: &mut Job<'a>) -> Result<Option<(Self::Pending, usize)>, Unsent> {
         let (bytes, body) = (job.body.len(), std::mem::take(&mut job.body));
-        let writing = self
-            .client
-            .start_write_of_rows(&job.write.input.place.name, body);
+        let name = &job.write.input.place.name;
+        let writing = self.client.start_write(name, body, Operation::WriteRows);
         Ok(Some((writing, bytes)))
     }
 

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::recovery::unsent;
 use super::writes::Writes;
-use crate::client::{CHECK_SCHEMA, FIX_THE_CAUSE, Trouble, Written};
+use crate::client::{CHECK_SCHEMA, FIX_THE_CAUSE, Operation, Trouble, Written};
 use crate::encode;
 use crate::ids::IdRule;
 use crate::schema::Table;
@@ -64,7 +64,8 @@ impl<H: Http + Clock + Log> Writes<'_, H> {
             let body = upsert(table, document, self.stamp.written_at_ms)?;
             let body = self.sink.schemas.adapt(table, &place.name, body);
             let written = self.with_retries(table, || {
-                let written = self.client.write_probe(&place.name, body.clone());
+                let (name, body) = (&place.name, body.clone());
+                let written = self.client.start_write(name, body, Operation::Probe).wait();
                 may_arrive_late |= document == Document::Live
                     && matches!(written, Err(Trouble::MaybeProcessed(_)));
                 written

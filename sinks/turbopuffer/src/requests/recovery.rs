@@ -13,7 +13,7 @@ use mz_sink_guest::convergent::{Parts, Place, Unsent};
 use mz_sink_guest::{Batch, Clock, Http, Log, Op};
 
 use super::writes::{Content, Write, Writes};
-use crate::client::Trouble;
+use crate::client::{Operation, Trouble};
 use crate::schema::Table;
 use crate::tenants::{self, template};
 
@@ -95,7 +95,8 @@ impl<'a, H: Http + Clock + Log> Writes<'a, H> {
 
     /// Sends a request of rows and waits for it.
     pub(super) fn attempt(&self, table: &Table, place: &Place, body: &[u8]) -> Result<(), Trouble> {
-        let start = || self.client.start_write_of_rows(&place.name, body.to_vec());
+        let client = self.client;
+        let start = || client.start_write(&place.name, body.to_vec(), Operation::WriteRows);
         self.with_retries(table, || start().wait().map(drop))
     }
 
