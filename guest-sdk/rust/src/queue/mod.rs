@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
 pub use crate::delivery::Outcome;
-use crate::delivery::{EventReader, Progress, Snapshot};
+use crate::delivery::{Progress, Snapshot};
 use crate::documents::Host;
 use crate::event_format::{Change, EventFormat};
 use crate::{Batch, Context, Description, Diagnose, Error, Http, Request, Response, Result, Sink};
@@ -175,10 +175,7 @@ impl<H: Host, Q: Queue> Sink for QueueSink<H, Q> {
     }
 
     fn write<B: Batch>(&mut self, batch: &mut B, _: Option<&str>, _: &str) -> Result {
-        let (context, options) = (&self.context, self.options);
-        let reader = EventReader::new(context, batch, options.event_format, options.snapshot);
-        let (queue, progress) = (&context.config, &mut self.progress);
-        Publisher::new(&self.host, queue, options, batch, reader, progress).run()
+        Publisher::new(self, batch).run()
     }
 }
 

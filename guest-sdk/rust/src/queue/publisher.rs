@@ -1,8 +1,8 @@
 //! Encodes the rows of one batch, and feeds them to the delivery engine.
 
 use super::backlog::{Backlog, Pending};
-use super::{Options, Outcome, Outcomes, Queue};
-use crate::delivery::{Delivery, EventReader, Progress, RetryMode, RowId, Transport, Verdict};
+use super::{Options, Outcome, Outcomes, Queue, QueueSink};
+use crate::delivery::{Delivery, EventReader, RetryMode, RowId, Transport, Verdict};
 use crate::documents::Host;
 use crate::{Batch, Failure, Request, Response, Result, TypedRow, typed_rows};
 
@@ -54,21 +54,16 @@ pub(super) struct Publisher<'a, H: Host, Q: Queue> {
 }
 
 impl<'a, H: Host, Q: Queue> Publisher<'a, H, Q> {
-    pub fn new(
-        host: &'a H,
-        queue: &'a Q,
-        options: Options,
-        batch: &'a mut dyn Batch,
-        reader: EventReader<'a>,
-        progress: &'a mut Progress,
-    ) -> Self {
+    pub fn new(sink: &'a mut QueueSink<H, Q>, batch: &'a mut impl Batch) -> Self {
+        let (queue, options) = (&sink.context.config, sink.options);
+        let reader = EventReader::new(&sink.context, batch, options.event_format, options.snapshot);
         let in_flight = options.in_flight.get();
         let transport = QueueTransport { queue, in_flight };
         Self {
             queue,
             options,
             backlog: Backlog::new(Q::LIMITS, in_flight),
-            delivery: Delivery::new(host, transport, batch, &reader, progress),
+            delivery: Delivery::new(&sink.host, transport, batch, &reader, &mut sink.progress),
             reader,
         }
     }
