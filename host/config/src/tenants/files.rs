@@ -1,6 +1,7 @@
 //! Files and folders, as far as they can be trusted: tenants write some of them.
 
 use std::fs::{self, Metadata};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
@@ -235,6 +236,11 @@ pub(super) fn file_inside(folder: &Path, path: &Path) -> Option<Metadata> {
 /// When a file was written, in nanoseconds since the epoch.
 pub(super) fn written(about: &Metadata) -> i128 {
     i128::from(about.mtime()) * 1_000_000_000 + i128::from(about.mtime_nsec())
+}
+
+/// A number that changes with `value`. It does not outlive the process.
+pub(super) fn fingerprint(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }
 
 fn check_name(name: &str, path: &Path) -> Result<(), ConfigError> {

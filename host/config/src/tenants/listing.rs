@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::files::File;
+use super::files::{File, fingerprint};
 use super::name::SinkName;
 use super::operator::{Serve, Tenant};
-use super::sink::{SinkFile, TenantSink, digest};
+use super::sink::{SinkFile, TenantSink};
 use super::tokens::TenantToken;
 use crate::admin::TokenSource;
 use crate::error::ConfigError;
@@ -44,7 +44,7 @@ impl Listing {
     /// `None` while its file cannot be used.
     pub fn grants(&self) -> BTreeMap<String, Option<u64>> {
         let tenants = self.tenants.iter();
-        let of = |tenant: &(Tenant, Arc<File>)| digest(&tenant.1.text);
+        let of = |tenant: &(Tenant, Arc<File>)| fingerprint(&tenant.1.text);
         tenants
             .map(|(name, tenant)| (name.clone(), tenant.as_ref().map(of)))
             .collect()

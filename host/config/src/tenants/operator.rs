@@ -1,7 +1,6 @@
 //! What only the operator writes: about the process, and about each tenant.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,7 +8,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::files::File;
+use super::files::{File, fingerprint};
 use crate::admin::{Admin, TokenSource};
 use crate::capabilities::CapabilitySections;
 use crate::checkpoint::{Checkpoint, CheckpointStore};
@@ -259,9 +258,7 @@ fn digest(text: &str) -> u64 {
     ] {
         settings.remove(setting);
     }
-    let mut hasher = DefaultHasher::new();
-    settings.to_string().hash(&mut hasher);
-    hasher.finish()
+    fingerprint(settings.to_string())
 }
 
 impl Tenant {

@@ -11,7 +11,7 @@ use mz_sink_builtins::Builtin;
 use schemars::JsonSchema;
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny};
 
-use super::files::{File, file_inside, written};
+use super::files::{File, file_inside, fingerprint, written};
 use super::name::SinkName;
 use super::objects;
 use super::operator::{Serve, Tenant};
@@ -122,13 +122,6 @@ pub(super) struct SinkFile {
     _recovery_token: OfOperator,
 }
 
-/// Changes with the text. It does not outlive the process.
-pub(super) fn digest(text: &str) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    text.hash(&mut hasher);
-    hasher.finish()
-}
-
 fn yes() -> bool {
     true
 }
@@ -206,8 +199,6 @@ impl SinkFile {
             }
         };
         let content = content.finish();
-        let mut again = DefaultHasher::new();
-        (content, own.written, of_tenant.written).hash(&mut again);
         let enabled = self.enabled;
         let mut config = self.config(name, &own.path, tenant, serve, env)?;
         config.notes = tenant.notes.clone();
@@ -218,7 +209,7 @@ impl SinkFile {
             enabled,
             paused: None,
             content,
-            written: again.finish(),
+            written: fingerprint((content, own.written, of_tenant.written)),
             tenant_written: of_tenant.written,
             grants: tenant.digest,
             share: tenant.share.get(),
