@@ -1,10 +1,9 @@
 //! Chooses the one problem that a sink's status shows, and the next step that fits its state.
 
-use mz_sink_core::message::{Audience, Form, Message, Part};
+use mz_sink_core::message::{Audience, Message, Part};
 use mz_sink_health::{Activity, StuckReason};
 use serde::{Deserialize, Serialize};
 
-use crate::diagnostic::Diagnostic;
 use crate::health::Evidence;
 use crate::status::{Status, stuck_message};
 
@@ -28,18 +27,6 @@ pub struct StatusParts {
     pub evidence: Option<Evidence>,
 }
 
-#[doc(hidden)]
-impl StatusParts {
-    /// Lays out `diagnostic` for a reader.
-    pub fn diagnostic_for(&self, audience: &Audience) -> Option<Diagnostic> {
-        Some(Diagnostic::new(
-            &self.code,
-            self.diagnostic.as_ref()?,
-            audience,
-        ))
-    }
-}
-
 impl Status {
     /// Whether its worker is retrying an error, and the sink is not stuck yet.
     #[doc(hidden)]
@@ -48,14 +35,6 @@ impl Status {
         self.failures > 0
             && self.stuck.is_none()
             && working.map(Activity::name).contains(&&*self.state)
-    }
-
-    /// Why the sink is stuck, or else its last error, from their text alone.
-    #[doc(hidden)]
-    pub fn diagnostic(&self) -> Option<Diagnostic> {
-        let name = format!("{}/{}", self.tenant, self.sink);
-        self.parts_from_text()
-            .diagnostic_for(&Audience::of_named(Form::File, &name))
     }
 
     /// The parts of the status of a server that sends none.

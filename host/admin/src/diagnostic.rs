@@ -42,13 +42,6 @@ impl Diagnostic {
         }
     }
 
-    /// [`Self::new`] for an error of which only the text is known.
-    #[allow(clippy::disallowed_methods, reason = "a released adapter")]
-    pub fn parse(code: &str, text: &str) -> Self {
-        let message = Message::from_server(code, text);
-        Self::new(code, &message, &Audience::default())
-    }
-
     /// The lines for a terminal. All but the first are indented.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!("error[{}]: {}", self.code, self.summary)];

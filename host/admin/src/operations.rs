@@ -50,12 +50,6 @@ pub trait Operations: Send + Sync + 'static {
     /// Asks for a new snapshot of some views, or of all if none is named.
     fn resnapshot(&self, name: Name, views: Vec<String>) -> Work<'_>;
 
-    /// Accepts the environment that the sink's configuration leads to, with a snapshot of all views.
-    #[doc(hidden)]
-    fn accept_environment(&self, name: Name) -> Work<'_> {
-        self.resnapshot(name, Vec::new())
-    }
-
     /// The dead letters of a sink.
     fn dead_letters(&self, name: Name) -> Work<'_, Vec<DeadLetter>>;
 
@@ -143,7 +137,7 @@ async fn run_basic(
         } => operations.replay(name, ids),
         Command::Discard(ids) => operations.discard(name, ids),
         Command::Resnapshot(views) => operations.resnapshot(name, views),
-        Command::AcceptEnvironment => operations.accept_environment(name),
+        Command::AcceptEnvironment => operations.resnapshot(name, Vec::new()),
         _ => {
             let text = "this process does not support the command; run it locally";
             return Err(Problem::conflict("unsupported", text).into());

@@ -293,14 +293,8 @@ impl Record {
 
     /// Notes the configuration in the sink's files, or why they are invalid.
     #[doc(hidden)]
-    pub fn configured(&self, configured: Result<u64, String>) {
-        self.state().configured = Some(configured.map_err(Message::new));
-    }
-
-    /// Notes why the sink's files are invalid.
-    #[doc(hidden)]
-    pub fn misconfigured(&self, error: Message) {
-        self.state().configured = Some(Err(error));
+    pub fn configured(&self, configured: Result<u64, Message>) {
+        self.state().configured = Some(configured);
     }
 
     /// The code and the message of the error that leaves the sink on a previous version, which will

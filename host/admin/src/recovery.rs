@@ -50,33 +50,7 @@ pub enum Command {
 /// The response body of a [`Command`].
 pub type CommandResult<'a, T = Value> = BoxFuture<'a, Result<T, ActionError>>;
 
-/// A [`Problem`] with the exit code that the command has when it runs locally.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct CommandError {
-    /// The description of the failure.
-    #[serde(flatten)]
-    pub problem: Problem,
-    /// `None` stands for 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub exit_code: Option<u8>,
-}
-
-impl From<Problem> for CommandError {
-    fn from(problem: Problem) -> Self {
-        Self {
-            problem,
-            exit_code: None,
-        }
-    }
-}
-
-impl IntoResponse for CommandError {
-    fn into_response(self) -> Response {
-        crate::problem::response(self.problem.status, self)
-    }
-}
-
-/// A [`CommandError`] with its text as data, so that a client can complete its commands.
+/// A failed command, with its text as data, so that a client can complete its commands.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct ActionError {

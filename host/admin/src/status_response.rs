@@ -90,7 +90,8 @@ impl StatusResponse {
             target: record.target(),
             is_retrying: status.is_retrying(),
             is_throttled,
-            diagnostic: parts.diagnostic_for(&audience),
+            diagnostic: (parts.diagnostic.as_ref())
+                .map(|message| Diagnostic::new(&parts.code, message, &audience)),
             parts,
             refused_change: (record.refused_change())
                 .map(|(code, message)| Diagnostic::new(&code, &message, &audience)),

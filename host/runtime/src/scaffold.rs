@@ -46,7 +46,7 @@ pub use source::SourceObject;
 pub use {
     draft::{Configured, load_with},
     key_flag::split_key,
-    missing::{missing_settings, missing_settings_with},
+    missing::missing_settings,
     overrides::Overrides,
     request::Request,
 };

@@ -45,7 +45,7 @@ const CLOCK_QUERY: &str = "SELECT mz_now() FROM mz_catalog.mz_databases LIMIT 1"
 static CONNECTIONS: Semaphore = Semaphore::const_new(2);
 
 /// Returns whether a write frontier is old enough to need a diagnosis.
-pub fn is_stale(frontier: u64) -> bool {
+fn is_stale(frontier: u64) -> bool {
     frontier != 0
         && frontier != CLOSED
         && Duration::from_millis(now_ms().saturating_sub(frontier)) >= STALE_AFTER
@@ -57,11 +57,6 @@ pub fn is_suspect(frontier: u64) -> bool {
     frontier != 0
         && frontier != CLOSED
         && Duration::from_millis(now_ms().abs_diff(frontier)) >= STALE_AFTER
-}
-
-/// Returns the first result of [`diagnose`].
-pub async fn check(deployment: &Deployment) -> Option<Staleness> {
-    diagnose(deployment).await.0
 }
 
 /// Checks once whether the sink's objects are stale, and how many milliseconds this machine's clock

@@ -99,7 +99,7 @@ impl AdminServer {
             let Err(error) = sink else { continue };
             let message = error.message().bounded(MAX_MESSAGE);
             let record = record(fleet, name, None);
-            record.misconfigured(message.clone());
+            record.configured(Err(message.clone()));
             let last = record.progress.last_message();
             // The directory is reread periodically, so record only a changed error.
             if last.is_none_or(|(_, last)| last != message) {

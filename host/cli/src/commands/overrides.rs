@@ -112,7 +112,7 @@ impl OverrideArguments {
             return error;
         };
         let all = block_on_thread(async || {
-            Ok(scaffold::missing_settings_with(field, &file, component, &self.parse()?).await)
+            Ok(scaffold::missing_settings(field, &file, component, &self.parse()?).await)
         });
         all.ok().flatten().unwrap_or(error)
     }

@@ -35,8 +35,8 @@ pub(super) fn missing_url(flag: &str) -> Failure {
 }
 
 #[allow(clippy::disallowed_methods, reason = "released `OptionsError`")]
-pub(super) fn options_from_environment(flag: &str) -> Result<ConnectOptions, Failure> {
-    let url = variable(URL).ok_or_else(|| missing_url(flag))?;
+pub(super) fn options_from_environment() -> Result<ConnectOptions, Failure> {
+    let url = variable(URL).ok_or_else(|| missing_url("--from"))?;
     let names = Names {
         url: URL.into(),
         password: PASSWORD.into(),
@@ -71,7 +71,7 @@ impl Catalog {
                 .as_ref()
                 .is_none_or(|env_name| env_name == PASSWORD);
         let options = if is_from_environment {
-            options_from_environment("--from")?
+            options_from_environment()?
         } else {
             connect_options(config)?
         };
@@ -183,11 +183,8 @@ impl SourceObject {
     /// # Errors
     /// Returns an error if Materialize is unreachable, or the object cannot be subscribed to.
     pub async fn look_up(name: &str) -> Result<Self, Failure> {
-        Self::find(ObjectRef::from_released(name), "--from").await
-    }
-
-    async fn find(object: ObjectRef, flag: &str) -> Result<Self, Failure> {
-        let mut catalog = Catalog::connect(options_from_environment(flag)?, None).await?;
+        let object = ObjectRef::from_released(name);
+        let mut catalog = Catalog::connect(options_from_environment()?, None).await?;
         let found = match catalog
             .find(&[object])
             .await
@@ -208,7 +205,7 @@ impl SourceObject {
         names: &[String],
         keys: &[String],
     ) -> Result<Vec<(String, Object, Vec<String>)>, Failure> {
-        let mut catalog = Catalog::connect(options_from_environment("--from")?, None).await?;
+        let mut catalog = Catalog::connect(options_from_environment()?, None).await?;
         catalog.needs_element_types = true;
         let objects: Vec<_> = names.iter().cloned().map(ObjectRef::Named).collect();
         let sources = match catalog
@@ -233,16 +230,5 @@ impl SourceObject {
                     ))
                 });
         described.collect()
-    }
-
-    /// Like [`Self::look_up`], but for a query, which the sink sees under `name`. Internal.
-    ///
-    /// # Errors
-    /// Returns an error if Materialize is unreachable, or the query cannot be subscribed to.
-    #[doc(hidden)]
-    pub async fn look_up_query(sql: &str, name: &str) -> Result<Self, Failure> {
-        let mut source = Self::find(ObjectRef::query(sql), "--query").await?;
-        source.query = Some((sql.into(), name.into()));
-        Ok(source)
     }
 }

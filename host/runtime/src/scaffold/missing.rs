@@ -13,21 +13,9 @@ use crate::Failure;
 use crate::checkpoints::is_leased;
 
 /// Returns one error that lists all missing settings, if the file `path` lacks more than one.
-/// Internal.
+/// Returns `None` unless `field` is a missing setting or a table that contains one. Internal.
 #[doc(hidden)]
 pub async fn missing_settings(
-    path: &Path,
-    component: Option<&ComponentPlace>,
-    overrides: &Overrides,
-) -> Option<Failure> {
-    let draft = Draft::of_file(path, overrides).ok()?;
-    report(path, &find_missing(&draft, component).await?)
-}
-
-/// Like [`missing_settings`], but returns `None` unless `field` is a missing setting or a table
-/// that contains one. Internal.
-#[doc(hidden)]
-pub async fn missing_settings_with(
     field: &str,
     path: &Path,
     component: Option<&ComponentPlace>,
@@ -43,12 +31,8 @@ pub async fn missing_settings_with(
     let missing = find_missing(&draft, component).await?;
     let is_related =
         |violation: &Violation| violation.is_missing && violation.field.starts_with(field);
-    report(path, &missing).filter(|_| missing.iter().any(is_related))
-}
-
-fn report(path: &Path, missing: &[Violation]) -> Option<Failure> {
     let all = Vec::from_iter(missing.iter().map(|violation| violation.text.as_str())).join("; ");
-    (missing.len() > 1).then(|| {
+    (missing.len() > 1 && missing.iter().any(is_related)).then(|| {
         Failure::usage("config", format!("{}: {all}", path.display()))
             .advise("add them, or start from the output of `mz-wasm-sink example-config SINK`")
     })

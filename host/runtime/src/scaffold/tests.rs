@@ -286,7 +286,7 @@ async fn only_an_error_about_a_missing_setting_lists_the_others() {
         ("retry.attempts", false),
         ("buffer.dir", false),
     ] {
-        let all = missing_settings_with(field, &path, None, &overrides).await;
+        let all = missing_settings(field, &path, None, &overrides).await;
         assert_eq!(all.is_some(), is_listed, "{field}");
     }
 }

@@ -298,11 +298,6 @@ impl State {
         }
     }
 
-    /// Returns [`Self::original_checkpoint`] as a path.
-    pub fn lender(&self) -> Option<PathBuf> {
-        self.original_checkpoint().map(PathBuf::from)
-    }
-
     /// Returns the id of another sink that has overwritten this leased sink's target, if any.
     pub fn successor(&self) -> Option<String> {
         let decision = &self.selected().decision;
