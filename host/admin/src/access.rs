@@ -56,16 +56,14 @@ pub struct WeakToken;
 /// What somebody shows to be let in. Only its digest is kept.
 #[derive(Clone)]
 pub struct Token {
-    who: String,
-    scope: Scope,
-    can_write: bool,
-    can_recover: bool,
+    /// The identity and the rights that the token confers.
+    caller: Caller,
     digest: [u8; 32],
 }
 
 impl std::fmt::Debug for Token {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Token({})", self.who)
+        write!(f, "Token({})", self.caller.who)
     }
 }
 
@@ -78,19 +76,21 @@ impl Token {
         if value.len() < SHORTEST {
             return Err(WeakToken);
         }
-        Ok(Self {
+        let digest: [u8; 32] = Sha256::digest(value).into();
+        let caller = Caller {
             who: who.into(),
             can_write: scope == Scope::Operator,
             can_recover: scope == Scope::Operator,
             scope,
-            digest: Sha256::digest(value).into(),
-        })
+            digest: Some(digest),
+        };
+        Ok(Self { caller, digest })
     }
 
     /// Lets a tenant's token deploy, remove, pause, resume and restart its sinks.
     #[must_use]
     pub fn deploying(mut self) -> Self {
-        self.can_write = true;
+        self.caller.can_write = true;
         self
     }
 
@@ -98,7 +98,7 @@ impl Token {
     #[doc(hidden)]
     #[must_use]
     pub fn recovering(mut self) -> Self {
-        self.can_recover = true;
+        self.caller.can_recover = true;
         self
     }
 
@@ -133,13 +133,7 @@ impl Access {
                 found = Some(token);
             }
         }
-        found.map(|token| Caller {
-            who: token.who.clone(),
-            scope: token.scope.clone(),
-            can_write: token.can_write,
-            can_recover: token.can_recover,
-            digest: Some(digest),
-        })
+        found.map(|token| token.caller.clone())
     }
 
     /// Whether the token of a caller still counts. It may have been replaced since the request.
@@ -148,7 +142,7 @@ impl Access {
         caller.digest.is_none_or(|digest| {
             tokens
                 .iter()
-                .any(|token| token.digest == digest && token.scope == caller.scope)
+                .any(|token| token.digest == digest && token.caller.scope == caller.scope)
         })
     }
 }

@@ -29,8 +29,8 @@ pub(super) type Answer = Result<Json<Done>, ActionError>;
 
 /// Who asks for an action, and for which sink.
 pub(super) struct Audited {
-    admin: Admin,
-    caller: Caller,
+    pub(super) admin: Admin,
+    pub(super) caller: Caller,
     pub(super) name: Name,
     sink_id: String,
     idempotency_key: Option<String>,
@@ -68,12 +68,7 @@ impl Audited {
 
     /// Logs an action that changes nothing.
     pub(super) fn log_start(&self, action: &'static str) {
-        let Self {
-            caller: Caller { who, .. },
-            name,
-            sink_id,
-            ..
-        } = self;
+        let (who, name, sink_id) = (&self.caller.who, &self.name, &self.sink_id);
         tracing::info!(%sink_id, action, by = who, "action started for {name}");
     }
 

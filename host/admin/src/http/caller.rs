@@ -95,6 +95,19 @@ impl FromRequestParts<Admin> for Operator {
     }
 }
 
+/// Returns the sink that a request's path names, which may not exist.
+pub(super) async fn name_in_path(parts: &mut Parts) -> Result<Name, Problem> {
+    #[derive(serde::Deserialize)]
+    struct SinkPath {
+        tenant: String,
+        sink: String,
+    }
+    let path = Path::<SinkPath>::from_request_parts(parts, &()).await;
+    let Path(SinkPath { tenant, sink }) =
+        path.map_err(|error| Problem::bad_request("path", error))?;
+    Ok(Name { tenant, sink })
+}
+
 /// The sink that the path names, if the caller may see it.
 pub(super) struct Sink(pub(super) Arc<Record>);
 
@@ -103,9 +116,7 @@ impl FromRequestParts<Admin> for Sink {
 
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
         let caller = Caller::from_request_parts(parts, admin).await?;
-        let path = Path::<(String, String)>::from_request_parts(parts, admin).await;
-        let Path((tenant, sink)) = path.map_err(|error| Problem::bad_request("path", error))?;
-        let name = Name { tenant, sink };
+        let name = name_in_path(parts).await?;
         let found = admin.fleet.get(&name);
         // Nobody learns which sinks others have.
         let found = found.filter(|_| caller.scope.has(&name));

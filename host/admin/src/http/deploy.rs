@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::body::to_bytes;
-use axum::extract::{FromRequestParts, Path, Request, State};
+use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use base64::Engine as _;
@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 
 use super::Admin;
 use super::actions::{Answer, Audited, Done};
-use super::caller::{Writer, require_private};
+use super::caller::{Writer, name_in_path, require_private};
 use crate::access::{Caller, Scope};
 use crate::operations::Upload;
 use crate::problem::Problem;
@@ -73,9 +73,7 @@ impl FromRequestParts<Admin> for Target {
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
         let Writer(caller) = Writer::from_request_parts(parts, admin).await?;
         require_private(parts)?;
-        let path = Path::<(String, String)>::from_request_parts(parts, admin).await;
-        let Path((tenant, sink)) = path.map_err(|error| Problem::bad_request("path", error))?;
-        let name = Name { tenant, sink };
+        let name = name_in_path(parts).await?;
         if !caller.scope.has(&name) {
             let text = "the token belongs to another tenant; GET /api/v1/token shows which";
             return Err(Problem::new(StatusCode::FORBIDDEN, "other-tenant", text));

@@ -41,10 +41,6 @@ pub(super) async fn ready(State(admin): State<Admin>, headers: HeaderMap) -> (St
     }
     match stuck {
         0 => (StatusCode::OK, "ready\n".into()),
-        1 => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            format!("1 sink is stuck\n{names}"),
-        ),
         stuck => (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("{} stuck\n{names}", counted(stuck, "sink is", "sinks are")),

@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 
 use super::Admin;
 use super::actions::{Audited, Done};
-use super::caller::Body;
+use super::caller::{Body, name_in_path};
 use crate::access::{Caller, Scope};
 use crate::audit::Busy;
 use crate::problem::Problem;
@@ -64,26 +64,14 @@ pub(super) struct DeadLetterPath {
 }
 
 /// A sink that the caller may see. On Kubernetes, another pod may be running it.
-pub(super) struct Visible {
-    admin: Admin,
-    caller: Caller,
-    audited: Audited,
-}
+pub(super) struct Visible(Audited);
 
 impl FromRequestParts<Admin> for Visible {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, admin: &Admin) -> Result<Self, Problem> {
-        #[derive(Deserialize)]
-        struct SinkPath {
-            tenant: String,
-            sink: String,
-        }
         let caller = Caller::from_request_parts(parts, admin).await?;
-        let path = Path::<SinkPath>::from_request_parts(parts, admin).await;
-        let Path(SinkPath { tenant, sink }) =
-            path.map_err(|error| Problem::bad_request("path", error))?;
-        let name = Name { tenant, sink };
+        let name = name_in_path(parts).await?;
         let is_undeployed = parts.uri.path().ends_with("/failure")
             && admin.operations.undeployed_failure(&name).is_some();
         let sink_id = match admin.fleet.get(&name) {
@@ -94,20 +82,16 @@ impl FromRequestParts<Admin> for Visible {
             }
             None => return Err(Problem::unknown_sink()),
         };
-        Ok(Self {
-            audited: Audited::new(admin, caller.clone(), parts, name, sink_id),
-            admin: admin.clone(),
-            caller,
-        })
+        Ok(Self(Audited::new(admin, caller, parts, name, sink_id)))
     }
 }
 
-impl Visible {
+impl Audited {
     /// Reads the dead-letter store. That cannot be cancelled, so the read keeps its permit even if
     /// the client disconnects.
     async fn read_store(&self, command: Command) -> Result<Value, ActionError> {
-        let permit = self.audited.enqueue().await?;
-        let (operations, name) = (self.admin.operations.clone(), self.audited.name.clone());
+        let permit = self.enqueue().await?;
+        let (operations, name) = (self.admin.operations.clone(), self.name.clone());
         let read = tokio::spawn(async move {
             let _permit = permit;
             operations.recover(name, command).await
@@ -118,7 +102,7 @@ impl Visible {
 }
 
 /// A sink that the caller may recover.
-pub(super) struct Recoverable(Visible);
+pub(super) struct Recoverable(Audited);
 
 impl FromRequestParts<Admin> for Recoverable {
     type Rejection = Problem;
@@ -127,7 +111,7 @@ impl FromRequestParts<Admin> for Recoverable {
         if !Caller::from_request_parts(parts, admin).await?.can_recover {
             return Err(Problem::cannot_recover());
         }
-        Visible::from_request_parts(parts, admin).await.map(Self)
+        Ok(Self(Visible::from_request_parts(parts, admin).await?.0))
     }
 }
 
@@ -140,8 +124,8 @@ impl Recoverable {
         command: Command,
         guard: Option<Busy>,
     ) -> Response {
-        let Visible { admin, audited, .. } = self.0;
-        let name = audited.name.clone();
+        let Self(audited) = self;
+        let (admin, name) = (audited.admin.clone(), audited.name.clone());
         let permit = audited.enqueue().await?;
         let work = async move {
             let _guards = (guard, permit);
@@ -164,7 +148,7 @@ impl Recoverable {
     /// One comparison per tenant bounds the memory and the load on Materialize.
     fn begin_comparison(&self) -> Result<Busy, Problem> {
         let slot = Name {
-            tenant: self.0.audited.name.tenant.clone(),
+            tenant: self.0.name.tenant.clone(),
             sink: "*verify".into(),
         };
         self.0.admin.audit.begin(&slot, "verify").map_err(|_| {
@@ -182,7 +166,7 @@ impl Recoverable {
         (status = 200, body = Vec<DeadLetterSummary>),
         (status = 409, body = Problem, content_type = "application/problem+json", description = "The sink does not store dead letters"),
     ))]
-pub(super) async fn dead_letters(sink: Visible) -> Response {
+pub(super) async fn dead_letters(Visible(sink): Visible) -> Response {
     let mut listed = sink.read_store(Command::ListDeadLetters).await?;
     if !sink.caller.can_recover {
         let letters = listed.as_array_mut().into_iter().flatten();
@@ -204,7 +188,7 @@ pub(super) async fn dead_letters(sink: Visible) -> Response {
     ))]
 pub(super) async fn dead_letter(sink: Recoverable, Path(path): Path<DeadLetterPath>) -> Response {
     sink.require_values()?;
-    sink.0.audited.log_start("show");
+    sink.0.log_start("show");
     sink.0
         .read_store(Command::ShowDeadLetter(path.id))
         .await
@@ -222,7 +206,7 @@ pub(super) async fn dead_letter(sink: Recoverable, Path(path): Path<DeadLetterPa
     ))]
 pub(super) async fn last_failure(sink: Recoverable) -> Response {
     sink.require_values()?;
-    let Visible { admin, audited, .. } = &sink.0;
+    let (admin, audited) = (&sink.0.admin, &sink.0);
     if let Some(failure) = admin.operations.undeployed_failure(&audited.name) {
         audited.log_start("show-failure");
         return Ok(Json(failure));
@@ -293,7 +277,7 @@ pub(super) async fn verify(sink: Recoverable, Body(options): Body<VerifyOptions>
     }
     let _slot = sink.begin_comparison()?;
     // It only reads, so it does not block other actions, and ends with its request.
-    let Visible { admin, audited, .. } = &sink.0;
+    let (admin, audited) = (&sink.0.admin, &sink.0);
     let _permit = audited.enqueue().await?;
     audited.log_start("verify");
     let command = Command::Verify(options);
