@@ -10,9 +10,8 @@ use mz_sink_runtime::{Builtin, ComponentPlace, Failure, load};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
-use super::ProcessArguments;
-use super::advice::Selector;
-use super::client::{Process, part, refusal};
+use super::client::refusal;
+use super::{ProcessArguments, ServedSink};
 use crate::commands::component;
 use crate::commands::runtime::block_on;
 #[cfg(not(server_only))]
@@ -74,7 +73,7 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
         let sink = arguments.server.sink(&name, "deploy").await?;
         match &upload.component {
             Some(ComponentPlace::File(path)) if Builtin::resolve(path).is_none() => {
-                let max_bytes = sink.max_component_bytes.unwrap_or(u64::MAX - 1);
+                let max_bytes = sink.token.max_component_bytes.unwrap_or(u64::MAX - 1);
                 let bytes = read(path, max_bytes, "the tenant's `limits.component.size`")?;
                 body["component"] = STANDARD.encode(bytes).into();
             }
@@ -86,7 +85,8 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
             sink.selector.name
         );
         drop(output::tell(&progress));
-        let sent = sink.send(sink.request(Method::PUT).json(&body)).await;
+        let request = sink.request(Method::PUT, "").json(&body);
+        let sent = arguments.server.send(&sink, request).await;
         sent.map_err(|failure| match failure.code() {
             "unreachable" => failure
                 .map_message(|it| it.append(". The upload may have been applied"))
@@ -100,13 +100,13 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Returns an error if the process cannot be reached or refuses, or that version fails to start.
-pub fn rollback(arguments: &NameArguments) -> Result<(), Failure> {
+pub fn rollback(NameArguments { name, server }: &NameArguments) -> Result<(), Failure> {
     block_on(async {
-        let sink = arguments.server.sink(&arguments.name, "rollback").await?;
-        let path = format!("{}/rollback", sink.path);
-        let request = sink.process.request(Method::POST, &path);
+        let sink = server.sink(name, "rollback").await?;
+        let request = sink.request(Method::POST, "/rollback");
         // Some load balancers respond with 411 to a POST without a length.
-        sink.send(request.header("content-length", "0")).await
+        let request = request.header("content-length", "0");
+        server.send(&sink, request).await
     })
 }
 
@@ -114,10 +114,10 @@ pub fn rollback(arguments: &NameArguments) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Returns an error if the process cannot be reached, or refuses.
-pub fn remove(arguments: &NameArguments) -> Result<(), Failure> {
+pub fn remove(NameArguments { name, server }: &NameArguments) -> Result<(), Failure> {
     block_on(async {
-        let sink = arguments.server.sink(&arguments.name, "remove").await?;
-        sink.send(sink.request(Method::DELETE)).await
+        let sink = server.sink(name, "remove").await?;
+        server.send(&sink, sink.request(Method::DELETE, "")).await
     })
 }
 
@@ -197,17 +197,8 @@ pub fn default_name(config: &Path, component: Option<&ComponentPlace>) -> Option
     Some(file.file_stem()?.to_str()?.to_owned())
 }
 
-/// A sink of one process.
-struct RemoteSink {
-    process: Process,
-    selector: Selector,
-    path: String,
-    max_component_bytes: Option<u64>,
-    json: bool,
-}
-
 impl Server {
-    async fn sink(&self, name: &str, command: &'static str) -> Result<RemoteSink, Failure> {
+    async fn sink(&self, name: &str, command: &'static str) -> Result<ServedSink, Failure> {
         let usage = |text: &str| Failure::usage("arguments", text);
         let process = self.place.single()?;
         let token: TokenInfo = process.get("/api/v1/token").await?;
@@ -215,7 +206,8 @@ impl Server {
         if !token.can_write {
             return Err(refusal(&Problem::cannot_write()));
         }
-        let (tenant, sink) = match (name.split_once('/'), &token.tenant) {
+        let own = token.tenant.clone();
+        let (tenant, sink) = match (name.split_once('/'), &own) {
             (Some((tenant, _)), Some(own)) if tenant != own => {
                 let text = format!("the token belongs to the tenant {}", one_line(own));
                 return Err(Failure::failed("other-tenant", text));
@@ -234,36 +226,24 @@ impl Server {
             let text = format!("{name:?} is not a valid sink name");
             return Err(usage(&text).advise("use only A-Z a-z 0-9 _ -"));
         }
-        let selector = self.place.selector(&format!("{tenant}/{sink}"));
-        Intent::action(command, true).announce(&process.describe(&selector.name));
-        Ok(RemoteSink {
-            selector,
-            path: format!("/api/v1/sinks/{}/{}", part(tenant), part(sink)),
-            max_component_bytes: token.max_component_bytes,
-            json: self.json,
-            process,
-        })
-    }
-}
-
-impl RemoteSink {
-    fn request(&self, method: Method) -> RequestBuilder {
-        self.process.request(method, &self.path)
+        let sink = ServedSink::new(&self.place, process, token, (tenant, sink));
+        Intent::action(command, true).announce(&sink.describe());
+        Ok(sink)
     }
 
-    async fn send(&self, request: RequestBuilder) -> Result<(), Failure> {
-        let response = self.process.send(request).await;
-        let response = response.map_err(|failure| self.selector.qualify(failure))?;
+    async fn send(&self, sink: &ServedSink, request: RequestBuilder) -> Result<(), Failure> {
+        let response = sink.process.send(request).await;
+        let response = response.map_err(|failure| sink.selector.qualify(failure))?;
         let response = response.json::<Value>().await;
         let response = response.map_err(|error| Failure::failed("http", error))?;
         let message = response["message"].as_str().unwrap_or("done");
         output::print(&if self.json {
             output::json(&format!(
                 "{}\n",
-                json!({ "sink": self.selector.name, "message": message })
+                json!({ "sink": sink.selector.name, "message": message })
             ))
         } else {
-            format!("{}: {}\n", self.selector.name, one_line(message))
+            format!("{}: {}\n", sink.selector.name, one_line(message))
         })
     }
 }

@@ -10,6 +10,7 @@ mod recover;
 mod report;
 
 pub use act::{Arguments as ActArguments, run as act};
+pub use client::part;
 pub use deploy::{
     Arguments as DeployArguments, NameArguments, default_name, deploy, remove, rollback,
 };

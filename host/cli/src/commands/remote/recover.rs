@@ -1,12 +1,12 @@
-//! The requests of `status`, `dlq`, `verify` and `resnapshot` to a server.
+//! Requests about one sink on a server.
 
-use mz_sink_admin::recovery::{Command, DeadLetterSummary};
+use mz_sink_admin::recovery::DeadLetterSummary;
 use mz_sink_admin::{Problem, Status, TokenInfo};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::last_failure::LastFailure;
-use reqwest::Method;
+use reqwest::{Method, RequestBuilder};
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::Value;
 
 use super::advice::Selector;
 use super::client::{Process, part, refusal};
@@ -16,8 +16,8 @@ use crate::output::one_line;
 
 /// A sink on a server.
 pub struct ServedSink {
-    process: Process,
-    token: TokenInfo,
+    pub(super) process: Process,
+    pub(super) token: TokenInfo,
     path: String,
     /// How a command line selects it.
     pub selector: Selector,
@@ -81,7 +81,7 @@ impl ServedSink {
         })
     }
 
-    fn new(
+    pub(super) fn new(
         server: &ProcessArguments,
         process: Process,
         token: TokenInfo,
@@ -151,36 +151,31 @@ impl ServedSink {
     /// Lists the dead letters.
     ///
     /// # Errors
-    /// As [`Self::execute`].
+    /// As [`Self::get`].
     pub fn dead_letters(&self) -> Result<Vec<DeadLetterSummary>, Failure> {
-        block_on(self.execute(Command::ListDeadLetters))
+        block_on(self.get("/dead-letters"))
     }
 
-    /// Has the server's executor run a command, for as long as it takes.
+    /// Reads one of the sink's routes, for as long as the server's executor takes.
     ///
     /// # Errors
     /// Returns an error if the server is unreachable or refuses, or the command fails.
-    pub async fn execute<T: DeserializeOwned>(&self, command: Command) -> Result<T, Failure> {
-        let request = |method, route: &str| {
-            let path = format!("{}/{route}", self.path);
-            self.process.request(method, &path)
-        };
-        let post = |route, body| request(Method::POST, route).json(&body);
-        let request = match command {
-            Command::ListDeadLetters => request(Method::GET, "dead-letters"),
-            Command::ShowDeadLetter(id) => {
-                request(Method::GET, &format!("dead-letters/{}", part(&id)))
-            }
-            Command::Replay { ids, dry_run } => post(
-                "dead-letters/replay",
-                json!({ "ids": ids, "dry_run": dry_run }),
-            ),
-            Command::Discard(ids) => post("dead-letters/discard", json!({ "ids": ids })),
-            Command::Resnapshot(views) => post("resnapshot", json!({ "views": views })),
-            Command::AcceptEnvironment => post("resnapshot", json!({ "accept_environment": true })),
-            Command::Verify(options) => post("verify", json!(options)),
-            Command::Repair(options) => post("repair", json!(options)),
-        };
+    pub async fn get<T: DeserializeOwned>(&self, route: &str) -> Result<T, Failure> {
+        self.execute(self.request(Method::GET, route)).await
+    }
+
+    /// Like [`Self::get`], for a command with a request body.
+    pub async fn post<T: DeserializeOwned>(&self, route: &str, body: Value) -> Result<T, Failure> {
+        let request = self.request(Method::POST, route).json(&body);
+        self.execute(request).await
+    }
+
+    /// Starts a request for `route`, which is appended to the sink's path.
+    pub(super) fn request(&self, method: Method, route: &str) -> RequestBuilder {
+        self.process.request(method, &(self.path.clone() + route))
+    }
+
+    async fn execute<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, Failure> {
         let response = self.process.json(request).await;
         response.map_err(|failure| match failure.code() {
             "unknown-sink" => {

@@ -4,14 +4,13 @@
 //! Each method returns the error of the executor's method of the same name, or a connection error.
 
 use mz_sink_admin::recovery::{
-    Command, DeadLetterSummary, RepairOptions, RepairReport, ReplayReport, VerifyOptions,
-    ViewReport,
+    DeadLetterSummary, RepairOptions, RepairReport, ReplayReport, VerifyOptions, ViewReport,
 };
 use mz_sink_runtime::Failure;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Target, tell};
-use crate::commands::remote::ServedSink;
+use crate::commands::remote::{ServedSink, part};
 
 impl Target {
     /// Lists the dead letters, and prints the executor's notes about those that it ignores.
@@ -22,7 +21,7 @@ impl Target {
                 executor.take_notes().iter().for_each(|note| tell(note));
                 letters
             }
-            Self::Remote(sink) => sink.execute(Command::ListDeadLetters).await,
+            Self::Remote(sink) => sink.get("/dead-letters").await,
         }
     }
 
@@ -30,7 +29,7 @@ impl Target {
     pub async fn dead_letter(&mut self, id: String) -> Result<Value, Failure> {
         match self {
             Self::Local(executor) => executor.dead_letter(id).await,
-            Self::Remote(sink) => sink.execute(Command::ShowDeadLetter(id)).await,
+            Self::Remote(sink) => sink.get(&format!("/dead-letters/{}", part(&id))).await,
         }
     }
 
@@ -42,7 +41,10 @@ impl Target {
     ) -> Result<ReplayReport, Failure> {
         match self {
             Self::Local(executor) => executor.replay(ids, dry_run).await,
-            Self::Remote(sink) => sink.execute(Command::Replay { ids, dry_run }).await,
+            Self::Remote(sink) => {
+                let body = json!({ "ids": ids, "dry_run": dry_run });
+                sink.post("/dead-letters/replay", body).await
+            }
         }
     }
 
@@ -50,7 +52,9 @@ impl Target {
     pub async fn discard(&mut self, ids: Vec<String>) -> Result<String, Failure> {
         match self {
             Self::Local(executor) => executor.discard(ids).await,
-            Self::Remote(sink) => summary(sink, Command::Discard(ids)).await,
+            Self::Remote(sink) => {
+                summary(sink, "/dead-letters/discard", json!({ "ids": ids })).await
+            }
         }
     }
 
@@ -58,7 +62,7 @@ impl Target {
     pub async fn resnapshot(&mut self, views: &[String]) -> Result<String, Failure> {
         match self {
             Self::Local(executor) => executor.resnapshot(views).await,
-            Self::Remote(sink) => summary(sink, Command::Resnapshot(views.into())).await,
+            Self::Remote(sink) => summary(sink, "/resnapshot", json!({ "views": views })).await,
         }
     }
 
@@ -66,7 +70,9 @@ impl Target {
     pub async fn accept_environment(&mut self) -> Result<String, Failure> {
         match self {
             Self::Local(executor) => executor.accept_environment().await,
-            Self::Remote(sink) => summary(sink, Command::AcceptEnvironment).await,
+            Self::Remote(sink) => {
+                summary(sink, "/resnapshot", json!({ "accept_environment": true })).await
+            }
         }
     }
 
@@ -74,7 +80,7 @@ impl Target {
     pub async fn verify(&mut self, options: VerifyOptions) -> Result<Vec<ViewReport>, Failure> {
         match self {
             Self::Local(executor) => executor.verify(options).await,
-            Self::Remote(sink) => sink.execute(Command::Verify(options)).await,
+            Self::Remote(sink) => sink.post("/verify", json!(options)).await,
         }
     }
 
@@ -82,14 +88,14 @@ impl Target {
     pub async fn repair(&mut self, options: RepairOptions) -> Result<RepairReport, Failure> {
         match self {
             Self::Local(executor) => executor.repair(options).await,
-            Self::Remote(sink) => sink.execute(Command::Repair(options)).await,
+            Self::Remote(sink) => sink.post("/repair", json!(options)).await,
         }
     }
 }
 
 /// Runs a command whose response is only a summary. The command has taken effect by then, so a
 /// response of another shape, which another version might send, is not an error.
-async fn summary(sink: &ServedSink, command: Command) -> Result<String, Failure> {
-    let response: Value = sink.execute(command).await?;
+async fn summary(sink: &ServedSink, route: &str, body: Value) -> Result<String, Failure> {
+    let response: Value = sink.post(route, body).await?;
     Ok(response["message"].as_str().unwrap_or("done").into())
 }
