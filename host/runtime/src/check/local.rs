@@ -19,22 +19,15 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
     );
     report.add(Finding::ok("component", "", text))?;
     let config = &deployment.config;
-    for finding in crate::grants::check_imports(deployment) {
-        report.add(finding)?;
-    }
-    for finding in crate::grants::check(deployment) {
-        report.add(finding)?;
-    }
+    report.extend(crate::grants::check_imports(deployment))?;
+    report.extend(crate::grants::check(deployment))?;
     report.add(mz_sink_http::check_secrets(config))?;
     for unset in config.unset_variables() {
         report.add(Finding::bad("config", "", Level::Error, unset))?;
     }
-    for warning in config.warnings() {
-        report.add(Finding::bad("config", "", Level::Warning, warning))?;
-    }
-    for warning in crate::route::schema_warnings(config, &inspection.name) {
-        report.add(Finding::bad("config", "", Level::Warning, warning))?;
-    }
+    report.warn("config", "", config.warnings())?;
+    let of_schema = crate::route::schema_warnings(config, &inspection.name);
+    report.warn("config", "", of_schema)?;
     let letters = &deployment.config.dead_letter.path;
     report.add(match letters {
         None if config.dead_letter_store.is_some() => match crate::dead_letters::list(config) {
@@ -62,9 +55,7 @@ pub(super) fn check(deployment: &Deployment, report: &mut Report) -> Result<(), 
             "are consistent and fit this machine",
         ))?;
     }
-    for warning in warnings {
-        report.add(Finding::bad("limits", "", Level::Warning, warning))?;
-    }
+    report.warn("limits", "", warnings)?;
     let spill = deployment.config.buffer.dir.clone();
     let spill = spill.unwrap_or_else(std::env::temp_dir);
     report.add(folder("buffer", &spill))

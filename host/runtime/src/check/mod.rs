@@ -9,7 +9,6 @@ mod source;
 mod target;
 mod verify;
 
-use mz_sink_core::check::{Finding, Level};
 use mz_sink_core::checkpoint::Checkpoint;
 use mz_sink_core::recovery::{Forecast, LedgerState, Recovery};
 use mz_sink_core::session::SessionError;
@@ -45,9 +44,7 @@ pub async fn run(
     if spec.keeps_ledger() {
         report.add(local::ledger(deployment).await?)?;
     }
-    for finding in CAPABILITIES.preflight(&deployment.config).await {
-        report.add(finding)?;
-    }
+    report.extend(CAPABILITIES.preflight(&deployment.config).await)?;
     let session = deployment.session();
     let mut source = deployment.source();
     let seen = source::check(&mut source, &session, &spec, options.skip_data, report).await?;
@@ -55,14 +52,8 @@ pub async fn run(
     let mut forecast = Forecast::new(&spec, &session, &objects);
     let mut total = (!objects.is_empty()).then(Size::default);
     for (found, view) in objects.iter().zip(&views) {
-        if let Some(warning) = spec.settings().schema.text_form_warning(&found.object) {
-            report.add(Finding::bad(
-                "values",
-                &found.object.name(),
-                Level::Warning,
-                warning,
-            ))?;
-        }
+        let warning = spec.settings().schema.text_form_warning(&found.object);
+        report.warn("values", &found.object.name(), warning)?;
         let (findings, size) = plan::check(
             &mut source,
             forecast,
@@ -71,17 +62,13 @@ pub async fn run(
             options.skip_data,
         )
         .await;
-        for finding in findings {
-            report.add(finding)?;
-        }
+        report.extend(findings)?;
         total = total.zip(size).map(|(total, size)| Size {
             rows: total.rows.saturating_add(size.rows),
             bytes: total.bytes.saturating_add(size.bytes),
         });
     }
-    if let Some(finding) = verify::check(deployment, total) {
-        report.add(finding)?;
-    }
+    report.extend(verify::check(deployment, total))?;
     let (of_target, unresolved) = (["target", "checkpoint"], "the views could not be resolved");
     let mut resumes = None;
     if options.skip_target {

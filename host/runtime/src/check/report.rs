@@ -1,6 +1,6 @@
 //! Collects the findings of the preflight checks.
 
-use mz_sink_core::check::Finding;
+use mz_sink_core::check::{Finding, Level};
 
 use crate::failure::Failure;
 
@@ -34,6 +34,22 @@ impl Report {
         (self.on_finding)(&finding)?;
         self.findings.push(finding);
         Ok(())
+    }
+
+    /// Adds findings in order.
+    pub(super) fn extend(&mut self, all: impl IntoIterator<Item = Finding>) -> Result<(), Failure> {
+        all.into_iter().try_for_each(|finding| self.add(finding))
+    }
+
+    /// Adds a warning of `check` for each text.
+    pub(super) fn warn(
+        &mut self,
+        check: &'static str,
+        subject: &str,
+        texts: impl IntoIterator<Item = impl ToString>,
+    ) -> Result<(), Failure> {
+        let warning = |text| Finding::bad(check, subject, Level::Warning, text);
+        self.extend(texts.into_iter().map(warning))
     }
 
     /// Adds a "skipped" finding with the reason `why` for each of `checks`.

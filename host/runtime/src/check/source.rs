@@ -86,9 +86,7 @@ pub(super) async fn check(
             let probe = statements::probe_retention(&found.named()[0].full_name);
             support = RetentionSupport::from_probe(&source.run(&probe).await);
         }
-        for finding in Forecast::new(spec, session, &objects).check_history(&found, support) {
-            report.add(finding)?;
-        }
+        report.extend(Forecast::new(spec, session, &objects).check_history(&found, support))?;
         let relies_on_key = spec.relies_on_key(session, &configured);
         if relies_on_key {
             // An error from `prove_keys` matters only if no key is configured, because a configured
@@ -123,9 +121,7 @@ pub(super) async fn check(
                     report.add(key)?;
                     report.add(spec.check_key(&found, &configured.key))?;
                 }
-                if let Some(finding) = finding {
-                    report.add(finding)?;
-                }
+                report.extend(finding)?;
                 views.extend(declared_view(&found, view, session, spec, report)?);
             }
         }

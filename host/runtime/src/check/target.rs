@@ -54,9 +54,7 @@ pub(super) async fn check(
         None
     };
     sink.close().await;
-    for finding in sink.sink.0.capabilities_mut().findings() {
-        report.add(finding)?;
-    }
+    report.extend(sink.sink.0.capabilities_mut().findings())?;
     let stored = match opened {
         Ok(stored) => stored,
         Err(error) => {
@@ -70,9 +68,7 @@ pub(super) async fn check(
         }
     };
     report.add(Finding::ok("target", "", "the sink can be opened"))?;
-    if let Some(finding) = credentials {
-        report.add(finding)?;
-    }
+    report.extend(credentials)?;
     let unlisted = |error| {
         vec![Objection::Refusal(
             SessionError::of_sink("list", error).message(),
@@ -85,11 +81,7 @@ pub(super) async fn check(
         })?;
     }
     match diagnosed {
-        Ok(warnings) => {
-            for warning in warnings {
-                report.add(Finding::bad("target", "", Level::Warning, warning))?;
-            }
-        }
+        Ok(warnings) => report.warn("target", "", warnings)?,
         Err(error) => {
             let error = SessionError::of_sink("diagnose", error);
             report.add(check::failed("target", "", &error))?;
@@ -107,9 +99,7 @@ pub(super) async fn check(
         report.add(check::failed(subject, "", &error))?;
         return Ok(None);
     }
-    for warning in deployment.state()?.warnings() {
-        report.add(Finding::bad("target", "", Level::Warning, warning))?;
-    }
+    report.warn("target", "", deployment.state()?.warnings())?;
     let sends_events = deployment.inspection.guarantee == Guarantee::AtLeastOnce;
     if sends_events && stored.is_none() && deployment.config.checkpoint.store.is_none() {
         let text = "this sink sends events and may not be able to store a checkpoint; if a run \
@@ -143,8 +133,6 @@ pub(super) async fn check(
         forecast.ledger = LedgerState::Invalid;
     }
     let (findings, resumes) = forecast.check_checkpoint(stored, views);
-    for finding in findings {
-        report.add(finding)?;
-    }
+    report.extend(findings)?;
     Ok(resumes)
 }
