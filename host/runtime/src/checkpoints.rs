@@ -112,10 +112,7 @@ pub(crate) fn open(config: &Config, place: &CheckpointStore) -> Result<Checkpoin
             Checkpoints::File(file)
         }
         CheckpointStore::Postgres(name) => {
-            let connection = config.postgres.get(name);
-            let connection = connection
-                .ok_or_else(|| wrong(format!("there is no [postgres.{name}]; add it")))?;
-            let connect = load::connect_source(&Arc::new(config.clone()), name, connection)?;
+            let connect = load::store_connection(config, "checkpoint.store", name)?;
             let sink_id = config.sink_id.clone();
             let store = PostgresCheckpoint::new(sink_id, name.clone(), connect);
             Checkpoints::Postgres(Box::new(store))

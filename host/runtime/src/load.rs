@@ -1,6 +1,7 @@
 //! Loads configurations and components, with the sandbox's engine and limits.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use mz_sink_builtins::Builtin;
 use mz_sink_config::{self as config, ComponentPlace, Config};
@@ -205,6 +206,17 @@ fn compiler(limits: &config::ComponentLimits) -> Result<Compiler, Failure> {
         timeout: limits.compile_timeout,
         compiled_size: limits.compiled_size,
     }))
+}
+
+/// Returns the source of connections to `[postgres.NAME]`, for the store that `setting` selects.
+pub(crate) fn store_connection(
+    config: &Config,
+    setting: &str,
+    name: &str,
+) -> Result<mz_sink_connect::ConnectSource, Failure> {
+    let missing = || config.wrong(setting, format!("there is no [postgres.{name}]; add it"));
+    let connection = config.postgres.get(name).ok_or_else(missing)?;
+    Ok(connect_source(&Arc::new(config.clone()), name, connection)?)
 }
 
 /// Returns the default directory for cached components, under `XDG_CACHE_HOME` or `~/.cache`.

@@ -1,7 +1,6 @@
 //! Opens the file or the table that keeps a sink's dead letters.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use mz_sink_checkpoints::{DeadLetterTable, DeadLetterTableError};
 use mz_sink_config::Config;
@@ -91,12 +90,7 @@ pub(crate) fn table_at(config: &Config, key: &str) -> Result<Option<DeadLetterTa
     let Some(store) = &config.dead_letter_store else {
         return Ok(None);
     };
-    let name = &store.connection;
-    let connection = config.postgres.get(name).ok_or_else(|| {
-        let text = format!("there is no [postgres.{name}]; add it");
-        config.wrong("dead_letter.store", text)
-    })?;
-    let connect = load::connect_source(&Arc::new(config.clone()), name, connection)?;
+    let connect = load::store_connection(config, "dead_letter.store", &store.connection)?;
     Ok(Some(DeadLetterTable::new(key.into(), connect)))
 }
 

@@ -173,17 +173,8 @@ impl State {
     ) -> Result<Self, Failure> {
         let config = Arc::new(as_configured(config));
         let database = config.ledger.connection().map(|name| {
-            let missing = || {
-                config.wrong(
-                    "ledger.store",
-                    format!("there is no [postgres.{name}]; add it"),
-                )
-            };
-            let connection = config.postgres.get(name).ok_or_else(missing)?;
-            Ok::<_, Failure>((
-                name.clone(),
-                load::connect_source(&config, name, connection)?,
-            ))
+            let connect = load::store_connection(&config, "ledger.store", name);
+            connect.map(|connect| (name.clone(), connect))
         });
         let mut selection = Selection::presumed(&config);
         let sink = &mut selection.facts.sink;
