@@ -165,6 +165,15 @@ impl Deployment {
         Ok(self.state.get_or_init(|| state))
     }
 
+    /// Reads the text of the sink's checkpoint, if it has one. Internal.
+    #[doc(hidden)]
+    pub async fn stored_checkpoint(&self) -> Result<Option<String>, Failure> {
+        let (mut source, mut sink) = (self.source(), self.sink()?);
+        let standing = mz_sink_driver::standing(&mut source, &mut sink, &self.session()).await;
+        let standing = standing.map_err(|error| Failure::of_session(&error))?;
+        Ok(standing.stored)
+    }
+
     /// Returns the loaded component, so that another deployment can reuse it.
     pub fn loaded(&self) -> LoadedComponent {
         (self.component.clone(), self.inspection.clone())

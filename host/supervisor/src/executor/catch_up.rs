@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mz_sink_config::VerifySettings;
 use mz_sink_runtime::once::OnceGuard;
-use mz_sink_runtime::{Deployment, Failure, UpstreamSlot, Worker, WorkerContext, checkpoint_ops};
+use mz_sink_runtime::{Failure, UpstreamSlot, Worker, WorkerContext};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -53,7 +53,7 @@ impl Executor {
     /// Returns an error if the checkpoint cannot be read.
     pub async fn is_stopped(&mut self) -> Result<bool, Failure> {
         let deployment = self.deployment().await?;
-        let Some(first) = checkpoint(&deployment).await? else {
+        let Some(first) = deployment.stored_checkpoint().await? else {
             return Ok(false);
         };
         let silence = deployment.session().idle_interval() + COMMIT_MARGIN;
@@ -61,7 +61,7 @@ impl Executor {
         let started = Instant::now();
         while started.elapsed() < silence {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if checkpoint(&deployment).await?.as_ref() != Some(&first) {
+            if deployment.stored_checkpoint().await?.as_ref() != Some(&first) {
                 return Ok(false);
             }
         }
@@ -95,11 +95,4 @@ impl Executor {
         self.differences = None;
         worker.run(shutdown).await
     }
-}
-
-async fn checkpoint(deployment: &Deployment) -> Result<Option<String>, Failure> {
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-    let position = mz_sink_driver::standing(&mut source, &mut sink, &deployment.session()).await;
-    let position = position.map_err(|error| checkpoint_ops::session_failure(&error))?;
-    Ok(position.stored)
 }

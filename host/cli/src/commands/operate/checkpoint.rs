@@ -58,33 +58,35 @@ enum Command {
         yes: bool,
     },
     /// Let a component that was only renamed resume from the checkpoint, without a snapshot.
-    AcceptComponent {
-        #[command(flatten)]
-        sink: ChosenSink,
-        /// Skip the confirmation prompt.
-        #[arg(long, short)]
-        yes: bool,
-    },
+    AcceptComponent(Update),
     /// Confirm that a changed embeddings endpoint serves the same model, so the stored vectors stay valid.
-    AcceptEndpoint {
-        #[command(flatten)]
-        sink: ChosenSink,
-        /// Skip the confirmation prompt.
-        #[arg(long, short)]
-        yes: bool,
-    },
+    AcceptEndpoint(Update),
     /// Discard the sink's progress, for example if it cannot resume from its checkpoint. The sink
     /// restarts with a snapshot of every view, which replaces the rows in the target.
     ///
     /// A corrupt checkpoint file is never overwritten. Replace it with its `.previous` file, or
     /// delete it first.
-    Reset {
-        #[command(flatten)]
-        sink: ChosenSink,
-        /// Skip the confirmation prompt.
-        #[arg(long, short)]
-        yes: bool,
-    },
+    Reset(Update),
+}
+
+#[derive(clap::Args)]
+struct Update {
+    #[command(flatten)]
+    sink: ChosenSink,
+    /// Skip the confirmation prompt.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl Update {
+    fn run(
+        &self,
+        command: &'static str,
+        update: impl AsyncFn(&Deployment, bool) -> Result<String, Failure>,
+    ) -> Result<String, Failure> {
+        let update = async |deployment: Deployment| update(&deployment, self.yes).await;
+        with_sink(&self.sink, Intent::action(command, self.yes), update)
+    }
 }
 
 /// Shows or writes the checkpoint.
@@ -122,36 +124,22 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             let import = async |deployment| import(&deployment, &given, *rows_copied, *yes).await;
             with_sink(&sink.clone().into(), intent, import)
         }
-        Command::AcceptComponent { sink, yes } => {
-            let intent = Intent::action("checkpoint accept-component", *yes);
-            with_sink(sink, intent, async |it| accept_component(&it, *yes).await)
+        Command::AcceptComponent(update) => {
+            update.run("checkpoint accept-component", accept_component)
         }
-        Command::AcceptEndpoint { sink, yes } => {
-            let intent = Intent::action("checkpoint accept-endpoint", *yes);
-            with_sink(sink, intent, async |deployment| {
-                accept_endpoint(&deployment, *yes).await
-            })
+        Command::AcceptEndpoint(update) => {
+            update.run("checkpoint accept-endpoint", accept_endpoint)
         }
-        Command::Reset { sink, yes } => {
-            let intent = Intent::action("checkpoint reset", *yes);
-            with_sink(sink, intent, async |it| reset(&it, *yes).await)
-        }
+        Command::Reset(update) => update.run("checkpoint reset", reset),
     };
     output::print(&text?)
 }
 
 async fn stored(deployment: &Deployment) -> Result<String, Failure> {
-    let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
-    let session = deployment.session();
-    let standing = mz_sink_driver::standing(&mut source, &mut sink, &session).await;
-    let standing = standing.map_err(|error| checkpoint_ops::session_failure(&error))?;
-    match standing.stored {
-        Some(text) => Ok(text),
-        None => Err(
-            Failure::failed("nothing-committed", "there is no checkpoint yet")
-                .map_message(|it| it.advise_after(": ", "run the sink first")),
-        ),
-    }
+    deployment.stored_checkpoint().await?.ok_or_else(|| {
+        Failure::failed("nothing-committed", "there is no checkpoint yet")
+            .map_message(|it| it.advise_after(": ", "run the sink first"))
+    })
 }
 
 fn shown(found: &Checkpoint) -> String {

@@ -7,10 +7,10 @@ use mz_sink_driver::{Belongings, SteerFailure};
 use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters, last_failure};
 
+use super::with_sink;
 use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::confirm;
-use crate::commands::runtime::block_on;
-use crate::commands::target::{Intent, announce_local};
+use crate::commands::target::Intent;
 use crate::output::{self, one_line};
 use crate::telemetry::{self, LogFormat};
 
@@ -36,10 +36,8 @@ pub struct Arguments {
 /// When it cannot be removed from its target.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     telemetry::start(LogFormat::Text);
-    let (component, config) = arguments.sink.find()?;
-    announce_local(&component, &config, Intent::action("retire", arguments.yes));
-    block_on(async {
-        let deployment = Deployment::load(&component, config, None).await?;
+    let intent = Intent::action("retire", arguments.yes);
+    with_sink(&arguments.sink, intent, async |deployment: Deployment| {
         let session = deployment.session();
         let (mut source, mut sink) = (deployment.source(), deployment.sink()?);
         let found = mz_sink_driver::belongings(&mut source, &mut sink, &session).await;
