@@ -77,13 +77,8 @@ impl Version {
     }
 }
 
-/// The result of preparing a worker.
-enum Prepared {
-    Ready(Box<Worker>),
-    Failed(Failure),
-    /// The desired state changed in the meantime.
-    Outdated,
-}
+/// A worker that is ready to run, or the reason why there is none.
+type Prepared = Result<Box<Worker>, Failure>;
 
 /// What runs next; `None` at the end.
 type Next = Option<Box<Version>>;
@@ -157,9 +152,8 @@ impl SinkSupervisor {
             let ready = match version.worker.take() {
                 Some(worker) => Ok(worker),
                 None => match self.prepare(&version.sink, version.loaded.clone()).await {
-                    Prepared::Ready(worker) => Ok(worker),
-                    Prepared::Failed(failure) => Err(failure),
-                    Prepared::Outdated => {
+                    Some(prepared) => prepared,
+                    None => {
                         next = self.desired.changed().await.map(Version::new);
                         continue;
                     }
@@ -201,7 +195,9 @@ impl SinkSupervisor {
                 WorkerOutcome::Failed {
                     failure,
                     has_committed,
-                } if failure.is_fenced() && self.launcher.resources.take_over_after.is_some() => {
+                } if failure.is_fenced()
+                    && self.launcher.resources.serve.take_over_after.is_some() =>
+                {
                     before = None;
                     self.stand_by(&failure, has_committed);
                     Some(version)
@@ -241,14 +237,15 @@ impl SinkSupervisor {
         }
     }
 
-    /// Prepares a worker, unless the desired state changes first.
-    async fn prepare(&self, sink: &Arc<TenantSink>, loaded: Option<LoadedComponent>) -> Prepared {
+    /// Prepares a worker, or returns `None` if the desired state changes first.
+    async fn prepare(
+        &self,
+        sink: &Arc<TenantSink>,
+        loaded: Option<LoadedComponent>,
+    ) -> Option<Prepared> {
         tokio::select! {
-            ready = self.launcher.launch(sink.clone(), loaded, self.standby) => match ready {
-                Ok(worker) => Prepared::Ready(worker),
-                Err(failure) => Prepared::Failed(failure),
-            },
-            () = self.desired.superseded() => Prepared::Outdated,
+            ready = self.launcher.launch(sink.clone(), loaded, self.standby) => Some(ready),
+            () = self.desired.superseded() => None,
         }
     }
 
@@ -365,15 +362,15 @@ impl SinkSupervisor {
                         prepared = self.prepare(&version.sink, None) => prepared,
                         () = limit => break Some(version),
                     };
-                    if let Prepared::Failed(failure) = &prepared {
+                    if let Some(Err(failure)) = &prepared {
                         self.note_failed(&version.sink, failure);
                     }
                     match prepared {
-                        Prepared::Ready(worker) => {
+                        Some(Ok(worker)) => {
                             version.worker = Some(worker);
                             break Some(version);
                         }
-                        Prepared::Failed(failure) if has_other_grants => {
+                        Some(Err(failure)) if has_other_grants => {
                             // The error may be in the sink's own configuration.
                             let former = self.with_grants_of(sink, &loaded, new).await;
                             let what = match &former {
@@ -386,11 +383,11 @@ impl SinkSupervisor {
                             self.report(&failure, what);
                             break Some(former.unwrap_or(version));
                         }
-                        Prepared::Failed(failure) => {
+                        Some(Err(failure)) => {
                             self.report(&failure, "the change is invalid, so the sink continues unchanged");
                         }
                         // The next iteration sees the newer desired state.
-                        Prepared::Outdated => {}
+                        None => {}
                     }
                 }
             }
@@ -422,10 +419,7 @@ impl SinkSupervisor {
         // Invert the digest, because this version must never match the one in the files.
         sink.content = !sink.content;
         let sink = Arc::new(sink);
-        let worker = match self.prepare(&sink, Some(loaded.clone())).await {
-            Prepared::Ready(worker) => worker,
-            Prepared::Failed(_) | Prepared::Outdated => return None,
-        };
+        let worker = self.prepare(&sink, Some(loaded.clone())).await?.ok()?;
         Some(Box::new(Version {
             sink,
             loaded: Some(loaded.clone()),

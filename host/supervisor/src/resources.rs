@@ -56,8 +56,6 @@ pub struct SharedResources {
     pub engine: Engine,
     /// A separate runtime for guests, so that they cannot delay host tasks.
     pub threads: Handle,
-    /// See [`Serve::take_over_after`].
-    pub take_over_after: Option<Duration>,
     /// Sinks that run at the same time.
     slots: FairSemaphore,
     /// Components that compute at the same time.
@@ -66,7 +64,6 @@ pub struct SharedResources {
     loading: FairSemaphore,
     /// Limits concurrent compilation.
     compiling: FairSemaphore,
-    compilers: usize,
     /// Connections to Materialize.
     sessions: FairSemaphore,
     /// The maximum number of connections to Materialize.
@@ -118,12 +115,10 @@ impl SharedResources {
             serve: serve.clone(),
             engine,
             threads,
-            take_over_after: serve.take_over_after,
             slots: FairSemaphore::for_long(sinks as usize),
             processor: FairSemaphore::new(cores()),
             loading: FairSemaphore::new(LOADING),
             compiling: FairSemaphore::new(serve.compiling.max(1)),
-            compilers: serve.compiling,
             sessions: FairSemaphore::for_long(serve.sessions.max(1)),
             connections: serve.sessions.max(1),
             tenants: Mutex::default(),
@@ -148,7 +143,7 @@ impl SharedResources {
                 }),
                 compiling: self.compiling.share(Quota {
                     weight: 1,
-                    most: self.compilers.saturating_sub(1).max(1),
+                    most: self.serve.compiling.saturating_sub(1).max(1),
                 }),
                 sessions: fair(&self.sessions),
                 rate_limiter: RateLimiter::default(),
@@ -167,25 +162,22 @@ impl SharedResources {
     /// one, so renaming does not reset them.
     pub fn counts(&self, name: &SinkName, sink: &TenantSink) -> Counts {
         let mut all = lock(&self.counts);
-        if !all.contains_key(name) {
+        let known = all.remove(name).or_else(|| {
             let is_gone = |(other, counted): &(&SinkName, &SinkUsage)| {
                 other.tenant == name.tenant && !counted.is_present
             };
             let gone = all.iter().filter(is_gone);
             let last = gone.max_by_key(|(_, counted)| counted.used);
             let gone = last.map(|(other, _)| other.clone());
-            let counted = gone.and_then(|gone| all.remove(&gone));
-            let counted = counted.unwrap_or_else(|| SinkUsage {
-                tenant_written: sink.tenant_written,
-                counts: Counts::default(),
-                used: Instant::now(),
-                is_present: true,
-            });
-            all.insert(name.clone(), counted);
-        }
-        let Some(counted) = all.get_mut(name) else {
-            return Counts::default();
-        };
+            all.remove(&gone?)
+        });
+        let counted = known.unwrap_or_else(|| SinkUsage {
+            tenant_written: sink.tenant_written,
+            counts: Counts::default(),
+            used: Instant::now(),
+            is_present: true,
+        });
+        let counted = all.entry(name.clone()).or_insert(counted);
         counted.is_present = true;
         if counted.tenant_written != sink.tenant_written {
             counted.tenant_written = sink.tenant_written;

@@ -19,7 +19,7 @@ impl SinkSupervisor {
     /// Enters standby after another process has taken over. The next worker waits until that
     /// process has committed nothing for a while.
     pub(super) fn stand_by(&mut self, failure: &Failure, has_committed: bool) {
-        let first = self.launcher.resources.take_over_after;
+        let first = self.launcher.resources.serve.take_over_after;
         // Two processes could keep interrupting each other's long snapshot, so a process that has
         // committed nothing doubles its wait.
         let longer = self.standby.filter(|_| !has_committed);
@@ -85,7 +85,7 @@ impl SinkSupervisor {
     /// sink. This process would otherwise keep reporting a failure that is over.
     async fn change_or_rejoin(&mut self, version: Box<Version>) -> Next {
         let record = self.launcher.record.clone();
-        let standby = (self.launcher.resources.take_over_after).filter(|_| self.may_rejoin);
+        let standby = (self.launcher.resources.serve.take_over_after).filter(|_| self.may_rejoin);
         tokio::select! {
             next = self.change() => next,
             () = monitor::other_process_delivers(&record), if standby.is_some() => {
