@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::commands::chosen::Scope;
+use crate::commands::runtime::block_on;
 use crate::commands::{component, settings};
 use crate::config::{self, ComponentPlace, Config};
 use crate::output::{self, one_line};
@@ -47,8 +48,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             (sink.component()?, Some(sink.config))
         }
     };
-    let runtime = Runtime::new().map_err(|e| Failure::failed("runtime", e))?;
-    let (file, _temporary) = runtime.block_on(fetch::scoped(&place, config.as_ref()))?;
+    let (file, _temporary) = block_on(fetch::scoped(&place, config.as_ref()))?;
     let component = load::component_only(&file, config.as_ref())?;
     let inspection = ask(&component)?;
     if arguments.json {

@@ -162,27 +162,12 @@ fn either(kinds: impl Iterator<Item = String>) -> String {
 
 /// A value as it is written in JSON.
 fn literal(value: &Value) -> String {
-    let mut start = Start(Vec::new());
+    // A character has at most four bytes, so this holds more than is shown.
+    let mut start = io::Cursor::new([0_u8; 4 * VALUE + 4]);
     // An error only means that the text is too long.
     let _ = serde_json::to_writer(&mut start, value);
-    brief(&String::from_utf8_lossy(&start.0), VALUE)
-}
-
-/// Keeps only the beginning of what is written to it.
-struct Start(Vec<u8>);
-
-impl io::Write for Start {
-    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        // A character has 4 bytes at most; with a result of 0, the caller stops writing.
-        let rest = (4 * VALUE + 4).saturating_sub(self.0.len());
-        let taken = text.len().min(rest);
-        self.0.extend_from_slice(&text[..taken]);
-        Ok(taken)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+    let written = &start.get_ref()[..start.position() as usize];
+    brief(&String::from_utf8_lossy(written), VALUE)
 }
 
 /// A text that is not trusted, in one line and cut to so many characters.

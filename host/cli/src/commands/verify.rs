@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::Args;
-use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressStyle};
+use indicatif::{HumanCount, HumanDuration, ProgressBar};
 use mz_sink_admin::recovery::{VerifyOptions, ViewReport};
 use mz_sink_core::message::{command_with, short_command};
 use mz_sink_core::verification::Unrepaired;
@@ -168,9 +168,6 @@ async fn verify(target: &mut Target, arguments: &Arguments) -> Result<Vec<ViewRe
 /// Shows how far the pass is, for ever.
 async fn show(progress: &VerifyProgress) {
     let bar = ProgressBar::new_spinner();
-    if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
-        bar.set_style(style);
-    }
     bar.enable_steady_tick(LOOK);
     let live = std::io::stderr().is_terminal().then(|| LiveLine::new(bar));
     let started = Instant::now();

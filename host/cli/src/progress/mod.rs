@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::ValueEnum;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use mz_sink_core::types::CLOSED;
 use mz_sink_driver::{Progress, Snapshot, SnapshotProgress};
 
@@ -146,9 +146,6 @@ impl Shown {
 
 fn spinner() -> ProgressBar {
     let bar = ProgressBar::new_spinner();
-    if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
-        bar.set_style(style);
-    }
     bar.enable_steady_tick(LOOK);
     bar
 }

@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 
 use mz_sink_core::check::{Finding, Level};
 use mz_sink_core::message::Message;
+use mz_sink_core::plural::counted;
 use mz_sink_runtime::Failure;
 use serde_json::json;
 
@@ -88,11 +89,8 @@ impl Printer {
     pub fn finish(self, findings: &[Finding]) -> Result<(), Failure> {
         let count = |level| findings.iter().filter(|f| f.level == level).count();
         let (errors, warnings) = (count(Level::Error), count(Level::Warning));
-        let words = |n: usize, word: &str| match n {
-            1 => format!("1 {word}"),
-            _ => format!("{n} {word}s"),
-        };
-        let sum = format!("{}, {}", words(errors, "error"), words(warnings, "warning"));
+        let of_errors = counted(errors, "error", "errors");
+        let sum = format!("{of_errors}, {}", counted(warnings, "warning", "warnings"));
         if self.is_json {
             let told = json!({
                 "format": FORMAT,

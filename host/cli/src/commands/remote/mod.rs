@@ -41,7 +41,7 @@ const CA_FILE_VARIABLE: &str = "MZ_WASM_SINK_CA_FILE";
 const STANDING_BY: &str = "standing-by";
 
 /// Which processes are asked.
-#[derive(Args)]
+#[derive(Default, Args)]
 pub struct ProcessArguments {
     /// The address of a process, such as http://127.0.0.1:6880. Default: all of your user's
     /// processes on this machine.
@@ -227,12 +227,7 @@ pub fn is_in_environment() -> bool {
 
 /// The processes of this user on this machine.
 fn here() -> ProcessArguments {
-    ProcessArguments {
-        url: None,
-        token_env: String::new(),
-        ca_file: None,
-        socket: None,
-    }
+    ProcessArguments::default()
 }
 
 /// The report of the process on this machine that runs a sink, if there is one. `socket` is its

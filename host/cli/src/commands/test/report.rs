@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use mz_sink_core::plural::counted;
 use mz_sink_kit::{Finding, Leftover, Progress, Scenario, Test};
 use mz_sink_runtime::Failure;
+use tokio::task::JoinSet;
 
 use crate::output::{self, LiveLine, one_line};
 
@@ -56,28 +57,21 @@ impl Shown {
     }
 
     /// A line that counts the runs, if somebody can see it. Dropping the result ends it.
-    pub(super) fn live(&self) -> impl Drop + use<> {
-        struct Ended(tokio::task::JoinHandle<()>);
-        impl Drop for Ended {
-            fn drop(&mut self) {
-                self.0.abort();
-            }
-        }
+    pub(super) fn live(&self) -> JoinSet<()> {
+        let mut task = JoinSet::new();
         let (progress, is_json) = (self.progress.clone(), self.is_json);
-        Ended(tokio::spawn(async move {
+        task.spawn(async move {
             if is_json || !std::io::stderr().is_terminal() {
                 return;
             }
             let bar = ProgressBar::new_spinner();
-            if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
-                bar.set_style(style);
-            }
             let live = LiveLine::new(bar);
             loop {
                 live.set(counted(progress.runs.load(Relaxed), "run", "runs"));
                 tokio::time::sleep(TICK).await;
             }
-        }))
+        });
+        task
     }
 
     /// A result.
