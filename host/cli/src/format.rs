@@ -14,23 +14,11 @@ pub fn table(rows: impl IntoIterator<Item = impl Into<Row>>) -> Table {
     table
 }
 
-/// How [`duration`] abbreviates a minute or more.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum DurationStyle {
-    /// At most seven characters: `1h05m`.
-    Column,
-    /// Whole minutes: `1h 5m`.
-    Prose,
-}
-
-/// Abbreviates a duration. Below a minute it has tenths of a second.
-pub fn duration(time: Duration, style: DurationStyle) -> String {
+/// Abbreviates a duration to at most seven characters: `1h05m`, or `1.5s` below a minute.
+pub fn duration(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {
         0..60 => format!("{:.1}s", time.as_secs_f64()),
-        _ if style == DurationStyle::Prose => {
-            humantime::format_duration(Duration::from_secs(seconds / 60 * 60)).to_string()
-        }
         60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
         3600..360_000 => format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60),
         _ => format!("{}days", seconds / 86400),

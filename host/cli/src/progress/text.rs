@@ -9,7 +9,7 @@ use mz_sink_core::types::CLOSED;
 use mz_sink_driver::{Snapshot, SnapshotProgress};
 use mz_sink_health::stuck;
 
-use crate::format::{DurationStyle, duration};
+use crate::format::duration;
 
 /// Times further back than this are not a delay: the stream is a replayed one, or its source has
 /// stopped long ago.
@@ -72,11 +72,19 @@ pub fn line(now: Snapshot, rate: u64) -> String {
     )
 }
 
+/// Abbreviates a minute or more to whole minutes: `1h 5m`.
+fn in_prose(time: Duration) -> String {
+    match time.as_secs() / 60 {
+        0 => duration(time),
+        minutes => humantime::format_duration(Duration::from_secs(minutes * 60)).to_string(),
+    }
+}
+
 /// The progress of a streamed snapshot.
 pub fn loading(now: SnapshotProgress) -> String {
     let left = now
         .remaining()
-        .map(|left| format!(", about {} left", duration(left, DurationStyle::Prose)));
+        .map(|left| format!(", about {} left", in_prose(left)));
     format!(
         "snapshot {}% of {} rows{}",
         (now.ratio() * 100.0).floor(),
@@ -90,7 +98,7 @@ pub fn block(now: &Snapshot, rate: u64) -> String {
     let state = now.seen.activity.name();
     let commit = now.since_commit.map_or_else(
         || "no commit yet".into(),
-        |ago| format!("last commit {} ago", duration(ago, DurationStyle::Prose)),
+        |ago| format!("last commit {} ago", in_prose(ago)),
     );
     // Before the first commit, what was read shows that the snapshot goes on.
     let rows = match now.rows_committed {
@@ -106,7 +114,7 @@ pub fn block(now: &Snapshot, rate: u64) -> String {
     );
     if let Some(margin) = now.seen.margin_ms {
         let left = Duration::from_millis(margin.max(0).unsigned_abs());
-        text += &format!("; {} of history left", duration(left, DurationStyle::Prose));
+        text += &format!("; {} of history left", in_prose(left));
     }
     if now.retries + now.dead_letters > 0 {
         text += &format!(

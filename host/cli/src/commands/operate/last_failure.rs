@@ -8,7 +8,7 @@ use mz_sink_runtime::last_failure::LastFailure;
 use serde_json::json;
 
 use super::table;
-use crate::format::{DurationStyle, duration};
+use crate::format::duration;
 use crate::output::{self, one_line};
 use crate::reader;
 
@@ -31,7 +31,7 @@ pub(super) fn print(
 fn when(time: u64) -> String {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     let ago = now.saturating_sub(Duration::from_millis(time));
-    let ago = duration(ago, DurationStyle::Column);
+    let ago = duration(ago);
     format!("{} ({ago} ago)", output::time(time))
 }
 

@@ -19,7 +19,7 @@ use crate::commands::component;
 use crate::commands::remote::{self, WorkerReport};
 use crate::commands::runtime::block_on;
 use crate::commands::target::{Intent, choose_namesake};
-use crate::format::{DurationStyle, duration};
+use crate::format::duration;
 use crate::output::{self, one_line};
 use crate::reader;
 use crate::telemetry::{self, LogFormat};
@@ -357,7 +357,7 @@ fn on_server(sink: &remote::ServedSink, arguments: &Arguments) -> Result<(), Fai
 }
 
 fn span(millis: u64) -> String {
-    duration(Duration::from_millis(millis), DurationStyle::Column)
+    duration(Duration::from_millis(millis))
 }
 
 fn worker_rows(report: &WorkerReport, audience: &Audience) -> Vec<(&'static str, String)> {

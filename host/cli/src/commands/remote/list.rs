@@ -10,7 +10,7 @@ use mz_sink_runtime::Failure;
 
 use super::{ProcessArguments, WorkerReport, name};
 use crate::commands::runtime::block_on;
-use crate::format::{self, DurationStyle};
+use crate::format;
 use crate::output::{self, one_line};
 
 /// A name takes at most so many columns, so that the table fits 80. `--json` has all of it.
@@ -103,7 +103,7 @@ fn short(millis: Option<u64>) -> String {
     let Some(millis) = millis else {
         return "-".into();
     };
-    format::duration(Duration::from_millis(millis), DurationStyle::Column)
+    format::duration(Duration::from_millis(millis))
 }
 
 /// The beginning of a text that is too long.

@@ -25,7 +25,7 @@ use crate::commands::operate::locations::Locations;
 use crate::commands::operate::stale::{self, StaleCheck};
 use crate::commands::operate::{table, time, verification};
 use crate::commands::remote::WorkerReport;
-use crate::format::{DurationStyle, duration};
+use crate::format::duration;
 use crate::output::{self, one_line};
 use crate::reader;
 
@@ -238,10 +238,7 @@ impl<'a> Details<'a> {
         };
         if let Some(lag) = self.lag {
             let bound = if self.is_lag_exact { "" } else { "at most " };
-            rows.push((
-                "behind by",
-                format!("{bound}{}", duration(lag, DurationStyle::Column)),
-            ));
+            rows.push(("behind by", format!("{bound}{}", duration(lag))));
         }
         rows.extend(stale::row(&self.stale));
         rows.push(("history", self.margin(audience)));
@@ -249,7 +246,7 @@ impl<'a> Details<'a> {
             let length = Duration::from_millis(gap.upper.saturating_sub(gap.lower));
             let text = format!(
                 "{} until {} ({}); a {} wrote {} {}",
-                duration(length, DurationStyle::Column),
+                duration(length),
                 time(gap.upper),
                 gap.cause,
                 if gap.resync { "resync" } else { "snapshot" },
@@ -334,10 +331,7 @@ impl<'a> Details<'a> {
             }),
             Some(margin) => {
                 let margin = Duration::from_secs(u64::try_from(margin / 1000).unwrap_or(u64::MAX));
-                format!(
-                    "{} left to resume from the last commit",
-                    duration(margin, DurationStyle::Column)
-                )
+                format!("{} left to resume from the last commit", duration(margin))
             }
         }
     }
