@@ -64,12 +64,12 @@ enum Command {
     /// Upload a sink to a running `serve`. It is rolled back if it fails to start.
     ///
     /// A tenant needs its `deploy_token` in MZ_WASM_SINK_TOKEN.
-    Deploy(commands::remote::DeployArguments),
+    Deploy(commands::remote::deploy::Arguments),
     /// Return a deployed sink to its previous component and settings. A second rollback undoes the
     /// first.
-    Rollback(commands::remote::NameArguments),
+    Rollback(commands::remote::deploy::NameArguments),
     /// Remove a sink from a running `serve`. Its target, checkpoint and dead letters are kept.
-    Remove(commands::remote::NameArguments),
+    Remove(commands::remote::deploy::NameArguments),
     /// Run preflight checks, and explain how to fix any problems.
     ///
     /// This opens the sink, as a run does. On opening, a sink may create what it needs in the
@@ -82,29 +82,29 @@ enum Command {
     /// with complete timestamps.
     Tail(commands::tail::Arguments),
     /// List the running sinks with their state, lag and errors.
-    Sinks(commands::remote::ListArguments),
+    Sinks(commands::remote::list::Arguments),
     /// Pause a running sink. It stops after any write in flight.
-    Pause(commands::remote::ActArguments),
+    Pause(commands::remote::act::Arguments),
     /// Resume a paused sink from its last commit.
-    Resume(commands::remote::ActArguments),
+    Resume(commands::remote::act::Arguments),
     /// Restart a sink in a running process, including a sink that has failed.
-    Restart(commands::remote::ActArguments),
+    Restart(commands::remote::act::Arguments),
     /// Show the log of a running process, or of one of its sinks.
-    Logs(commands::remote::LogsArguments),
+    Logs(commands::remote::logs::Arguments),
     /// Compare the target with its views, and show the differences. The sink can keep running.
     ///
     /// The exit code is 0 if the target matches, and 1 if it differs.
     Verify(commands::verify::Arguments),
     /// Show whether a sink is running, behind, stuck, paused, stopped or failed, since when, and why.
-    Status(commands::operate::StatusArguments),
+    Status(commands::operate::status::Arguments),
     /// Take a new snapshot of objects, and replace their rows in the target. Readers see the old
     /// rows until it completes, except with a leased sink, which clears them first unless its target is shared.
-    Resnapshot(commands::operate::ResnapshotArguments),
+    Resnapshot(commands::operate::resnapshot::Arguments),
     /// Show, export, import or reset the checkpoint.
-    Checkpoint(commands::operate::CheckpointArguments),
+    Checkpoint(commands::operate::checkpoint::Arguments),
     /// Decommission a sink. Removes its data from the target, its checkpoint and its dead letters.
     /// A running worker stops.
-    Retire(commands::operate::RetireArguments),
+    Retire(commands::operate::retire::Arguments),
     /// List, show, replay or discard dead letters: rows that could not be written to the target.
     Dlq(commands::dlq::Arguments),
     /// Create a new sink project: source, test, configuration and SDK.
@@ -194,22 +194,22 @@ fn main() -> ExitCode {
         }
         Command::Plan(arguments) => commands::plan::run(&arguments),
         Command::Apply(arguments) => commands::apply::run(&arguments),
-        Command::Deploy(arguments) => commands::remote::deploy(&arguments),
-        Command::Rollback(arguments) => commands::remote::rollback(&arguments),
-        Command::Remove(arguments) => commands::remote::remove(&arguments),
+        Command::Deploy(arguments) => commands::remote::deploy::deploy(&arguments),
+        Command::Rollback(arguments) => commands::remote::deploy::rollback(&arguments),
+        Command::Remove(arguments) => commands::remote::deploy::remove(&arguments),
         Command::Inspect(arguments) => commands::inspect::run(&arguments),
         Command::Check(arguments) => commands::check::run(&arguments),
         Command::Tail(arguments) => commands::tail::run(&arguments),
         Command::Verify(arguments) => commands::verify::run(&arguments),
-        Command::Sinks(arguments) => commands::remote::list(&arguments),
-        Command::Pause(arguments) => commands::remote::act(&arguments, "pause"),
-        Command::Resume(arguments) => commands::remote::act(&arguments, "resume"),
-        Command::Restart(arguments) => commands::remote::act(&arguments, "restart"),
-        Command::Logs(arguments) => commands::remote::logs(&arguments),
-        Command::Status(arguments) => commands::operate::status(&arguments),
-        Command::Resnapshot(arguments) => commands::operate::resnapshot(&arguments),
-        Command::Checkpoint(arguments) => commands::operate::checkpoint(&arguments),
-        Command::Retire(arguments) => commands::operate::retire(&arguments),
+        Command::Sinks(arguments) => commands::remote::list::run(&arguments),
+        Command::Pause(arguments) => commands::remote::act::run(&arguments, "pause"),
+        Command::Resume(arguments) => commands::remote::act::run(&arguments, "resume"),
+        Command::Restart(arguments) => commands::remote::act::run(&arguments, "restart"),
+        Command::Logs(arguments) => commands::remote::logs::run(&arguments),
+        Command::Status(arguments) => commands::operate::status::run(&arguments),
+        Command::Resnapshot(arguments) => commands::operate::resnapshot::run(&arguments),
+        Command::Checkpoint(arguments) => commands::operate::checkpoint::run(&arguments),
+        Command::Retire(arguments) => commands::operate::retire::run(&arguments),
         Command::Dlq(arguments) => commands::dlq::run(arguments),
         #[cfg(not(server_only))]
         Command::New(arguments) => commands::new::run(&arguments),

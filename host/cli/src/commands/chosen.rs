@@ -174,18 +174,6 @@ impl Scope {
         }
     }
 
-    /// Derives the sink from `endpoints` if they are given, and otherwise finds it.
-    ///
-    /// # Errors
-    /// Returns an error if it is not found, or its configuration cannot be used.
-    pub fn find_or_derive(
-        &self,
-        argument: Option<&ComponentPlace>,
-        endpoints: &Endpoints,
-    ) -> Result<LocatedSink, Failure> {
-        Ok(self.summarized(argument, endpoints)?.0)
-    }
-
     /// Whether the sink is looked up by its name, so that flags cannot change it.
     fn is_named(&self, argument: Option<&ComponentPlace>, endpoints: &Endpoints) -> bool {
         let name = argument
@@ -210,7 +198,11 @@ impl Scope {
         }
     }
 
-    fn summarized(
+    /// Derives the sink from `endpoints` if they are given, and otherwise finds it.
+    ///
+    /// # Errors
+    /// Returns an error if it is not found, or its configuration cannot be used.
+    pub fn summarized(
         &self,
         argument: Option<&ComponentPlace>,
         endpoints: &Endpoints,
@@ -235,7 +227,7 @@ impl Scope {
     /// # Errors
     /// Returns an error if it is not found, or its configuration cannot be used.
     pub fn find(&self, argument: Option<&ComponentPlace>) -> Result<LocatedSink, Failure> {
-        self.find_or_derive(argument, &Endpoints::default())
+        Ok(self.summarized(argument, &Endpoints::default())?.0)
     }
 
     fn locate(&self, argument: Option<&ComponentPlace>) -> Result<LocatedSink, Failure> {

@@ -9,7 +9,6 @@ use mz_sink_runtime::{ComponentPlace, Config, Failure};
 use mz_sink_supervisor::executor::Executor;
 use mz_sink_supervisor::locate::LocatedSink;
 
-use crate::commands::chosen::ChosenSink;
 use crate::commands::confirm::prompt;
 use crate::commands::remote::{self, ProcessArguments, ServedSink};
 use crate::output;
@@ -74,7 +73,7 @@ impl LocalSink {
         let (file, sink_id) = (config.path(), config.sink_id.clone());
         let (origin, deployed) = if file.is_file() {
             let origin = format!("as {} configures it", file.display());
-            (origin, remote::default_name(file, component))
+            (origin, remote::deploy::default_name(file, component))
         } else {
             ("as the flags configure it".into(), None)
         };
@@ -184,23 +183,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// The sink that the arguments name. This and the other constructors must not be called inside a
-    /// runtime.
-    ///
-    /// # Errors
-    /// Returns an error if it is not found, or the user chooses none.
-    pub fn of(
-        sink: &ChosenSink,
-        server: &ProcessArguments,
-        intent: Intent,
-    ) -> Result<Self, Failure> {
-        match sink.on_server(server)? {
-            Some(served) => Ok(Self::remote(served, intent)),
-            None => Self::local(sink.summarized()?.0, server, intent),
-        }
-    }
-
-    /// A sink on a server.
+    /// A sink on a server. This and the other constructors must not be called inside a runtime.
     pub fn remote(sink: ServedSink, intent: Intent) -> Self {
         intent.announce(&sink.describe());
         Self::Remote(sink.into())

@@ -81,7 +81,10 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         is_query: arguments.json && !arguments.repair,
         ..Intent::action("verify", arguments.yes)
     };
-    let mut target = Target::of(&arguments.sink, &arguments.server, intent)?;
+    let mut target = match arguments.sink.on_server(&arguments.server)? {
+        Some(served) => Target::remote(served, intent),
+        None => Target::local(arguments.sink.summarized()?.0, &arguments.server, intent)?,
+    };
     if let Target::Local(executor) = &mut target {
         executor.keeps_differences = repairs;
     }

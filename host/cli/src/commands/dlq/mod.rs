@@ -126,7 +126,7 @@ impl SinkArguments {
         let mut target = match file {
             Some(file) => Target::dead_letter_file(file, intent),
             None => {
-                let mut found = scope.find_or_derive(named, endpoints)?;
+                let (mut found, _) = scope.summarized(named, endpoints)?;
                 found.config.provenance.partition.clone_from(partition);
                 // The component may never be loaded, so a mistyped name or id would go unnoticed.
                 if let Some(name) = named.and_then(locate::as_name)

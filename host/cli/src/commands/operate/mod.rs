@@ -1,23 +1,13 @@
 //! The commands with which an operator looks at a deployed sink and steers it.
 
-mod checkpoint;
+pub mod checkpoint;
 mod last_failure;
 mod locations;
-mod resnapshot;
-mod retire;
+pub mod resnapshot;
+pub mod retire;
 mod stale;
-mod status;
+pub mod status;
 mod verification;
-
-pub use checkpoint::Arguments as CheckpointArguments;
-pub use resnapshot::Arguments as ResnapshotArguments;
-pub use retire::Arguments as RetireArguments;
-pub use status::Arguments as StatusArguments;
-
-pub use checkpoint::run as checkpoint;
-pub use resnapshot::run as resnapshot;
-pub use retire::run as retire;
-pub use status::run as status;
 
 use mz_sink_core::types::{CLOSED, Frontier};
 use mz_sink_runtime::{Deployment, Failure};

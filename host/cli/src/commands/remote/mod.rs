@@ -1,21 +1,15 @@
 //! The commands that look at running processes and steer their sinks.
 
-mod act;
+pub mod act;
 mod advice;
 mod client;
-mod deploy;
-mod list;
-mod logs;
+pub mod deploy;
+pub mod list;
+pub mod logs;
 mod recover;
 mod report;
 
-pub use act::{Arguments as ActArguments, run as act};
 pub use client::part;
-pub use deploy::{
-    Arguments as DeployArguments, NameArguments, default_name, deploy, remove, rollback,
-};
-pub use list::{Arguments as ListArguments, run as list};
-pub use logs::{Arguments as LogsArguments, run as logs};
 pub use recover::ServedSink;
 pub use report::WorkerReport;
 
