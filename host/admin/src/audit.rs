@@ -24,7 +24,7 @@ struct Known {
     /// The digest of the request, which can be large. Another request with the same key is an error.
     asked: [u8; 32],
     /// `None` while it is carried out.
-    answer: Option<Result<String, Problem>>,
+    answer: Option<String>,
     at: Instant,
 }
 
@@ -39,20 +39,16 @@ pub(crate) struct Audit {
     busy: Mutex<HashMap<Name, &'static str>>,
 }
 
-/// What to do with an action.
-#[derive(Debug, PartialEq)]
-pub(crate) enum Asked {
-    /// Carry it out.
-    New,
-    /// This was the answer.
-    Before(Result<String, Problem>),
-}
-
 impl Audit {
-    /// Takes an action that somebody asks for.
-    pub(crate) fn ask(&self, who: &str, key: Option<&str>, asked: &str) -> Result<Asked, Problem> {
+    /// Registers an action. Returns its earlier response, or `None` if it must run now.
+    pub(crate) fn ask(
+        &self,
+        who: &str,
+        key: Option<&str>,
+        asked: &str,
+    ) -> Result<Option<String>, Problem> {
         let Some(key) = key else {
-            return Ok(Asked::New);
+            return Ok(None);
         };
         if key.is_empty() || key.len() > LONGEST {
             let text = format!("the idempotency key must have 1 to {LONGEST} characters");
@@ -74,7 +70,7 @@ impl Audit {
                 "in-progress",
                 "this action is still in progress; retry later with the same key",
             );
-            return before.answer.clone().map(Asked::Before).ok_or(running);
+            return before.answer.clone().map(Some).ok_or(running);
         }
         if known.len() >= MOST {
             known.retain(|_, known| now.duration_since(known.at) < KEEP);
@@ -90,7 +86,7 @@ impl Audit {
             at: now,
         };
         known.insert(id, new);
-        Ok(Asked::New)
+        Ok(None)
     }
 
     /// Keeps the answer to an action for those who repeat it. A failure can be tried again.
@@ -99,7 +95,7 @@ impl Audit {
         let id = (who.to_owned(), key.to_owned());
         let mut known = lock(&self.known);
         match answer {
-            Ok(_) => {
+            Ok(answer) => {
                 if let Some(known) = known.get_mut(&id) {
                     known.answer = Some(answer.clone());
                 }
@@ -154,14 +150,14 @@ mod tests {
     fn a_repeated_action_gets_the_first_answer() {
         let audit = Audit::default();
         let ask = |who, asked| audit.ask(who, Some("k"), asked);
-        assert_eq!(ask("a", "restart x"), Ok(Asked::New));
+        assert_eq!(ask("a", "restart x"), Ok(None));
         assert_eq!(ask("a", "restart x").unwrap_err().code, "in-progress");
         audit.answer("a", Some("k"), &Ok("done".into()));
-        let before = Asked::Before(Ok("done".into()));
+        let before = Some("done".into());
         assert_eq!(ask("a", "restart x"), Ok(before));
         assert_eq!(ask("a", "restart y").unwrap_err().code, "idempotency-key");
         // The keys of somebody else are others.
-        assert_eq!(ask("b", "restart y"), Ok(Asked::New));
+        assert_eq!(ask("b", "restart y"), Ok(None));
     }
 
     #[test]
@@ -170,7 +166,7 @@ mod tests {
         audit.ask("a", Some("k"), "x").unwrap();
         let failed = Err(Problem::failed("f", "f"));
         audit.answer("a", Some("k"), &failed);
-        assert_eq!(audit.ask("a", Some("k"), "x"), Ok(Asked::New));
+        assert_eq!(audit.ask("a", Some("k"), "x"), Ok(None));
     }
 
     #[test]
@@ -190,6 +186,6 @@ mod tests {
             audit.ask("a", Some(&key.to_string()), "x").unwrap();
         }
         assert_eq!(lock(&audit.known).len(), MOST);
-        assert_eq!(audit.ask("a", Some("0"), "y"), Ok(Asked::New));
+        assert_eq!(audit.ask("a", Some("0"), "y"), Ok(None));
     }
 }

@@ -12,7 +12,6 @@ use utoipa::ToSchema;
 use super::Admin;
 use super::caller::{Sink, Writer, unauthorized};
 use crate::access::Caller;
-use crate::audit::Asked;
 use crate::problem::Problem;
 use crate::queue::Permit;
 use crate::record::{Name, Record};
@@ -100,8 +99,8 @@ impl Audited {
             idempotency_key: key,
         } = self;
         let asked = format!("{action} {name} {about}");
-        if let Asked::Before(answer) = admin.audit.ask(&who, key.as_deref(), &asked)? {
-            return Ok(serde_json::from_str(&answer?).unwrap_or_default());
+        if let Some(answer) = admin.audit.ask(&who, key.as_deref(), &asked)? {
+            return Ok(serde_json::from_str(&answer).unwrap_or_default());
         }
         // The digests of an upload say what ran. Other details can be long lists of ids.
         let upload = (action == "deploy").then(|| about.to_owned());
