@@ -1,7 +1,6 @@
 //! Operator commands that rewrite a sink's checkpoint.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
 
 use mz_sink_core::admission;
 use mz_sink_core::checkpoint::{Checkpoint, ViewIdentity};
@@ -15,6 +14,7 @@ use mz_sink_driver::{Source as _, look_up};
 use crate::deployment::{Deployment, schema_policy};
 use crate::escape::one_line;
 use crate::failure::Failure;
+use crate::last_failure::now_ms;
 use crate::random_seed;
 
 /// Requests a new snapshot of `views`, or of all views if empty, with their current columns, keys
@@ -197,10 +197,9 @@ pub fn snapshot_effect(deployment: &Deployment) -> &'static str {
 
 /// Returns the identity under which an operator command writes the checkpoint.
 pub fn operator() -> Operator {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     Operator {
         command: random_seed(),
-        beyond: now.unwrap_or_default().as_secs(),
+        beyond: now_ms() / 1000,
     }
 }
 

@@ -19,6 +19,7 @@ use mz_sink_core::types::Guarantee;
 use mz_sink_core::verification::{MAX_REPAIRS, Unrepaired};
 use mz_sink_driver::{Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress};
 
+use crate::last_failure::now_ms;
 use crate::{Deployment, Failure, checkpoints, dead_letters, last_run};
 use pacing::ReadPacer;
 pub use repair::{Repaired, repair, rows_to_repair};
@@ -81,7 +82,7 @@ pub async fn compare(
     } else if cycle::has_other_rows(deployment, &verified) {
         let state = deployment.state()?;
         let mut result = state.verification().unwrap_or_default();
-        (result.time, result.repaired) = (cycle::now_ms(), 0);
+        (result.time, result.repaired) = (now_ms(), 0);
         cycle::set_findings(&mut result, &verified, Some(Unrepaired::OtherRows));
         if let Err(error) = state.store_verification(&result) {
             tracing::warn!(

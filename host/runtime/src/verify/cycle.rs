@@ -3,7 +3,6 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use mz_sink_config::Config;
 use mz_sink_core::dead_letter::Entry;
@@ -22,6 +21,7 @@ use super::repair::{
 use super::settle::{is_right, lasting_differences, settle_time};
 use super::{TOO_LARGE, VerifyRequest, boxed};
 use crate::deployment::{Accounting, Deployment, LoadedComponent};
+use crate::last_failure::now_ms;
 use crate::state::{State, address};
 use crate::{Failure, checkpoints, dead_letters};
 
@@ -50,10 +50,6 @@ struct Baseline {
     at: Instant,
     epoch: u64,
     gaps: u64,
-}
-
-pub(super) fn now_ms() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
 
 impl Cycle {

@@ -14,9 +14,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::cycle::{Cycle, now_ms};
+use super::cycle::Cycle;
 use super::pacing::ReadPacer;
 use crate::deployment::Deployment;
+use crate::last_failure::now_ms;
 use crate::upstream::UpstreamSlot;
 use crate::{Failure, checkpoints, random_seed};
 
