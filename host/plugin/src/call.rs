@@ -97,6 +97,11 @@ impl Clocks {
         self.waited.store(self.usage.waited(), Relaxed);
     }
 
+    /// Starts the idle clock of this call only after `delay`.
+    pub(crate) fn delay_idle(&self, delay: Duration) {
+        self.progress.fetch_add(delay.as_nanos() as u64, Relaxed);
+    }
+
     /// Restarts the CPU and call clocks when a snapshot advances, because a snapshot can have any
     /// size. A limit that the operator has lowered still applies to the whole call.
     pub(crate) fn renew(&self) {

@@ -255,8 +255,25 @@ impl SinkComponent {
         })
     }
 
+    /// A new instance that has loaded its script, if it has one.
+    pub(crate) async fn start(&self, mut state: State) -> wasmtime::Result<Instance> {
+        let clocks = state.begin_call();
+        let started = clocks.run(async {
+            let mut instance = self.instantiate(state).await?;
+            if self.script.is_some() {
+                // An engine loads its script in the first call. That is no wait for the target, which
+                // `limits.idle_timeout` is chosen for.
+                clocks.delay_idle(DESCRIBE_TIME);
+                instance.sink.call_describe(&mut instance.store).await?;
+                instance.store.data_mut().end_call();
+            }
+            Ok(instance)
+        });
+        started.await
+    }
+
     /// A new instance in a store of its own.
-    pub(crate) async fn instantiate(&self, mut state: State) -> wasmtime::Result<Instance> {
+    async fn instantiate(&self, mut state: State) -> wasmtime::Result<Instance> {
         state.script.clone_from(&self.script);
         let (brought_along, handles) = (state.brought_along(), state.most_handles());
         let mut store = Store::new(self.pre.engine(), state);

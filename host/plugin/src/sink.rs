@@ -364,9 +364,8 @@ impl PluginSink {
     }
 
     async fn instantiate(&mut self) -> wasmtime::Result<Instance> {
-        let mut state = State::new(&self.account, self.options.capabilities.clone())?;
-        let clocks = state.begin_call();
-        clocks.run(self.component.instantiate(state)).await
+        let state = State::new(&self.account, self.options.capabilities.clone())?;
+        self.component.start(state).await
     }
 
     /// Replaces an instance that holds too much memory or too many handles. Nothing is lost between

@@ -1,11 +1,12 @@
 //! Engines with an attached script.
 
 use std::path::Path;
+use std::time::Duration;
 
 use mz_sink_core::batch::SinkError;
 use mz_sink_sandbox::{Engine, EngineOptions, Limits, LoadError, SinkComponent};
 
-use crate::support::{Guest, new_engine, view, wit};
+use crate::support::{Guest, OK, new_engine, view, wit};
 
 const WORLD: &str = "package materialize:sink@0.1.0;
     world engine { include http-plugin; import materialize:script/source@0.1.0; }
@@ -18,10 +19,16 @@ fn engine_with(then: &str) -> Vec<u8> {
     let open = format!(
         "(call $read (i32.const 768)) (i32.load (i32.const 768)) (i32.load (i32.const 772)) {then}"
     );
+    engine(&open, "")
+}
+
+fn engine(open: &str, describe: &str) -> Vec<u8> {
     let guest = Guest {
         imports: r#"(import "materialize:script/source@0.1.0" "read" (func $read (param i32)))
+            (import "materialize:sink/clock@0.1.0" "sleep" (func $sleep (param i32)))
             (import "materialize:script/source@0.1.0" "fail" (func $fail (param i32 i32)))"#,
-        open: &open,
+        open,
+        describe,
         ..Guest::default()
     };
     let mut files = wit();
@@ -87,4 +94,25 @@ async fn an_engine_needs_exactly_one_script_and_reports_why_it_cannot_load_it() 
     }
     let error = format!("{:?}", open_error(&host, &whole).await);
     assert!(error.contains("loading: sink.py:3: KeyError"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn loading_a_script_may_take_longer_than_the_idle_timeout_but_not_for_ever() {
+    let host = new_engine(EngineOptions::default()).expect("an engine");
+    let limits = Limits {
+        idle_timeout: Duration::from_secs(2),
+        ..Limits::default()
+    };
+    let sleep = |seconds| "(call $sleep (i32.const 1000))".repeat(seconds);
+    for (loading, opening, opens) in [(10, 1, true), (10, 3, false), (70, 1, false)] {
+        let load_once = format!(
+            "(if (i32.eqz (global.get $kept)) (then {})) (global.set $kept (i32.const 1))",
+            sleep(loading)
+        );
+        let engine = engine(&format!("{load_once} {} {OK}", sleep(opening)), &load_once);
+        let mut sink = Guest::load(&attach(&engine, "script"), &host, limits);
+        let result = format!("{:?}", sink.open(&[view()]).await);
+        let expected = if opens { "Ok(None)" } else { "idle_timeout" };
+        assert!(result.contains(expected), "{loading}, {opening}: {result}");
+    }
 }

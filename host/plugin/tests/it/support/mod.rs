@@ -46,6 +46,8 @@ pub fn capabilities(http: HttpClient, postgres: PostgresClient) -> Capabilities 
 pub struct Guest<'a> {
     /// More imports than `core` has.
     pub imports: &'a str,
+    /// Instructions that `describe` runs before it returns.
+    pub describe: &'a str,
     /// Body of `open`: leaves the address of its result.
     pub open: &'a str,
     /// Body of `checkpoint`, likewise.
@@ -61,6 +63,7 @@ impl Default for Guest<'_> {
     fn default() -> Self {
         Self {
             imports: "",
+            describe: "",
             open: OK,
             checkpoint: OK,
             write: OK,
@@ -78,6 +81,7 @@ impl Guest<'_> {
     pub fn build_for(&self, world: &str, wit: &[(String, String)]) -> Vec<u8> {
         let Self {
             imports,
+            describe,
             open,
             checkpoint,
             write,
@@ -134,7 +138,7 @@ impl Guest<'_> {
     (if (i32.load8_u (i32.const 772))
       (then (return (call $echo (i32.load (i32.const 776)) (i32.load (i32.const 780))))))
     (i32.const 512))
-  (func (export "materialize:sink/sink@0.1.0#describe") (result i32) (i32.const 64))
+  (func (export "materialize:sink/sink@0.1.0#describe") (result i32) {describe} (i32.const 64))
   (func (export "materialize:sink/sink@0.1.0#open")
     (param i32 i32 i32 i32 i32 i32) (result i32) {open})
   (func (export "materialize:sink/sink@0.1.0#checkpoint") (result i32) {checkpoint})
