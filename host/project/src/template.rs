@@ -243,8 +243,14 @@ fn workspace() -> toml::Value {
 }
 
 /// For each version of the contract, its files by name.
-pub(crate) fn contracts() -> [impl Iterator<Item = (&'static str, &'static str)>; 3] {
-    [CONTRACT_0_1_0, CONTRACT_0_1_1, CONTRACT_0_1_2].map(|(folder, _)| {
+pub(crate) fn contracts() -> [impl Iterator<Item = (&'static str, &'static str)>; 4] {
+    [
+        CONTRACT_0_1_0,
+        CONTRACT_0_1_1,
+        CONTRACT_0_1_2,
+        CONTRACT_0_1_3,
+    ]
+    .map(|(folder, _)| {
         let files = FILES.iter();
         files.filter_map(move |&(path, text)| Some((path.strip_prefix(folder)?, text)))
     })
@@ -259,6 +265,12 @@ fn text(path: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_embedded_version_of_the_contract_is_known_to_a_build() {
+        let embedded = FILES.iter().filter(|(path, _)| path.starts_with("wit/v"));
+        assert_eq!(contracts().into_iter().flatten().count(), embedded.count());
+    }
 
     #[test]
     fn every_language_has_a_whole_template_for_each_of_its_forms() {
