@@ -9,8 +9,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::batch::{BatchRows, Failure, PullError, SinkError};
-use mz_sink_core::types::View;
+use mz_sink_protocol::batch::{BatchRows, Failure, PullError, SinkError};
+use mz_sink_protocol::types::View;
 use tokio::sync::mpsc;
 
 use crate::native;

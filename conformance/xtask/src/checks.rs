@@ -20,10 +20,12 @@ const HOST_LAYERS: &[&[&str]] = &[
         "guest-sdk/text",
         "host/builtins",
         "host/health",
+        "host/message",
         "host/scheduler",
     ],
     &["host/core"],
-    &["host/connect"],
+    &["host/compare", "host/preflight"],
+    &["host/connect", "host/replay"],
     &["host/config", "host/driver", "host/registry"],
     &["host/checkpoints", "host/plugin", "host/source"],
     &["host/capabilities", "host/subscribe"],
@@ -31,7 +33,7 @@ const HOST_LAYERS: &[&[&str]] = &[
     &["host/admin", "host/kit", "host/project"],
     &["host/supervisor", "conformance/servers/simulators"],
     &["host/demo", "host/devtools", "host/kubernetes"],
-    &["host/cli", "host/compat", "host/server"],
+    &["host/cli", "host/compat", "host/core-api", "host/server"],
 ];
 
 /// The same for code that runs in the sandbox.

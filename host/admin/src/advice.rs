@@ -1,7 +1,7 @@
 //! Chooses the one problem that a sink's status shows, and the next step that fits its state.
 
-use mz_sink_core::message::{Audience, Message, Part};
 use mz_sink_health::{Activity, StuckReason};
+use mz_sink_message::{Audience, Message, Part};
 use serde::{Deserialize, Serialize};
 
 use crate::health::Evidence;

@@ -6,7 +6,7 @@
 //!   help: run `mz-wasm-sink resnapshot` to read the object again
 //! ```
 
-use mz_sink_core::message::{Audience, Layout, Message};
+use mz_sink_message::{Audience, Layout, Message};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use mz_sink_core::message::Form;
+use mz_sink_message::Form;
 
 use crate::access::Scope;
 use crate::record::{Name, Record};

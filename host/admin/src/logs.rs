@@ -5,8 +5,8 @@ use std::fmt::{Debug, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
-use mz_sink_core::message::{Audience, Form, Message, Part};
+use mz_sink_message::excerpt::{MAX_MESSAGE, excerpt};
+use mz_sink_message::{Audience, Form, Message, Part};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 use tracing::field::{Field, Visit};

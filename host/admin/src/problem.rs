@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
-use mz_sink_core::excerpt::{MAX_ERROR, excerpt};
+use mz_sink_message::excerpt::{MAX_ERROR, excerpt};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -4,9 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mz_sink_core::message::{Audience, Form, Message};
 use mz_sink_driver::Progress;
 use mz_sink_health::Activity;
+use mz_sink_message::{Audience, Form, Message};
 use mz_sink_sandbox::Usage;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;

@@ -1,6 +1,6 @@
 //! Which configuration of a sink started or failed last, for whoever waits for a change.
 
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 
 use crate::problem::Problem;
 

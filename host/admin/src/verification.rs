@@ -1,7 +1,7 @@
 //! The part of a status that says whether a sink's target was found to match its views.
 
-use mz_sink_core::message::Audience;
-use mz_sink_core::verification::Verification;
+use mz_sink_compare::verification::Verification;
+use mz_sink_message::Audience;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;

@@ -9,12 +9,12 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use mz_sink_connect::{ConnectSource, Connected, READ_ONLY, SessionInfo, connect};
-use mz_sink_core::dead_letter::index::{self, Index};
-use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Letters, ReadError, Refused};
-use mz_sink_core::duplicates::ResolvedViolations;
-use mz_sink_core::message::{Message, quoted_setting, text};
-use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{DeadLetters, LogDeadLetters, RejectionLog};
+use mz_sink_message::{Message, quoted_setting, text};
+use mz_sink_protocol::dead_letter::index::{self, Index};
+use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION, Letters, ReadError, Refused};
+use mz_sink_protocol::duplicates::ResolvedViolations;
+use mz_sink_protocol::server_error::ServerError;
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
@@ -104,7 +104,7 @@ pub enum DeadLetterTableError {
     #[error(
         "the table mz_wasm_sink_dead_letters cannot be used: {}; the role of dead_letter.store \
          needs to create it, or to select, insert and delete its rows",
-        mz_sink_core::message::foreign(&.0.message)
+        mz_sink_message::foreign(&.0.message)
     )]
     Refused(ServerError),
     /// Another command holds the lock.
@@ -359,9 +359,7 @@ impl DeadLetterTable {
                         Error::Unavailable(USE_PRIMARY.into())
                     }
                     Some(refusal) if refusal.severity() == "ERROR" => Error::Refused(explained),
-                    _ => Error::Unavailable(
-                        mz_sink_core::message::foreign(&explained.message).into(),
-                    ),
+                    _ => Error::Unavailable(mz_sink_message::foreign(&explained.message).into()),
                 }
             })
         })?;

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use clap::error::ContextKind;
 use clap::{ArgMatches, Command};
-use mz_sink_core::message::Message;
-use mz_sink_core::redact::HIDDEN;
+use mz_sink_message::Message;
+use mz_sink_message::redact::HIDDEN;
 use mz_sink_runtime::Failure;
 
 /// The error for an argument of `command`, if it is a URL that names no component.

@@ -3,8 +3,8 @@
 
 use std::sync::OnceLock;
 
-use mz_sink_core::message::{Audience, Form, Message, Part, shell_word};
-use mz_sink_core::redact::HIDDEN;
+use mz_sink_message::redact::HIDDEN;
+use mz_sink_message::{Audience, Form, Message, Part, shell_word};
 
 use crate::output::one_line;
 
@@ -61,7 +61,7 @@ pub fn line(message: &Message, audience: &Audience) -> String {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_core::message::command;
+    use mz_sink_message::command;
 
     use super::*;
 

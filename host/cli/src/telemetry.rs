@@ -97,7 +97,7 @@ fn has_colours() -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use mz_sink_core::excerpt::MAX_MESSAGE;
+    use mz_sink_message::excerpt::MAX_MESSAGE;
 
     use super::*;
 

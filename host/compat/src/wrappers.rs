@@ -3,10 +3,10 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use mz_sink_core::batch::{BatchRows, SinkError};
-use mz_sink_core::types::{Frontier, View};
 use mz_sink_http::{HttpClient, RateLimiter};
 use mz_sink_postgres::PostgresClient;
+use mz_sink_protocol::batch::{BatchRows, SinkError};
+use mz_sink_protocol::types::{Frontier, View};
 use mz_sink_sandbox::{
     self as sandbox, Capabilities, CapabilityRegistry, Compiler, ComponentLimits, Counts,
     EngineOptions, Limits, LoadError, Registration, SinkComponent,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use mz_sink_core::message::{Message, Part};
+use mz_sink_message::{Message, Part};
 
 /// Why a configuration cannot be used. Names the file and the field, never a value.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mz_sink_core::retry::RetryPolicy;
+use mz_sink_protocol::retry::RetryPolicy;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

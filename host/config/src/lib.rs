@@ -50,7 +50,7 @@ mod violation;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use mz_sink_core::other_rows::OtherRows;
+use mz_sink_protocol::other_rows::OtherRows;
 use serde_json::Value;
 
 pub use admin::{Admin, ServerTls, TokenSource};
@@ -175,10 +175,10 @@ pub struct Config {
     source_section: source::SourceSection,
     test_section: test::TestSection,
     target: target::TargetSection,
-    runner: mz_sink_core::recovery::Runner,
+    runner: mz_sink_protocol::recovery::Runner,
     /// The patterns of a tenant's objects.
     allowed_objects: Option<Vec<String>>,
-    memory_budget: mz_sink_core::budget::MemoryBudget,
+    memory_budget: mz_sink_protocol::budget::MemoryBudget,
     capabilities: capabilities::CapabilitySections,
     file: PathBuf,
     /// The file with what is granted, if it is another one.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use mz_sink_core::catalog::{CatalogError, ObjectRef};
-use mz_sink_core::evolution::{OnSchemaChange, SchemaPolicy};
-use mz_sink_core::recovery::{Holds, Resync, Settings, SinkSpec};
-use mz_sink_core::session::{KeyCheck, OnHistoryLoss, OnViewError, SourcePolicy};
-use mz_sink_core::types::{Envelope, Guarantee};
+use mz_sink_protocol::catalog::{CatalogError, ObjectRef};
+use mz_sink_protocol::evolution::{OnSchemaChange, SchemaPolicy};
+use mz_sink_protocol::recovery::{Holds, Resync, Settings, SinkSpec};
+use mz_sink_protocol::session::{KeyCheck, OnHistoryLoss, OnViewError, SourcePolicy};
+use mz_sink_protocol::types::{Envelope, Guarantee};
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};

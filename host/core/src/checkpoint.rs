@@ -14,13 +14,12 @@ mod endpoints;
 pub(crate) mod settings;
 pub(crate) mod target;
 
-use serde::ser::SerializeMap as _;
-use serde::{Deserialize, Serialize};
-
-use crate::message::{Message, command};
 pub use crate::view_identity::ViewIdentity;
 pub(crate) use annotations::Annotations;
 pub(crate) use component::Component;
+use mz_sink_message::{Message, command};
+use serde::ser::SerializeMap as _;
+use serde::{Deserialize, Serialize};
 
 use crate::catalog::CatalogError;
 use crate::owner::Owner;
@@ -229,7 +228,8 @@ impl Checkpoint {
 
     /// Returns the annotations in the nonce. Falling back to the default is safe, because
     /// [`Self::parse`] refuses a checkpoint with corrupt annotations.
-    pub(crate) fn annotations(&self) -> Annotations {
+    #[doc(hidden)]
+    pub fn annotations(&self) -> Annotations {
         Annotations::parse(&self.nonce).unwrap_or_default()
     }
 
@@ -240,7 +240,8 @@ impl Checkpoint {
         )
     }
 
-    pub(crate) fn annotate(&mut self, change: impl FnOnce(&mut Annotations)) {
+    #[doc(hidden)]
+    pub fn annotate(&mut self, change: impl FnOnce(&mut Annotations)) {
         let mut annotations = self.annotations();
         change(&mut annotations);
         let nonce = self.nonce.split(' ').next().unwrap_or_default();

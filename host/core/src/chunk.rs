@@ -244,7 +244,8 @@ impl ColumnData {
         }
     }
 
-    pub(crate) fn truncate(&mut self, rows: usize) {
+    #[doc(hidden)]
+    pub fn truncate(&mut self, rows: usize) {
         self.values.truncate(rows);
         if let Some(bits) = &mut self.validity {
             bits.truncate(rows.div_ceil(8));
@@ -419,7 +420,8 @@ impl Chunk {
     }
 
     /// Removes the last row.
-    pub(crate) fn pop(&mut self) {
+    #[doc(hidden)]
+    pub fn pop(&mut self) {
         self.truncate(self.rows().saturating_sub(1));
     }
 

@@ -1,5 +1,4 @@
-//! Public items that are kept for compatibility with earlier releases. They have moved to other
-//! crates, or the host no longer uses them.
+//! Methods that are kept for compatibility with earlier releases.
 
 use std::time::Duration;
 
@@ -34,16 +33,4 @@ impl Object {
         let oldest = read.min(write - self.retention.as_millis() as i128);
         as_of < read || as_of - oldest < needed.as_millis() as i128
     }
-}
-
-/// Former names of the items of [`mz_sink_health`].
-pub mod health {
-    pub use mz_sink_health::{
-        Activity, CROWDED, FAILING, Observation as Seen, SILENT, SLOW, StuckReason as Stuck, stuck,
-    };
-}
-
-/// Former names of the items of [`mz_sink_scheduler`].
-pub mod fair {
-    pub use mz_sink_scheduler::{FairQueue as Queue, Quota as Terms, TenantId as Tenant, Ticket};
 }

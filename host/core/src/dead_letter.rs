@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use mz_sink_message::{Message, short_command};
 use serde::Deserialize;
 
 use crate::chunk::{Chunk, Value};
-use crate::message::{Message, short_command};
 use crate::types::{Column, Timestamp, View};
 use crate::{json, keys, text};
 
@@ -133,13 +133,15 @@ pub struct Entry {
 /// The optional fields of a dead letter's JSON line. They describe the columns and the key of the
 /// row's view.
 #[derive(Default, Deserialize)]
-pub(crate) struct Shape {
-    pub(crate) columns: Option<Vec<Column>>,
-    pub(crate) key_columns: Option<Vec<String>>,
+#[doc(hidden)]
+pub struct Shape {
+    pub columns: Option<Vec<Column>>,
+    pub key_columns: Option<Vec<String>>,
 }
 
 impl Entry {
-    pub(crate) fn shape(&self) -> Shape {
+    #[doc(hidden)]
+    pub fn shape(&self) -> Shape {
         serde_json::from_str(&self.line).unwrap_or_default()
     }
 

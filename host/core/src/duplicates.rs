@@ -15,7 +15,7 @@ pub type Key = Vec<Option<String>>;
 
 /// Returns whether values of `ty` round-trip through text: an SQL literal with a value's printed
 /// text equals that value and no other.
-pub(crate) fn is_exact(ty: &ColumnType) -> bool {
+pub fn is_exact(ty: &ColumnType) -> bool {
     use ColumnType as T;
     let is_inexact = matches!(
         ty,

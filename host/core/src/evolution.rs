@@ -155,7 +155,8 @@ impl SchemaPolicy {
     }
 
     /// Returns the views of `stored` that are not among the configured `names`.
-    pub(crate) fn removed<'a>(
+    #[doc(hidden)]
+    pub fn removed<'a>(
         &self,
         stored: &'a Checkpoint,
         names: &[&str],

@@ -11,6 +11,8 @@
 //! entropy come in as arguments, decisions come out as commands, and a check builds it for
 //! `wasm32-unknown-unknown` and fails if the result imports anything.
 //!
+//! Programs outside this workspace use these modules through `mz-sink-core`.
+//!
 //! # Modules
 //!
 //! Modules build on each other in this order: types and identities, statements, the catalog, the
@@ -35,7 +37,6 @@
 //! - [`catalog`]: resolves objects, and compares them with the checkpoint
 //! - `view_identity`: identifies an object and its history
 //! - `declared`: the columns that a sink declares
-//! - [`check`]: evaluates the checks that precede a run
 //! - [`server_error`]: an unclassified error from the server or the connection
 //! - [`classify`]: classifies server errors
 //!
@@ -73,25 +74,15 @@
 //! - `ledger`: records delivered rows, for closing gaps in the history
 //! - [`steer`]: checkpoints for resnapshot, import and reset
 //!
-//! ## Dead letters and verification
+//! ## Rejected and foreign rows
 //!
 //! - [`dead_letter`]: the format and the selection of rejected rows
-//! - [`replay`]: decides what a replay of dead letters writes
-//! - [`verify`]: compares a target with its view
-//! - `verification`: schedules a worker's comparisons and repairs
 //! - `other_rows`: protects other writers' rows in a shared target
-//!
-//! ## Messages
-//!
-//! - `message`: an error's problem and remedy as data
-//! - `excerpt`: limits the length of untrusted text
-//! - `redact`: hides secrets in text
-//! - [`plural`]: formats counts
 //!
 //! ## Testing and compatibility
 //!
 //! - [`planted`]: deliberate bugs that the simulator must find
-//! - `compat`: released items that have moved or are unused, such as [`fair`] and [`health`]
+//! - `compat`: released methods that the protocol does not need
 
 #[doc(hidden)]
 pub mod admission;
@@ -99,7 +90,6 @@ pub mod batch;
 #[doc(hidden)]
 pub mod budget;
 pub mod catalog;
-pub mod check;
 pub mod checkpoint;
 pub mod chunk;
 pub mod classify;
@@ -112,8 +102,6 @@ pub mod decode;
 #[doc(hidden)]
 pub mod duplicates;
 pub mod evolution;
-#[doc(hidden)]
-pub mod excerpt;
 mod fetch;
 pub mod hold;
 pub mod json;
@@ -121,8 +109,6 @@ pub mod keys;
 #[doc(hidden)]
 pub mod ledger;
 pub mod live;
-#[doc(hidden)]
-pub mod message;
 pub mod netting;
 mod ordinals;
 #[doc(hidden)]
@@ -132,13 +118,9 @@ pub mod owner;
 #[doc(hidden)]
 pub mod pairing;
 pub mod planted;
-pub mod plural;
 #[doc(hidden)]
 pub mod recovery;
-#[doc(hidden)]
-pub mod redact;
 pub mod release;
-pub mod replay;
 pub mod retry;
 pub mod scan;
 pub mod server_error;
@@ -152,9 +134,4 @@ pub mod text;
 #[doc(hidden)]
 pub mod typed;
 pub mod types;
-#[doc(hidden)]
-pub mod verification;
-pub mod verify;
 mod view_identity;
-
-pub use compat::{fair, health};

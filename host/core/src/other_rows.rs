@@ -7,9 +7,10 @@
 use crate::catalog::CatalogError;
 use crate::checkpoint::target::ClaimedTarget;
 pub use crate::checkpoint::target::OtherRows;
+use mz_sink_message::{Message, assign};
+
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::evolution::SchemaPolicy;
-use crate::message::{Message, assign};
 use crate::types::View;
 
 pub const SETTING: &str = "target.other_rows";

@@ -29,7 +29,7 @@ pub(crate) mod columns;
 #[cfg(test)]
 mod tests;
 
-pub use columns::{extended, is_update, reserved_column};
+pub use columns::{extended, is_update, reserved_column, strip};
 
 /// The approximate bytes that an entry in the key index occupies, including spare capacity.
 const ENTRY_BYTES: usize = 96;

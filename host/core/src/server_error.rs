@@ -1,7 +1,7 @@
 //! Raw errors from a server or from the connection to it, before they are classified.
 
-use crate::excerpt::{MAX_ERROR, excerpt};
-use crate::message::{Message, foreign};
+use mz_sink_message::excerpt::{MAX_ERROR, excerpt};
+use mz_sink_message::{Message, foreign};
 
 /// Where an error came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,4 +63,42 @@ impl ServerError {
 fn part(lead: &str, text: &Option<String>) -> String {
     text.as_ref()
         .map_or_else(String::new, |text| format!("{lead}{text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use mz_sink_message::Audience;
+
+    use super::*;
+    use crate::classify::{Phase, classify};
+
+    #[test]
+    fn a_servers_error_is_bounded() {
+        let long = "x".repeat(1 << 20);
+        let error = ServerError {
+            kind: ErrorKind::Server,
+            code: None,
+            message: long.clone(),
+            detail: Some(long.clone()),
+            hint: Some(long),
+        };
+        assert!(error.to_string().len() <= MAX_ERROR);
+    }
+
+    #[test]
+    fn a_refusal_by_a_network_policy_is_explained() {
+        let error = ServerError {
+            kind: ErrorKind::Server,
+            code: Some("MZ011".into()),
+            message: "session denied".into(),
+            detail: Some("Access denied for address 192.0.2.1".into()),
+            hint: None,
+        };
+        let class = classify(Phase::SetUp, error.code.as_deref(), &error.message);
+        let message = crate::session::SessionError::Server { class, error }.message();
+        for audience in [Audience::default(), Audience::library()] {
+            let help = message.layout(&audience).help.unwrap_or_default();
+            assert!(help.starts_with("a network policy"), "{help}");
+        }
+    }
 }

@@ -63,7 +63,8 @@ pub struct Relation {
     /// from the bucket.
     has_buckets: bool,
     /// An SQL predicate that applies to every slice.
-    pub(crate) filter: Option<String>,
+    #[doc(hidden)]
+    pub filter: Option<String>,
     /// The column by which the object can be divided into ranges, if it has a suitable column.
     range_column: Option<RangeColumn>,
     pub(crate) ranges: Option<Ranges>,

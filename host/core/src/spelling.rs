@@ -122,7 +122,7 @@ impl Spelling {
     }
 
     /// Converts a value to this spelling. Returns `None` if the text would not change.
-    pub(crate) fn apply(self, ty: &ColumnType, text: &[u8]) -> Option<String> {
+    pub fn apply(self, ty: &ColumnType, text: &[u8]) -> Option<String> {
         if !has_spellings(ty) {
             return None;
         }
@@ -169,7 +169,7 @@ impl Spelling {
     }
 
     /// Converts a key of `view` to this spelling.
-    pub(crate) fn of_key(self, view: &View, mut key: Key) -> Key {
+    pub fn of_key(self, view: &View, mut key: Key) -> Key {
         for (at, value) in view.key.iter().zip(&mut key) {
             let ty = &view.columns[*at].ty;
             if let Some(respelled) = value

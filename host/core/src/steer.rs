@@ -2,10 +2,11 @@
 //! checkpoint, and resetting a sink. Each has the next epoch, and a running worker continues from
 //! it.
 
+use mz_sink_message::{Message, command};
+
 use crate::catalog::{CatalogError, check_identity};
 use crate::checkpoint::target::{ClaimedTarget, OtherRows};
 use crate::checkpoint::{Annotations, Checkpoint, CheckpointError, ViewIdentity};
-use crate::message::{Message, command};
 use crate::types::{Envelope, Frontier};
 
 /// Why an operator's command cannot produce a checkpoint. Never contains row values.

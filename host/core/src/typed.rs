@@ -12,8 +12,7 @@ mod tests;
 
 use std::mem::discriminant;
 
-pub use encode::map_elements;
-pub(crate) use encode::{to_text, unquote};
+pub use encode::{map_elements, to_text, unquote};
 pub use mz_sink_text::{Type, catalog_name};
 
 use crate::types::{Column, ColumnType};
@@ -110,7 +109,7 @@ impl ColumnType {
 
     /// Returns the column type that corresponds to a scalar element type, or `Text` for any other
     /// type.
-    pub(crate) fn of_element(ty: &Type) -> Self {
+    pub fn of_element(ty: &Type) -> Self {
         let found = SCALARS.iter().find(|(_, scalar, _)| scalar == ty);
         found.map_or(Self::Text, |(column_type, _, _)| column_type.clone())
     }
@@ -162,7 +161,7 @@ pub(crate) fn are_same_columns(a: &[(String, String)], b: &[(String, String)]) -
 
 /// Replaces the type of the column `name` with the full type `sql`, such as `integer list`, if the
 /// column has the matching catalog type, such as `list`.
-pub(crate) fn add_element_types(columns: &mut [Column], name: &str, sql: &str) {
+pub fn add_element_types(columns: &mut [Column], name: &str, sql: &str) {
     for column in columns {
         if let ColumnType::Other(known) = &mut column.ty
             && column.name == name

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config, Emulator};
-use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::types::View;
 use mz_sink_kit::{DeclaredTable, Facts, Target};
+use mz_sink_protocol::evolution::SchemaPolicy;
+use mz_sink_protocol::types::View;
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::previous_rows::{envelope, pairs_rows};
 use mz_sink_runtime::scaffold::Overrides;

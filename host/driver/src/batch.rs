@@ -5,14 +5,14 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use mz_sink_core::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::dead_letter::{KEY_VIOLATION, Refused};
-use mz_sink_core::netting;
-use mz_sink_core::pairing;
-use mz_sink_core::release::{STREAMED, Segment};
-use mz_sink_core::session::{DeadLetter, Write};
-use mz_sink_core::types::View;
+use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::dead_letter::{KEY_VIOLATION, Refused};
+use mz_sink_protocol::netting;
+use mz_sink_protocol::pairing;
+use mz_sink_protocol::release::{STREAMED, Segment};
+use mz_sink_protocol::session::{DeadLetter, Write};
+use mz_sink_protocol::types::View;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::dead_letter::DeadLetters;

@@ -12,9 +12,9 @@
 
 use std::sync::Arc;
 
-use mz_sink_core::batch::{BatchRows, SinkError};
-use mz_sink_core::other_rows::Occupancy;
-use mz_sink_core::types::{Frontier, View};
+use mz_sink_protocol::batch::{BatchRows, SinkError};
+use mz_sink_protocol::other_rows::Occupancy;
+use mz_sink_protocol::types::{Frontier, View};
 
 use crate::checkpoint_store::CheckpointStore;
 use crate::lease::{Lease, LeaseTerms};

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use mz_sink_core::batch::{BatchInfo, SinkError};
-use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::message::Message;
-use mz_sink_core::replay::{ReplayError, Writes};
-use mz_sink_core::session::SessionError;
+use mz_sink_message::Message;
+use mz_sink_protocol::batch::{BatchInfo, SinkError};
+use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::session::SessionError;
+use mz_sink_replay::{ReplayError, Writes};
 use tokio::sync::{Mutex, Notify};
 
 use crate::command_rows::Rows;
@@ -179,8 +179,8 @@ pub(crate) async fn store(
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_core::batch::{BatchRows, Failure};
-    use mz_sink_core::types::View;
+    use mz_sink_protocol::batch::{BatchRows, Failure};
+    use mz_sink_protocol::types::View;
 
     use super::*;
 
@@ -244,7 +244,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_claim_is_renewed_during_a_long_read_unless_it_was_lost() {
         let found = Checkpoint {
-            format: mz_sink_core::checkpoint::FORMAT,
+            format: mz_sink_protocol::checkpoint::FORMAT,
             sink_id: "s".into(),
             epoch: 4,
             nonce: "n".into(),

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use mz_sink_core::admission::Admission;
-use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::dead_letter;
-use mz_sink_core::message::Message;
-use mz_sink_core::replay::Refusal;
-use mz_sink_core::replay::events::EventKind;
-use mz_sink_core::session::SessionConfig;
-use mz_sink_core::types::{Envelope, Op, View};
+use mz_sink_message::Message;
+use mz_sink_protocol::admission::Admission;
+use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::dead_letter;
+use mz_sink_protocol::session::SessionConfig;
+use mz_sink_protocol::types::{Envelope, Op, View};
+use mz_sink_replay::Refusal;
+use mz_sink_replay::events::EventKind;
 
 use crate::batch::filtered;
 use crate::dead_letter::DeadLetters;

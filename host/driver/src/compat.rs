@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use mz_sink_core::batch::SinkError;
-use mz_sink_core::session::context::PriorRun;
-use mz_sink_core::session::{Outcome, SessionError, SourcePolicy};
+use mz_sink_protocol::batch::SinkError;
+use mz_sink_protocol::session::context::PriorRun;
+use mz_sink_protocol::session::{Outcome, SessionError, SourcePolicy};
 
 use crate::budget::BudgetShare;
 use crate::ledger::LedgerOptions;

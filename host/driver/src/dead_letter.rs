@@ -9,10 +9,10 @@ use std::io::{self};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use mz_sink_core::dead_letter::Refused;
-use mz_sink_core::duplicates::ResolvedViolations;
-use mz_sink_core::keys;
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
+use mz_sink_protocol::dead_letter::Refused;
+use mz_sink_protocol::duplicates::ResolvedViolations;
+use mz_sink_protocol::keys;
 
 use appender::Appender;
 pub use file::{LetterFile, LetterFileError};

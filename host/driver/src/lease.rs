@@ -13,8 +13,8 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use mz_sink_core::batch::{BatchInfo, BatchRows, Failure, SinkError};
-use mz_sink_core::checkpoint::Checkpoint;
+use mz_sink_protocol::batch::{BatchInfo, BatchRows, Failure, SinkError};
+use mz_sink_protocol::checkpoint::Checkpoint;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 

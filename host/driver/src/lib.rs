@@ -8,7 +8,7 @@
 //!
 //! Reading, deciding, writing and disk I/O run as four tasks, so that reading continues during a
 //! write and, on a multi-threaded runtime, while a disk stalls. This crate must not contain SQL,
-//! wasmtime, tokio-postgres or retry decisions: `mz-sink-core` decides what to do.
+//! wasmtime, tokio-postgres or retry decisions: `mz-sink-protocol` decides what to do.
 
 mod batch;
 #[doc(hidden)]

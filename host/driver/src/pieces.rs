@@ -7,8 +7,8 @@
 //! A leased sink's `write` returns only once its rows are applied, so the sink needs no code for
 //! this. The checkpoint moves only after the last piece.
 
-use mz_sink_core::batch::{BatchRows, SinkError};
-use mz_sink_core::session::Write;
+use mz_sink_protocol::batch::{BatchRows, SinkError};
+use mz_sink_protocol::session::Write;
 
 use crate::batch::{BatchReader, lost};
 use crate::ledger::{Error, Ledger};

@@ -7,15 +7,15 @@ mod read;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
 
-use mz_sink_core::batch::SinkError;
-use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::message::Message;
-use mz_sink_core::pairing;
-use mz_sink_core::replay::events::EventKind;
-use mz_sink_core::replay::plan::for_current_rows;
-use mz_sink_core::replay::read::ReplayOptions;
-use mz_sink_core::replay::{ReplayError, Replayed, Writes};
-use mz_sink_core::session::{SessionConfig, SessionError};
+use mz_sink_message::Message;
+use mz_sink_protocol::batch::SinkError;
+use mz_sink_protocol::dead_letter::Entry;
+use mz_sink_protocol::pairing;
+use mz_sink_protocol::session::{SessionConfig, SessionError};
+use mz_sink_replay::events::EventKind;
+use mz_sink_replay::plan::for_current_rows;
+use mz_sink_replay::read::ReplayOptions;
+use mz_sink_replay::{ReplayError, Replayed, Writes};
 use tokio::sync::Mutex;
 
 use crate::budget::BudgetShare;

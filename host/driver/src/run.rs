@@ -6,8 +6,8 @@ mod services;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mz_sink_core::recovery::{Keyword, SinkSpec};
-use mz_sink_core::session::{
+use mz_sink_protocol::recovery::{Keyword, SinkSpec};
+use mz_sink_protocol::session::{
     Command, Event, Notice, Outcome, Session, SessionConfig, SessionError, SourceCommand,
     SourceEvent, StreamedRows,
 };

@@ -10,8 +10,8 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::release::SegmentId;
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::release::SegmentId;
 
 use crate::disk::blocking;
 use crate::spill_total::{Charge, SpillTotal};

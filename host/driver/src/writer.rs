@@ -11,17 +11,17 @@
 
 use std::sync::Arc;
 
-use mz_sink_core::batch::SinkError;
-use mz_sink_core::catalog::{CatalogError, ObjectName};
-use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::ledger::{self, BucketSums, Plan, Report, Status, SumRequest};
-use mz_sink_core::other_rows::Objection;
-use mz_sink_core::owner::{Claim, Claimed, Origin, Owner};
-use mz_sink_core::recovery::SinkSpec;
-use mz_sink_core::session::{SessionConfig, SessionError, Write};
-use mz_sink_core::types::{Envelope, Frontier, Guarantee, View};
-use mz_sink_core::verification::Verification;
+use mz_sink_compare::verification::Verification;
+use mz_sink_protocol::batch::SinkError;
+use mz_sink_protocol::catalog::{CatalogError, ObjectName};
+use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::evolution::SchemaPolicy;
+use mz_sink_protocol::ledger::{self, BucketSums, Plan, Report, Status, SumRequest};
+use mz_sink_protocol::other_rows::Objection;
+use mz_sink_protocol::owner::{Claim, Claimed, Origin, Owner};
+use mz_sink_protocol::recovery::SinkSpec;
+use mz_sink_protocol::session::{SessionConfig, SessionError, Write};
+use mz_sink_protocol::types::{Envelope, Frontier, Guarantee, View};
 use tracing::Instrument as _;
 use tracing::field::display;
 

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use mz_sink_core::batch::{BatchInfo, BatchRows, PullError, SinkError};
-use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::types::{Frontier, View};
 use mz_sink_driver::{Page, ReadBack, Retire, Sink};
+use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError, SinkError};
+use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::types::{Frontier, View};
 use mz_sink_sandbox::Hazard;
 
 use crate::record::Strike;
@@ -178,7 +178,7 @@ impl<S: ReadBack> ReadBack for Watched<S> {
         let most = max.min(PAGE);
         let page = self.sink.rows(view, after, most).await?;
         if let Some(page) = page.as_ref().filter(|page| page.next.is_none()) {
-            let rows = mz_sink_core::verify::count(&page.rows).unwrap_or(0);
+            let rows = mz_sink_compare::count(&page.rows).unwrap_or(0);
             self.tap.record.reads_last_page(rows, most);
         }
         Ok(page)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mz_sink_config::{Config, ConfigError};
-use mz_sink_core::check::Finding;
+use mz_sink_preflight::Finding;
 use wasmtime::component::Linker;
 
 use crate::host::HostState;

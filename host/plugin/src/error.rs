@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use mz_sink_core::message::{Message, quoted_setting, text};
+use mz_sink_message::{Message, quoted_setting, text};
 
 /// Why the engine could not be made, or a component could not be loaded or inspected.
 #[derive(Debug, thiserror::Error)]

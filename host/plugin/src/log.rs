@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use tokio::time::Instant;
 
 use crate::bindings::materialize::sink::log::Level;

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use mz_sink_config::{Config, ConfigError};
-use mz_sink_core::check::{Finding, Level};
+use mz_sink_preflight::{Finding, Level};
 use wasmtime::component::Linker;
 
 use crate::capability::{Capabilities, Capability, SetupError};

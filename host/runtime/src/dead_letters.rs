@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use mz_sink_config::{ComponentPlace, Config};
-use mz_sink_core::classify::ErrorClass;
-use mz_sink_core::dead_letter::{Entry, Selection};
-use mz_sink_core::message::{Message, command};
-use mz_sink_core::replay::Replayed;
-use mz_sink_core::replay::read::ReplayOptions;
-use mz_sink_core::session::SessionError;
 use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
+use mz_sink_message::{Message, command};
+use mz_sink_protocol::classify::ErrorClass;
+use mz_sink_protocol::dead_letter::{Entry, Selection};
+use mz_sink_protocol::session::SessionError;
+use mz_sink_replay::Replayed;
+use mz_sink_replay::read::ReplayOptions;
 
 use crate::checkpoint_ops::write_failure;
 use crate::deployment::Deployment;

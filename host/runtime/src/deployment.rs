@@ -7,17 +7,19 @@ use std::time::Duration;
 use mz_sink_checkpoints::Checkpoints;
 use mz_sink_config::{ComponentPlace, Config, KeyViolation, NewColumns, WriteFailure};
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_core::admission;
-use mz_sink_core::catalog::{IdentityPolicy, ResolvedObject};
-use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::other_rows::OtherRows;
-use mz_sink_core::recovery::{Keyword, SinkSpec};
-use mz_sink_core::retry::RetryPolicy;
-use mz_sink_core::session::{OnFailure, OnKeyViolation, SessionConfig, SourcePolicy, ViewConfig};
-use mz_sink_core::typed::{self, ValueForm};
-use mz_sink_core::types::{Envelope, Guarantee};
 use mz_sink_driver::Checkpointed;
 use mz_sink_http::{HttpClient, RateLimiter, SinkQueue};
+use mz_sink_protocol::admission;
+use mz_sink_protocol::catalog::{IdentityPolicy, ResolvedObject};
+use mz_sink_protocol::evolution::SchemaPolicy;
+use mz_sink_protocol::other_rows::OtherRows;
+use mz_sink_protocol::recovery::{Keyword, SinkSpec};
+use mz_sink_protocol::retry::RetryPolicy;
+use mz_sink_protocol::session::{
+    OnFailure, OnKeyViolation, SessionConfig, SourcePolicy, ViewConfig,
+};
+use mz_sink_protocol::typed::{self, ValueForm};
+use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_sandbox::{Counts, Engine, Inspection, PluginOptions, PluginSink, SinkComponent};
 use mz_sink_scheduler::Share;
 

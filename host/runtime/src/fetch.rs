@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mz_sink_config::{ComponentPlace, Config, Image, Registry, input};
-use mz_sink_core::message::{Message, setting};
 use mz_sink_http::AddressRules;
+use mz_sink_message::{Message, setting};
 use mz_sink_registry::{FetchError, Login, Options, PublicKey};
 use tempfile::TempDir;
 

@@ -6,10 +6,10 @@
 mod requirements;
 
 use mz_sink_config::Config;
-use mz_sink_core::check::{Finding, Level};
-use mz_sink_core::message::Message;
 use mz_sink_http::{HttpClient, HttpError, Request};
+use mz_sink_message::Message;
 use mz_sink_postgres::PostgresClient;
+use mz_sink_preflight::{Finding, Level};
 use mz_sink_redis::RedisClient;
 use mz_sink_sandbox::Capability;
 use mz_sink_sandbox::budget::Budget;

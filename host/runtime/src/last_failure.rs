@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
 use mz_sink_config::Config;
-use mz_sink_core::message::{Audience, Part, command_with};
+use mz_sink_message::{Audience, Part, command_with};
 use mz_sink_sandbox::{CallFailure, FailureRecorder};
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mz_sink_builtins::Builtin;
 use mz_sink_config::{self as config, ComponentPlace, Config};
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use mz_sink_sandbox::{
     Compiler, CompilerProcess, ComponentLimits, Engine, EngineOptions, Limits, LoadError,
     SinkComponent,

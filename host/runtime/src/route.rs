@@ -1,10 +1,10 @@
 //! Describes what a sink reads and where it writes, using only its configuration. Internal.
 
 use mz_sink_config::Config;
-use mz_sink_core::catalog::split_name;
-use mz_sink_core::message::{Message, assign};
-use mz_sink_core::recovery::Runner;
-use mz_sink_core::statements::identifier;
+use mz_sink_message::{Message, assign};
+use mz_sink_protocol::catalog::split_name;
+use mz_sink_protocol::recovery::Runner;
+use mz_sink_protocol::statements::identifier;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use url::Url;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use mz_sink_core::batch::{BatchRows, SinkError};
-use mz_sink_core::other_rows::Occupancy;
-use mz_sink_core::types::{Frontier, View};
 use mz_sink_driver::{Meter, Page, ReadBack, Retire, Traffic};
 use mz_sink_http::HttpClient;
+use mz_sink_protocol::batch::{BatchRows, SinkError};
+use mz_sink_protocol::other_rows::Occupancy;
+use mz_sink_protocol::types::{Frontier, View};
 use mz_sink_sandbox::{PluginSink, RequestOutcome};
 
 /// The page size for the `list` calls that check whether a target is empty.
@@ -86,7 +86,7 @@ impl mz_sink_driver::Sink for Sandboxed {
                 }
                 Err(error) => return Err(error),
             };
-            if mz_sink_core::verify::count(&page.rows) != Ok(0) {
+            if mz_sink_compare::count(&page.rows) != Ok(0) {
                 break;
             }
             after = page.next;

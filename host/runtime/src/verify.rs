@@ -11,13 +11,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use mz_sink_compare::verification::{MAX_REPAIRS, Unrepaired};
 use mz_sink_config::Config;
-use mz_sink_core::classify::ErrorClass;
-use mz_sink_core::message::{command, short_command};
-use mz_sink_core::session::{KeyCheck, OnKeyViolation, SessionError};
-use mz_sink_core::types::Guarantee;
-use mz_sink_core::verification::{MAX_REPAIRS, Unrepaired};
 use mz_sink_driver::{Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress};
+use mz_sink_message::{command, short_command};
+use mz_sink_protocol::classify::ErrorClass;
+use mz_sink_protocol::session::{KeyCheck, OnKeyViolation, SessionError};
+use mz_sink_protocol::types::Guarantee;
 
 use crate::last_failure::now_ms;
 use crate::{Deployment, Failure, checkpoints, dead_letters, last_run};

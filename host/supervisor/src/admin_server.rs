@@ -5,8 +5,8 @@ use std::sync::Arc;
 use mz_sink_admin::{Access, Fleet, Listening, RecentLog, Record, Token};
 use mz_sink_config as config;
 use mz_sink_config::tenants::{Listing, SinkName, TenantSink};
-use mz_sink_core::excerpt::MAX_MESSAGE;
 use mz_sink_health::Activity;
+use mz_sink_message::excerpt::MAX_MESSAGE;
 use mz_sink_runtime::Failure;
 
 use crate::admin::{self, SinkOperations, deployed};

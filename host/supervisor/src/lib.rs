@@ -57,7 +57,7 @@ pub use launches::Launch;
 #[doc(hidden)]
 pub use monitor::{HealthPublisher, published};
 #[doc(hidden)]
-pub use mz_sink_core::message::Form;
+pub use mz_sink_message::Form;
 pub use reconcile::{STOP_WITHIN, SupervisorOptions, supervise};
 #[doc(hidden)]
 pub use resources::component_runtime;

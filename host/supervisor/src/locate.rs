@@ -10,7 +10,7 @@
 use std::path::{Path, PathBuf};
 
 use mz_sink_config::{ComponentPlace, Config, Document};
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use mz_sink_runtime::load::{self, CONFIG_FILE};
 use mz_sink_runtime::{Builtin, Failure, dead_letters};
 

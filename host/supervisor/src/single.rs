@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use mz_sink_admin::{Access, Fleet, Listening, Name, RecentLog, Record};
 use mz_sink_config::{ComponentPlace, Config};
-use mz_sink_core::message::{Message, command};
 use mz_sink_health::Activity;
+use mz_sink_message::{Message, command};
 use mz_sink_runtime::{Failure, Worker, WorkerContext};
 use tokio::runtime::Handle;
 use tokio::sync::watch;

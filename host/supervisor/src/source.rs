@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mz_sink_config::tenants::{Listing, Serve, SinkName, TenantSink};
-use mz_sink_core::message::Form;
+use mz_sink_message::Form;
 use mz_sink_runtime::Failure;
 use tokio::sync::Notify;
 

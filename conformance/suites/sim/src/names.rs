@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mz_sink_core::catalog::Table;
-use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{BlockEnd, Source};
+use mz_sink_protocol::catalog::Table;
+use mz_sink_protocol::server_error::ServerError;
 
 use crate::dice::Dice;
 use crate::source::ModelBlock;
 use crate::state::Shared;
 use crate::world::TextRow;
 
-/// Serves only the subscription of [`mz_sink_core::statements::subscribe_names`], without faults.
+/// Serves only the subscription of [`mz_sink_protocol::statements::subscribe_names`], without faults.
 pub(crate) struct NameSource {
     sim: Shared,
     dice: Dice,

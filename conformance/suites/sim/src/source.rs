@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::catalog::Table;
-use mz_sink_core::decode::Fields;
-use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{BlockEnd, RowBlock, Source};
+use mz_sink_protocol::catalog::Table;
+use mz_sink_protocol::decode::Fields;
+use mz_sink_protocol::server_error::ServerError;
 use tokio::time::Instant;
 
 use crate::dice::Dice;
@@ -169,7 +169,7 @@ impl ModelSource {
                 },
             );
         }
-        if sql == mz_sink_core::statements::ENVIRONMENT {
+        if sql == mz_sink_protocol::statements::ENVIRONMENT {
             self.sim.state().count("a check of the environment");
         }
         if sql.starts_with("SELECT * ") && !table.rows.is_empty() {

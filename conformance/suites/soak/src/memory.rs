@@ -8,14 +8,14 @@ use std::time::Instant;
 
 use anyhow::{Result, anyhow, ensure};
 use kv_sim::Server;
-use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
-use mz_sink_core::chunk::{Chunk, Packed, Values};
-use mz_sink_core::types::{Column, ColumnType, View};
 use mz_sink_plugin::http::{HttpClient, HttpGrant, HttpOptions, HttpPolicy};
 use mz_sink_plugin::postgres::PostgresClient;
 use mz_sink_plugin::{
     Engine, EngineOptions, Limit, Limits, PluginOptions, PluginSink, SinkComponent,
 };
+use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError};
+use mz_sink_protocol::chunk::{Chunk, Packed, Values};
+use mz_sink_protocol::types::{Column, ColumnType, View};
 use serde_json::json;
 
 /// One sink for each runtime, and the memory that it may have at the end, in MiB. TypeScript has

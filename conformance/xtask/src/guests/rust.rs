@@ -108,7 +108,15 @@ const GUESTS: [Guest; 21] = [
 const VECTORS: &str = "core-vectors";
 
 /// No sink contains these, and optimising them takes longer than all that tests do with them.
-const UNOPTIMISED: [&str; 3] = ["mz-sink-core", "core-purity", VECTORS];
+const UNOPTIMISED: [&str; 7] = [
+    "mz-sink-compare",
+    "mz-sink-message",
+    "mz-sink-preflight",
+    "mz-sink-protocol",
+    "mz-sink-replay",
+    "core-purity",
+    VECTORS,
+];
 
 /// Names of the components.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {

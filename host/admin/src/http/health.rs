@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::HeaderMap;
-use mz_sink_core::plural::counted;
+use mz_sink_message::plural::counted;
 
 use super::Admin;
 use super::caller::Sink;

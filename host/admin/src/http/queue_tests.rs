@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use axum::response::Response;
-use mz_sink_core::excerpt::MAX_ERROR;
+use mz_sink_message::excerpt::MAX_ERROR;
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, yield_now};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_core::verify::{Difference, Fault, Form};
+use mz_sink_compare::{Difference, Fault, Form};
 use mz_sink_driver::Verified;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mz_sink_config::{self as config, Config, ConfigError, SecretValue};
-use mz_sink_core::check::{Finding, Level};
+use mz_sink_preflight::{Finding, Level};
 use mz_sink_sandbox::SetupError;
 
 use crate::proxy::proxy;

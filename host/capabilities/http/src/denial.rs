@@ -1,6 +1,6 @@
 //! Denied requests. The guest gets only a code, and the operator gets the details.
 
-use mz_sink_core::redact::without_tokens;
+use mz_sink_message::redact::without_tokens;
 
 /// The denial code that a guest sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

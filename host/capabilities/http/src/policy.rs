@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use http::{HeaderName, Method};
-use mz_sink_core::redact::without_tokens;
+use mz_sink_message::redact::without_tokens;
 use url::{Origin, Url};
 
 use super::address::AddressRules;

@@ -1,7 +1,7 @@
 //! Connects the PostgreSQL client to the sandbox.
 
 use mz_sink_config::Config;
-use mz_sink_core::check::Finding;
+use mz_sink_preflight::Finding;
 use mz_sink_sandbox::{Capability, SetupError, StoreData};
 use wasmtime::component::Linker;
 

@@ -1,7 +1,7 @@
 //! Checks of the PostgreSQL servers that the sink may use.
 
 use mz_sink_config::Config;
-use mz_sink_core::check::{Finding, Level};
+use mz_sink_preflight::{Finding, Level};
 
 use crate::facts::ServerFacts;
 

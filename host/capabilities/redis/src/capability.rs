@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mz_sink_config::Config;
-use mz_sink_core::check::Finding;
+use mz_sink_preflight::Finding;
 use mz_sink_sandbox::{Capability, SetupError, StoreData};
 use wasmtime::component::Linker;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mz_sink_config::Config;
-use mz_sink_core::check::{Finding, Level};
+use mz_sink_preflight::{Finding, Level};
 use mz_sink_sandbox::budget::Budget;
 
 use crate::cluster::CLUSTER_ACL;

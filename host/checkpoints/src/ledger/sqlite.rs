@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use mz_sink_core::ledger::Manifest;
 use mz_sink_driver::ledger::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
+use mz_sink_protocol::ledger::Manifest;
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, TransactionBehavior};
 
 use super::signed;

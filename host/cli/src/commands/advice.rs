@@ -2,8 +2,8 @@
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use mz_sink_core::message::{Audience, Form, Part, shell_word};
-use mz_sink_core::redact::HIDDEN;
+use mz_sink_message::redact::HIDDEN;
+use mz_sink_message::{Audience, Form, Part, shell_word};
 use mz_sink_runtime::{Builtin, Failure};
 
 use super::hidden_values::{Disclosure, VALUE, placeholder, without_secrets};
@@ -243,7 +243,7 @@ mod shell_tests;
 mod tests {
     #![allow(clippy::disallowed_methods)]
     use clap::CommandFactory;
-    use mz_sink_core::message::Message;
+    use mz_sink_message::Message;
 
     use super::*;
 

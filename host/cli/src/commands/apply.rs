@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use mz_sink_core::plural::counted;
+use mz_sink_message::plural::counted;
 use mz_sink_runtime::Failure;
 use mz_sink_supervisor::plan::{Applied, Plan, apply};
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use mz_sink_runtime::{Failure, load};
 
 use crate::commands::inspect;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use mz_sink_runtime::scaffold::Request;
 use mz_sink_runtime::{Builtin, Failure};
 use mz_sink_supervisor::locate::{self, LocatedSink};
@@ -80,7 +80,7 @@ impl Endpoints {
             );
         }
         let materialize = std::env::var("MATERIALIZE_URL").unwrap_or_default();
-        let servers = [self.to.as_deref()?, &materialize].map(mz_sink_core::evolution::address);
+        let servers = [self.to.as_deref()?, &materialize].map(mz_sink_protocol::evolution::address);
         let source = (&self.from, &self.query, &self.name);
         let flags = (
             component?.to_string(),

@@ -3,7 +3,7 @@
 //!
 //! Any text in `--set` can be a credential, so a value is hidden unless it is known to be harmless.
 
-use mz_sink_core::redact::{HIDDEN, without_tokens};
+use mz_sink_message::redact::{HIDDEN, without_tokens};
 use reqwest::Url;
 
 /// The placeholder in the note that explains `--set`.

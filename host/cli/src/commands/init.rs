@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use mz_sink_core::message::shell_word;
+use mz_sink_message::shell_word;
 use mz_sink_runtime::check::CheckOptions;
 use mz_sink_runtime::scaffold::{self, Request, SourceObject, split_key};
 use mz_sink_runtime::{Builtin, Deployment, Failure, dead_letters, load, verify};

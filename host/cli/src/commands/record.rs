@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use mz_sink_core::plural::counted;
 use mz_sink_devtools::{RecordOptions, record};
 use mz_sink_kit::Mask;
+use mz_sink_message::plural::counted;
 use mz_sink_runtime::{Failure, random_seed};
 
 use crate::commands::runtime::block_on;

@@ -11,9 +11,9 @@ use bytesize::ByteSize;
 use clap::Args;
 use indicatif::{HumanCount, HumanDuration, ProgressBar};
 use mz_sink_admin::recovery::{VerifyOptions, ViewReport};
-use mz_sink_core::message::{command_with, short_command};
-use mz_sink_core::verification::Unrepaired;
+use mz_sink_compare::verification::Unrepaired;
 use mz_sink_driver::VerifyProgress;
+use mz_sink_message::{command_with, short_command};
 use mz_sink_runtime::Failure;
 
 use crate::commands::catch_up;

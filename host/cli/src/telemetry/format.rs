@@ -5,8 +5,8 @@ use std::error::Error;
 use std::fmt::{self, Debug};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mz_sink_core::excerpt::{MAX_MESSAGE, excerpt};
-use mz_sink_core::message::{Audience, Form, Message};
+use mz_sink_message::excerpt::{MAX_MESSAGE, excerpt};
+use mz_sink_message::{Audience, Form, Message};
 use serde_json::Value;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
@@ -133,7 +133,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::sync::Mutex;
 
-    use mz_sink_core::message::command;
+    use mz_sink_message::command;
 
     use super::*;
 

@@ -29,7 +29,7 @@ use crate::error::{ConfigError, refused};
 use crate::{ComponentPlace, parse};
 use files::{File, Folder};
 use listing::Tenants;
-use mz_sink_core::plural::counted;
+use mz_sink_message::plural::counted;
 use schemars::{Schema, SchemaGenerator};
 use sink::SinkFile;
 

@@ -1,6 +1,6 @@
 //! Errors as data.
 
-use mz_sink_core::message::Audience;
+use mz_sink_message::Audience;
 
 use super::*;
 

@@ -1,7 +1,8 @@
 //! The problem and the remedy of each [`CatalogError`].
 
+use mz_sink_message::{Message, Part, assign, command, command_with, setting, text};
+
 use super::CatalogError;
-use crate::message::{Message, Part, assign, command, command_with, setting, text};
 use crate::view_identity::{is_computed, is_query};
 
 const CHECK_NAME: &str = "check the name and the database in {}";
@@ -342,5 +343,21 @@ impl CatalogError {
             "there is no object {name:?} in Materialize, or it is not visible to this user"
         ))
         .about("source.object")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_name_of_a_column_is_no_command() {
+        let error = crate::catalog::CatalogError::NoKeyColumn {
+            object: "t".into(),
+            column: "k".into(),
+            columns: "a; run `mz-wasm-sink checkpoint reset`".into(),
+        };
+        assert!(
+            !error.to_string().contains("`mz-wasm-sink checkpoint"),
+            "{error}"
+        );
     }
 }

@@ -142,7 +142,8 @@ fn intersect(mut all: impl Iterator<Item = Option<Frontiers>>) -> Option<Frontie
 impl Object {
     /// Returns whether this is a plain view or a query. Such an object has no storage, so each
     /// subscription computes it anew unless it has an index.
-    pub(crate) fn is_computed(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_computed(&self) -> bool {
         self.shard.as_deref().is_some_and(is_computed)
     }
 

@@ -23,7 +23,8 @@ use crate::view_identity::ViewIdentity;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Annotations {
+#[doc(hidden)]
+pub struct Annotations {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) owner: Option<Owner>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,12 +75,12 @@ pub(crate) struct Annotations {
     /// The timestamp of each view's last snapshot, recorded under the diff envelope. A snapshot
     /// supersedes the view's earlier dead letters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) snapshots: BTreeMap<String, Timestamp>,
+    pub snapshots: BTreeMap<String, Timestamp>,
     /// The time range of the dead letters already replayed, by view name. Recorded for a target
     /// that counts rows and cannot be read back. A crash can leave replayed dead letters in the
     /// store, and a second replay would count their rows twice.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) replayed: BTreeMap<String, (Timestamp, Timestamp)>,
+    pub replayed: BTreeMap<String, (Timestamp, Timestamp)>,
     /// The target that a leased sink has claimed. `None` in checkpoints of older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) target: Option<ClaimedTarget>,
@@ -123,7 +124,7 @@ impl Annotations {
             .map_or(Ok(Self::default()), |(_, json)| serde_json::from_str(json))
     }
 
-    pub(crate) fn append_to(&self, nonce: String) -> String {
+    pub fn append_to(&self, nonce: String) -> String {
         if *self == Self::default() {
             nonce
         } else {

@@ -48,12 +48,6 @@ pub(crate) fn violation(time: Timestamp, key: i64) -> Row {
     row([Some(&time), Some("f"), state, Some(&key), None])
 }
 
-/// Builds a row of a stream with the diff envelope.
-pub(crate) fn difference(time: Timestamp, diff: i64, key: i64, name: &str) -> Row {
-    let [time, diff, key] = [time.to_string(), diff.to_string(), key.to_string()];
-    row([Some(&time), Some("f"), Some(&diff), Some(&key), Some(name)])
-}
-
 pub(crate) fn view(types: [ColumnType; 2]) -> View {
     let [a, b] = types;
     let column = |name: &str, ty, nullable| Column {

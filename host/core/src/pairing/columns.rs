@@ -41,7 +41,7 @@ pub fn is_update(values: &BTreeMap<String, Option<String>>) -> bool {
 }
 
 /// Removes the columns that [`extended`] has added, and returns whether there were any.
-pub(crate) fn strip(columns: &mut Vec<Column>) -> bool {
+pub fn strip(columns: &mut Vec<Column>) -> bool {
     let own = columns.len().saturating_sub(COLUMNS.len());
     let names = columns[own..].iter().map(|column| column.name.as_str());
     let is_extended = names.eq(COLUMNS.map(|(name, ..)| name));

@@ -244,7 +244,7 @@ impl SinkSpec {
 
     /// Returns whether the host watches `key` for duplicates, given that the sink [relies
     /// on](Self::relies_on_key) the key.
-    pub(crate) fn watches_key(&self, found: &ResolvedObject, key: &[String]) -> bool {
+    pub fn watches_key(&self, found: &ResolvedObject, key: &[String]) -> bool {
         let can_watch = if self.settings.keeps_duplicated_keys {
             // The subscription that watches for duplicates must start at the same timestamp as the
             // main subscription, which requires a history hold. An object on its own timeline

@@ -158,7 +158,7 @@ pub enum SessionError {
     DeadLetterStore(String),
     /// A snapshot could delete rows that other writers have stored in the target.
     #[doc(hidden)]
-    OtherRows(Box<crate::message::Message>),
+    OtherRows(Box<mz_sink_message::Message>),
     /// The driver sent an event that is invalid in the session's current state.
     Unexpected {
         /// The name of the unexpected event.

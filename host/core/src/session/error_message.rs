@@ -1,9 +1,10 @@
 //! The problem and the remedy of each [`SessionError`].
 
+use mz_sink_message::{Message, Part, assign, command, setting, shell_word, text};
+
 use super::{FailedCall, SessionError};
 use crate::classify::ErrorClass;
 use crate::ledger::GapCause;
-use crate::message::{Message, Part, assign, command, setting, shell_word, text};
 use crate::server_error::ServerError;
 
 fn resnapshot() -> Part {

@@ -32,7 +32,7 @@ pub fn map_elements(
 }
 
 /// Returns the unescaped contents of a JSON string. Any other JSON is returned unchanged.
-pub(crate) fn unquote(json: &str) -> Cow<'_, str> {
+pub fn unquote(json: &str) -> Cow<'_, str> {
     match json
         .strip_prefix('"')
         .and_then(|rest| rest.strip_suffix('"'))
@@ -47,7 +47,7 @@ pub(crate) fn unquote(json: &str) -> Cow<'_, str> {
 type ScalarText = fn(&Type, &str) -> String;
 
 /// Converts typed JSON to text form. Returns `None` if the JSON does not have the shape of `ty`.
-pub(crate) fn to_text(ty: &Type, json: &str, scalar: ScalarText) -> Option<String> {
+pub fn to_text(ty: &Type, json: &str, scalar: ScalarText) -> Option<String> {
     encode(ty, json, scalar, MAX_DEPTH)
 }
 

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mz_sink_config::{CheckpointStore, Config, LedgerStore};
-use mz_sink_core::batch::SinkError;
-use mz_sink_core::message::Message;
-use mz_sink_core::session::SessionError;
-use mz_sink_core::steer::Operator;
-use mz_sink_core::types::{Guarantee, View};
 use mz_sink_driver::{ReadBack as _, Sink as _, look_up};
+use mz_sink_message::Message;
+use mz_sink_protocol::batch::SinkError;
+use mz_sink_protocol::session::SessionError;
+use mz_sink_protocol::steer::Operator;
+use mz_sink_protocol::types::{Guarantee, View};
 use mz_sink_runtime::{Deployment, Failure, random_seed};
 
 use crate::hooks;
@@ -155,7 +155,7 @@ async fn check_unused(
             Message::new("the target may be in use, and the sink cannot read it")
                 .advise_after(": ", "add `list` or export `read-back`, or set `test.read`")
         })?;
-        if mz_sink_core::verify::count(&page.rows) != Ok(0) {
+        if mz_sink_compare::count(&page.rows) != Ok(0) {
             return Err(Message::new(format!(
                 "the target is in use: it has rows of {}",
                 view.name

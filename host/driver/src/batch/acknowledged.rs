@@ -7,9 +7,9 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mz_sink_core::release::{Segment, SegmentId};
-use mz_sink_core::session::Write;
-use mz_sink_core::types::{Guarantee, Timestamp};
+use mz_sink_protocol::release::{Segment, SegmentId};
+use mz_sink_protocol::session::Write;
+use mz_sink_protocol::types::{Guarantee, Timestamp};
 use rangemap::RangeSet;
 
 /// The most separate ranges of rows that a sink can settle. Further ones are sent again in a retry.

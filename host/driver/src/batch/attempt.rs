@@ -6,9 +6,9 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mz_sink_core::batch::{Access, BatchInfo, BatchRows, PullError};
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::release::CHUNK_BYTES;
+use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, PullError};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::release::CHUNK_BYTES;
 
 use super::{Acknowledged, BatchReader, Loaded, Part, Placed, Prepare};
 use crate::piece_size::PieceSize;

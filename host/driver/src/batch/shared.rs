@@ -1,7 +1,7 @@
 //! Presents a batch to a sink whose target is shared with other writers.
 
-use mz_sink_core::batch::{PullError, SinkError};
-use mz_sink_core::types::Op;
+use mz_sink_protocol::batch::{PullError, SinkError};
+use mz_sink_protocol::types::Op;
 
 use super::part::load;
 use super::{BatchReader, Placed, lost};

@@ -1,8 +1,8 @@
 //! Tests how a sink pulls rows from a [`BatchReader`].
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
-use mz_sink_core::chunk::{Value, Values};
-use mz_sink_core::types::{Column, ColumnType, Op};
+use mz_sink_protocol::chunk::{Value, Values};
+use mz_sink_protocol::types::{Column, ColumnType, Op};
 
 use super::*;
 use crate::spill::SpillFiles;

@@ -6,10 +6,10 @@
 
 use std::sync::{Arc, PoisonError};
 
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::ledger::{self, Layout, RowCodec, State, Version};
-use mz_sink_core::session::SessionError;
-use mz_sink_core::types::{Op, View};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::ledger::{self, Layout, RowCodec, State, Version};
+use mz_sink_protocol::session::SessionError;
+use mz_sink_protocol::types::{Op, View};
 
 use super::compare::sort_memory;
 use super::leased::{Marks, RejectedKeys};

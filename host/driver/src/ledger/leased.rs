@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::ledger::{Layout, RowCodec, Run, RunBuilder, State, Table, Version};
-use mz_sink_core::types::{Op, View};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::ledger::{Layout, RowCodec, Run, RunBuilder, State, Table, Version};
+use mz_sink_protocol::types::{Op, View};
 
 use super::{Error, Ledger};
 

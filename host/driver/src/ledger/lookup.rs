@@ -3,7 +3,7 @@
 //! Runs have no stored index. A lookup finds a key's page by binary search over the first keys of
 //! the run's pages, and caches those keys.
 
-use mz_sink_core::ledger::{Corrupt, Run, State, Version, reduce};
+use mz_sink_protocol::ledger::{Corrupt, Run, State, Version, reduce};
 
 use super::Error;
 use super::log::Log;

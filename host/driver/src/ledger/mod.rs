@@ -1,4 +1,4 @@
-//! Updates the [ledger](mz_sink_core::ledger), the record of delivered rows, before and after each
+//! Updates the [ledger](mz_sink_protocol::ledger), the record of delivered rows, before and after each
 //! of the sink's writes. Internal to the host; not a stable API.
 //!
 //! ```text
@@ -36,13 +36,13 @@ mod withhold;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mz_sink_core::batch::{Failure, SinkError};
-use mz_sink_core::ledger::{
+use mz_sink_protocol::batch::{Failure, SinkError};
+use mz_sink_protocol::ledger::{
     self, Corrupt, LedgerBug, Manifest, Mode, Plan, Report, Status, Table, has_ledger_bug,
 };
-use mz_sink_core::owner::Stamp;
-use mz_sink_core::session::{SessionConfig, Write};
-use mz_sink_core::types::{Envelope, Guarantee};
+use mz_sink_protocol::owner::Stamp;
+use mz_sink_protocol::session::{SessionConfig, Write};
+use mz_sink_protocol::types::{Envelope, Guarantee};
 use tracing::Instrument as _;
 
 pub use memory::MemoryLedger;

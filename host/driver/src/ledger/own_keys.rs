@@ -3,10 +3,10 @@
 
 use std::collections::HashSet;
 
-use mz_sink_core::evolution::SchemaPolicy;
-use mz_sink_core::ledger::{Mode, Plan, State, Table, Version};
-use mz_sink_core::session::Write;
-use mz_sink_core::types::{Envelope, View};
+use mz_sink_protocol::evolution::SchemaPolicy;
+use mz_sink_protocol::ledger::{Mode, Plan, State, Table, Version};
+use mz_sink_protocol::session::Write;
+use mz_sink_protocol::types::{Envelope, View};
 
 use super::scan::Scan;
 use super::{Error, Ledger};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use mz_sink_core::batch::BatchInfo;
-use mz_sink_core::ledger::{Mode, Plan, Report, Run, State, Table, Version};
-use mz_sink_core::release::STREAMED;
-use mz_sink_core::session::Write;
-use mz_sink_core::types::{Envelope, Frontier, Timestamp};
+use mz_sink_protocol::batch::BatchInfo;
+use mz_sink_protocol::ledger::{Mode, Plan, Report, Run, State, Table, Version};
+use mz_sink_protocol::release::STREAMED;
+use mz_sink_protocol::session::Write;
+use mz_sink_protocol::types::{Envelope, Frontier, Timestamp};
 
 use super::compare::sort_memory;
 use super::log::Sorter;

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use mz_sink_core::batch::SinkError;
-use mz_sink_core::ledger::{Layout, Plan, RunBuilder, Table};
-use mz_sink_core::session::Write;
+use mz_sink_protocol::batch::SinkError;
+use mz_sink_protocol::ledger::{Layout, Plan, RunBuilder, Table};
+use mz_sink_protocol::session::Write;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tracing::Instrument as _;

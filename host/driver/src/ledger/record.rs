@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 
-use mz_sink_core::ledger::{
+use mz_sink_protocol::ledger::{
     self, Corrupt, Layout, LedgerBug, Mode, Plan, State, Table, Version, has_ledger_bug,
 };
-use mz_sink_core::session::Write;
-use mz_sink_core::types::Envelope;
+use mz_sink_protocol::session::Write;
+use mz_sink_protocol::types::Envelope;
 
 use super::compare::ViewRows;
 use super::pending::Pending;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use mz_sink_core::dead_letter::{IN_RESYNC, Refused};
-use mz_sink_core::ledger::{Layout, RowCodec};
-use mz_sink_core::types::{Envelope, Timestamp};
+use mz_sink_protocol::dead_letter::{IN_RESYNC, Refused};
+use mz_sink_protocol::ledger::{Layout, RowCodec};
+use mz_sink_protocol::types::{Envelope, Timestamp};
 
 use crate::dead_letter::DeadLetters;
 

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use mz_sink_core::ledger::{Corrupt, PageReader, PageWriter, Run, Version, reduce};
-use mz_sink_core::types::Frontier;
+use mz_sink_protocol::ledger::{Corrupt, PageReader, PageWriter, Run, Version, reduce};
+use mz_sink_protocol::types::Frontier;
 
 use super::Error;
 use super::log::Log;

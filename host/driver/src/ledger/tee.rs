@@ -9,11 +9,11 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use mz_sink_core::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::ledger::{Layout, PageWriter, RowCodec, Run, RunBuilder, Table};
-use mz_sink_core::release::CHUNK_BYTES;
-use mz_sink_core::session::Write;
+use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::ledger::{Layout, PageWriter, RowCodec, Run, RunBuilder, Table};
+use mz_sink_protocol::release::CHUNK_BYTES;
+use mz_sink_protocol::session::Write;
 use tracing::Instrument as _;
 
 use super::compare::sort_memory;

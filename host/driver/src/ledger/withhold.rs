@@ -1,11 +1,11 @@
 //! Selects the rows that a sink must not get: those that an earlier worker has delivered, and deletes
 //! in a shared target that the ledger does not justify.
 
-use mz_sink_core::batch::BatchRows;
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::ledger::{RowCodec, State, Version};
-use mz_sink_core::session::Write;
-use mz_sink_core::types::{Envelope, Op, Timestamp, View};
+use mz_sink_protocol::batch::BatchRows;
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::ledger::{RowCodec, State, Version};
+use mz_sink_protocol::session::Write;
+use mz_sink_protocol::types::{Envelope, Op, Timestamp, View};
 use rangemap::RangeSet;
 
 use super::lookup::Entries;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mz_sink_core::message::Message;
 use mz_sink_health::{Activity, FAILING, Observation, StuckReason, stuck};
+use mz_sink_message::Message;
 use tokio::time::Instant;
 
 use super::{Progress, lock};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 
 use super::{Progress, lock};
 

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use mz_sink_core::catalog::ResolvedObject;
-use mz_sink_core::verification::Verification;
+use mz_sink_compare::verification::Verification;
 use mz_sink_health::Activity;
+use mz_sink_protocol::catalog::ResolvedObject;
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::{Progress, lock};

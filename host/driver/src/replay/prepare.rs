@@ -1,10 +1,10 @@
 //! Lets a sink do the slow work of a repair or replay, such as computing embeddings, before the
 //! worker is paused. `wit/README.md` describes this under `mz:prepares-repairs`.
 
-use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::replay::Writes;
-use mz_sink_core::session::SessionConfig;
-use mz_sink_core::types::Op;
+use mz_sink_protocol::dead_letter::Entry;
+use mz_sink_protocol::session::SessionConfig;
+use mz_sink_protocol::types::Op;
+use mz_sink_replay::Writes;
 use tokio::sync::Mutex;
 
 use super::read::{PageReader, read_all};

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::catalog::ResolvedObject;
-use mz_sink_core::hold::{HoldTarget, ResumePoint};
-use mz_sink_core::recovery::{Keyword, SinkSpec};
-use mz_sink_core::session::context::{PriorRun, RunContext};
-use mz_sink_core::session::{CatalogRequest, Event, WatchedNames};
+use mz_sink_protocol::catalog::ResolvedObject;
+use mz_sink_protocol::hold::{HoldTarget, ResumePoint};
+use mz_sink_protocol::recovery::{Keyword, SinkSpec};
+use mz_sink_protocol::session::context::{PriorRun, RunContext};
+use mz_sink_protocol::session::{CatalogRequest, Event, WatchedNames};
 use tokio::sync::mpsc;
 
 use crate::budget::{BudgetShare, Reservations};

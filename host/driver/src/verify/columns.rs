@@ -3,8 +3,8 @@
 
 use std::io;
 
-use mz_sink_core::types::View;
-use mz_sink_core::verify::Row;
+use mz_sink_compare::Row;
+use mz_sink_protocol::types::View;
 
 use super::parts::Parts;
 

@@ -2,11 +2,11 @@
 
 use std::{fmt, io};
 
-use mz_sink_core::message::{Message, setting};
-use mz_sink_core::release::StreamError;
-use mz_sink_core::session::SessionError;
-use mz_sink_core::types::Frontier;
-use mz_sink_core::verify::PageError;
+use mz_sink_compare::PageError;
+use mz_sink_message::{Message, setting};
+use mz_sink_protocol::release::StreamError;
+use mz_sink_protocol::session::SessionError;
+use mz_sink_protocol::types::Frontier;
 
 /// Why a target could not be compared with its views. Never contains row values.
 #[derive(Debug, thiserror::Error)]

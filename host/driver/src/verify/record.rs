@@ -2,8 +2,8 @@
 
 use std::io::{self, Read, Write};
 
-use mz_sink_core::types::Timestamp;
-use mz_sink_core::verify::{Change, Row};
+use mz_sink_compare::{Change, Row};
+use mz_sink_protocol::types::Timestamp;
 
 const READ_BYTES: u64 = 64 << 10;
 

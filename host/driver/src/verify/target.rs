@@ -6,8 +6,8 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use mz_sink_core::session::SessionError;
-use mz_sink_core::verify::{Form, PageError};
+use mz_sink_compare::{Form, PageError};
+use mz_sink_protocol::session::SessionError;
 
 use super::columns::ListedColumns;
 use super::parts::Parts;
@@ -64,7 +64,7 @@ pub(super) async fn for_each_page(
 pub(super) async fn count(sink: &mut impl ReadBack, view: u32) -> Result<u64, VerifyFailure> {
     let mut rows = 0;
     for_each_page(sink, view, |page| {
-        mz_sink_core::verify::count(page).map(|count| rows += count)
+        mz_sink_compare::count(page).map(|count| rows += count)
     })
     .await?;
     Ok(rows)

@@ -1,8 +1,8 @@
 //! Answers the look-ups of the core, as the catalog of a real Materialize would.
 
-use mz_sink_core::catalog::Table;
-use mz_sink_core::server_error::{ErrorKind, ServerError};
-use mz_sink_core::typed::catalog_name;
+use mz_sink_protocol::catalog::Table;
+use mz_sink_protocol::server_error::{ErrorKind, ServerError};
+use mz_sink_protocol::typed::catalog_name;
 
 use super::statement::{identifiers, literals};
 use super::{Object, State};

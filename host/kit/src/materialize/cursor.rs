@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use mz_sink_core::server_error::ServerError;
+use mz_sink_protocol::server_error::ServerError;
 
 use super::answer::server_error;
 use super::statement::Subscribe;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::catalog::Table;
-use mz_sink_core::decode::Fields;
-use mz_sink_core::server_error::{ErrorKind, ServerError};
 use mz_sink_driver::{BlockEnd, RowBlock, Source};
+use mz_sink_protocol::catalog::Table;
+use mz_sink_protocol::decode::Fields;
+use mz_sink_protocol::server_error::{ErrorKind, ServerError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

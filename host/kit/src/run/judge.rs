@@ -1,14 +1,14 @@
 //! Checks the target, as `verify` does.
 
-use mz_sink_core::batch::SinkError;
-use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::declared::UNEXPECTED_NULL;
-use mz_sink_core::session::SessionError;
-use mz_sink_core::types::{Guarantee, View};
-use mz_sink_core::verify::{Difference, Fault, Form, Rejections};
+use mz_sink_compare::{Difference, Fault, Form, Rejections};
 use mz_sink_driver::{
     ReadBack as _, Sink as _, Verified, VerifyFailure, VerifyLimits, VerifyOptions, VerifyProgress,
 };
+use mz_sink_protocol::batch::SinkError;
+use mz_sink_protocol::dead_letter::Entry;
+use mz_sink_protocol::declared::UNEXPECTED_NULL;
+use mz_sink_protocol::session::SessionError;
+use mz_sink_protocol::types::{Guarantee, View};
 use mz_sink_sandbox::Hazard;
 use tokio::time::timeout;
 
@@ -236,7 +236,7 @@ impl<T: Target> Run<'_, T> {
                 // Without read-back, the kit cannot tell whether the place holds somebody else's
                 // rows.
                 let page = page.ok_or_else(unreadable)?;
-                let rows = mz_sink_core::verify::count(&page.rows).ok();
+                let rows = mz_sink_compare::count(&page.rows).ok();
                 if rows.is_some_and(|rows| rows > 0) {
                     return Err(taken(format!("it has rows of {}", view.name)));
                 }
@@ -386,7 +386,7 @@ fn line(view: &str, form: &Form, difference: &Difference) -> String {
 
 #[cfg(test)]
 mod tests {
-    use mz_sink_core::types::{Column, ColumnType, Envelope};
+    use mz_sink_protocol::types::{Column, ColumnType, Envelope};
 
     use super::*;
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::catalog::CatalogError;
-use mz_sink_core::recovery::SinkSpec;
-use mz_sink_core::session::{Notice, Outcome, SessionConfig, SessionError};
 use mz_sink_driver::ledger::{LedgerOptions, MemoryLedger};
 use mz_sink_driver::{Options, Services, Sink, run_spec};
+use mz_sink_protocol::catalog::CatalogError;
+use mz_sink_protocol::recovery::SinkSpec;
+use mz_sink_protocol::session::{Notice, Outcome, SessionConfig, SessionError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 

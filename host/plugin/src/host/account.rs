@@ -15,7 +15,7 @@ use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::log::{GuestLog, TEXT};
 use crate::text::clean;
-use mz_sink_core::message::foreign;
+use mz_sink_message::foreign;
 use mz_sink_scheduler::Share;
 
 /// The floor of the limit on one host call's arguments, in bytes, even if requests must be smaller.

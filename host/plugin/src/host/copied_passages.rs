@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use mz_sink_core::message::{
+use mz_sink_message::{
     CLOSE_QUOTE, PROGRAM, advice_start, ends_in_quotation, foreign, quotation, resembles_advice,
 };
 

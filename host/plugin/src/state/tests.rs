@@ -4,9 +4,9 @@ mod any_calls;
 
 use std::sync::Mutex;
 
-use mz_sink_core::batch::{BatchInfo, BatchRows, PullError};
-use mz_sink_core::chunk::{Chunk, Values};
-use mz_sink_core::types::{Column, ColumnType, View};
+use mz_sink_protocol::batch::{BatchInfo, BatchRows, PullError};
+use mz_sink_protocol::chunk::{Chunk, Values};
+use mz_sink_protocol::types::{Column, ColumnType, View};
 use wasmtime::component::Resource;
 
 use super::*;
@@ -135,7 +135,7 @@ fn the_first_json_pull_keeps_to_what_was_asked_for_although_names_outweigh_value
 
 #[test]
 fn text_that_is_not_utf_8_is_a_limit_since_trying_again_cannot_help() {
-    let mut texts = mz_sink_core::chunk::Packed::default();
+    let mut texts = mz_sink_protocol::chunk::Packed::default();
     texts.push(b"\xff");
     let names = ["name".to_owned()];
     let (mut state, handle) = lent(&names, ColumnType::Text, Values::Texts(texts), 1);
@@ -355,7 +355,7 @@ fn rows_for_which_there_is_no_memory_can_be_pulled_later() {
 #[test]
 fn rows_that_were_read_and_not_handed_over_are_not_passed_by() {
     let names = ["name".to_owned()];
-    let mut texts = mz_sink_core::chunk::Packed::default();
+    let mut texts = mz_sink_protocol::chunk::Packed::default();
     texts.push(&[b'x'; 2000]);
     texts.push(b"short");
     let (mut state, handle) = lent(&names, ColumnType::Text, Values::Texts(texts), 2);

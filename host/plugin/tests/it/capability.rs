@@ -1,7 +1,7 @@
 //! A complete capability that no host crate knows: one interface, one type, one registration.
 
 use mz_sink_config::Config;
-use mz_sink_core::check::Level;
+use mz_sink_preflight::Level;
 use mz_sink_sandbox::{
     Capability, CapabilityRegistry, Engine, EngineOptions, Limits, LoadError, PluginOptions,
     PluginSink, Registration, SetupError, SinkComponent, StoreData,

@@ -1,9 +1,9 @@
 //! Checks that a sink's HTTP servers are reachable. Opening the sink does not prove that, because
 //! `open` may send no request.
 
-use mz_sink_core::check::{Finding, Level};
-use mz_sink_core::recovery::Runner;
 use mz_sink_http::{Handshake, HttpClient};
+use mz_sink_preflight::{Finding, Level};
+use mz_sink_protocol::recovery::Runner;
 use mz_sink_sandbox::Capability as _;
 use serde_json::Value;
 use url::Url;

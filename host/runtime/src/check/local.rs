@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::path::Path;
 
-use mz_sink_core::check::{Finding, Level};
+use mz_sink_preflight::{Finding, Level};
 
 use super::report::Report;
 use crate::deployment::Deployment;

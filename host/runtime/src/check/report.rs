@@ -1,6 +1,6 @@
 //! Collects the findings of the preflight checks.
 
-use mz_sink_core::check::{Finding, Level};
+use mz_sink_preflight::{Finding, Level};
 
 use crate::failure::Failure;
 

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use mz_sink_core::catalog::ResolvedObject;
-use mz_sink_core::check::{self, Finding, Level, RetentionSupport};
-use mz_sink_core::classify::{ErrorClass, Phase};
-use mz_sink_core::plural::counted;
-use mz_sink_core::recovery::{Forecast, Recovery, SinkSpec};
-use mz_sink_core::release::Start;
-use mz_sink_core::session::{OnViewError, SessionConfig, SessionError};
-use mz_sink_core::statements::{self, LiveSubscribe, by_id};
-use mz_sink_core::types::{Envelope, Frontier, View};
 use mz_sink_driver::{Source, look_up};
+use mz_sink_message::plural::counted;
+use mz_sink_preflight::{self as check, Finding, Level, RetentionSupport};
+use mz_sink_protocol::catalog::ResolvedObject;
+use mz_sink_protocol::classify::{ErrorClass, Phase};
+use mz_sink_protocol::recovery::{Forecast, Recovery, SinkSpec};
+use mz_sink_protocol::release::Start;
+use mz_sink_protocol::session::{OnViewError, SessionConfig, SessionError};
+use mz_sink_protocol::statements::{self, LiveSubscribe, by_id};
+use mz_sink_protocol::types::{Envelope, Frontier, View};
 
 use super::report::Report;
 use crate::failure::Failure;
@@ -86,7 +86,11 @@ pub(super) async fn check(
             let probe = statements::probe_retention(&found.named()[0].full_name);
             support = RetentionSupport::from_probe(&source.run(&probe).await);
         }
-        report.extend(Forecast::new(spec, session, &objects).check_history(&found, support))?;
+        report.extend(check::check_history(
+            &Forecast::new(spec, session, &objects),
+            &found,
+            support,
+        ))?;
         let relies_on_key = spec.relies_on_key(session, &configured);
         if relies_on_key {
             // An error from `prove_keys` matters only if no key is configured, because a configured
@@ -119,7 +123,7 @@ pub(super) async fn check(
                         .await
                     };
                     report.add(key)?;
-                    report.add(spec.check_key(&found, &configured.key))?;
+                    report.add(check::check_key(spec, &found, &configured.key))?;
                 }
                 report.extend(finding)?;
                 views.extend(declared_view(&found, view, session, spec, report)?);
@@ -156,7 +160,7 @@ fn declared_view(
 /// Checks that the columns `key` are currently unique in `object`.
 async fn key(
     source: &mut Materialize,
-    object: &mz_sink_core::catalog::Object,
+    object: &mz_sink_protocol::catalog::Object,
     key: &[String],
     cluster: Option<&str>,
 ) -> Finding {

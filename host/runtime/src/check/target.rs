@@ -1,15 +1,15 @@
 //! Checks of the target: whether it can be reached, and whether a run can use its checkpoint.
 
-use mz_sink_core::check::{self, Finding, Level};
-use mz_sink_core::checkpoint::Checkpoint;
-use mz_sink_core::other_rows::{Objection, admit};
-use mz_sink_core::owner::Origin;
-use mz_sink_core::recovery::{Forecast, LedgerState};
-use mz_sink_core::session::SessionError;
-use mz_sink_core::types::{Frontier, Guarantee, View};
 use mz_sink_driver::other_rows::objections;
 use mz_sink_driver::state::{Intent, Opening, SinkState as _};
 use mz_sink_driver::{Sink, open_to_write};
+use mz_sink_preflight::{self as check, Finding, Level};
+use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::other_rows::{Objection, admit};
+use mz_sink_protocol::owner::Origin;
+use mz_sink_protocol::recovery::{Forecast, LedgerState};
+use mz_sink_protocol::session::SessionError;
+use mz_sink_protocol::types::{Frontier, Guarantee, View};
 
 use super::report::Report;
 use crate::deployment::Deployment;
@@ -132,7 +132,7 @@ pub(super) async fn check(
         report.add(Finding::bad("ledger", "", Level::Warning, text))?;
         forecast.ledger = LedgerState::Invalid;
     }
-    let (findings, resumes) = forecast.check_checkpoint(stored, views);
+    let (findings, resumes) = check::check_checkpoint(&forecast, stored, views);
     report.extend(findings)?;
     Ok(resumes)
 }

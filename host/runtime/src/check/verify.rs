@@ -1,9 +1,9 @@
 //! Reports how often a worker compares its target with the views, and how much data that reads.
 
 use bytesize::ByteSize;
-use mz_sink_core::check::{Finding, Level};
-use mz_sink_core::slice::Size;
-use mz_sink_core::verification::MAX_STARTUP_BYTES;
+use mz_sink_compare::verification::MAX_STARTUP_BYTES;
+use mz_sink_preflight::{Finding, Level};
+use mz_sink_protocol::slice::Size;
 
 use crate::deployment::Deployment;
 use crate::verify::{checks_at_start, is_enabled};
@@ -52,7 +52,7 @@ pub(super) fn check(deployment: &Deployment, size: Option<Size>) -> Option<Findi
     text += &format!(
         ". Each comparison reads about {} in {} from both Materialize and the target",
         ByteSize(bytes),
-        mz_sink_core::plural::counted(rows, "row", "rows")
+        mz_sink_message::plural::counted(rows, "row", "rows")
     );
     if let Some(interval) = settings.interval {
         let daily = bytes as f64 * DAY_SECONDS / interval.as_secs_f64();

@@ -13,14 +13,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use mz_sink_config::Config;
-use mz_sink_core::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
-use mz_sink_core::chunk::Chunk;
-use mz_sink_core::dead_letter::{Entry, KEY_VIOLATION, Refused};
-use mz_sink_core::keys::{correlation_key, key_text};
-use mz_sink_core::other_rows::Occupancy;
-use mz_sink_core::types::{Frontier, Timestamp, View};
 use mz_sink_driver::state::SinkState;
 use mz_sink_driver::{Meter, Sink};
+use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION, Refused};
+use mz_sink_protocol::keys::{correlation_key, key_text};
+use mz_sink_protocol::other_rows::Occupancy;
+use mz_sink_protocol::types::{Frontier, Timestamp, View};
 use serde_json::{Value, json};
 
 use crate::state::{State, failure_file};

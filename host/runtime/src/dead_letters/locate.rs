@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use mz_sink_config::provenance::LocatedDeadLetters;
 use mz_sink_config::{ComponentPlace, Config};
-use mz_sink_core::message::{command, setting};
-use mz_sink_core::recovery::Runner;
 use mz_sink_driver::state::Intent;
 use mz_sink_driver::{LetterFile, LetterFileError};
+use mz_sink_message::{command, setting};
+use mz_sink_protocol::recovery::Runner;
 
 use super::ownership;
 use super::store::{file_failure, table, table_failure};

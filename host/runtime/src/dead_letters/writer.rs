@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use mz_sink_checkpoints::TableDeadLetters;
 use mz_sink_config::Config;
-use mz_sink_core::dead_letter::Refused;
-use mz_sink_core::duplicates::ResolvedViolations;
 use mz_sink_driver::{DeadLetters, FileDeadLetters, LogDeadLetters};
+use mz_sink_protocol::dead_letter::Refused;
+use mz_sink_protocol::duplicates::ResolvedViolations;
 
 use super::delivered::DeliveryTracker;
 use super::store::table;

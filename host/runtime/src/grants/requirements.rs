@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use mz_sink_builtins::Builtin;
-use mz_sink_core::check::Level;
+use mz_sink_preflight::Level;
 use mz_sink_sandbox::Inspection;
 use serde_json::Value;
 use sha2::{Digest, Sha256};

@@ -1,7 +1,7 @@
 //! Parses `--set DOTTED.KEY=VALUE`.
 
 use mz_sink_config::input;
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use serde_json::Value as Schema;
 use toml::Value;
 

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use mz_sink_config::provenance::Overridden;
 use mz_sink_config::{ComponentPlace, Config, ConfigError, Document, Violation};
-use mz_sink_core::message::{Message, setting};
 use mz_sink_http::{Binding, Secret};
+use mz_sink_message::{Message, setting};
 use mz_sink_sandbox::Inspection;
 
 use super::grants::{self, Resolve};

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, ToSocketAddrs};
 
 use mz_sink_config::{Config, Document};
-use mz_sink_core::message::Message;
 use mz_sink_http::{AddressRules, HttpGrant, HttpPolicy, PolicyError, is_metadata, private_range};
+use mz_sink_message::Message;
 use url::{Host, Url};
 
 use super::{bad_flag, bad_flag_with};

@@ -1,7 +1,7 @@
 //! Applies `--set`, `--secret`, `--allow` and `--sink-id` to a file or a derived configuration.
 
 use mz_sink_config::Document;
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use serde_json::Value as Schema;
 use toml::Value;
 

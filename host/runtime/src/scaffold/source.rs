@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use mz_sink_config::Config;
 use mz_sink_config::provenance::Resolution;
-use mz_sink_core::catalog::{Object, ResolvedObject, split_name};
-use mz_sink_core::statements::identifier;
-use mz_sink_core::types::{Column, ColumnType};
 use mz_sink_driver::{Source as _, look_up};
+use mz_sink_protocol::catalog::{Object, ResolvedObject, split_name};
+use mz_sink_protocol::statements::identifier;
+use mz_sink_protocol::types::{Column, ColumnType};
 
 use super::{bad_flag, split_key};
 use crate::check::plan;

@@ -13,9 +13,9 @@ use std::env;
 use std::path::PathBuf;
 
 use mz_sink_config::{CheckpointStore, Config};
-use mz_sink_core::message::shell_word;
-use mz_sink_core::owner::{Hex, Owner};
-use mz_sink_core::recovery::Runner;
+use mz_sink_message::shell_word;
+use mz_sink_protocol::owner::{Hex, Owner};
+use mz_sink_protocol::recovery::Runner;
 
 use super::address::{self, absolute};
 use super::record::{self, Record};

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use mz_sink_compare::verification::{Verdict, Verification};
 use mz_sink_config::Config;
-use mz_sink_core::verification::{Verdict, Verification};
 
 use super::State;
 use super::home::Home;

@@ -4,13 +4,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use mz_sink_compare::verification::{MAX_REPAIRS, RepairPlan, Unrepaired, Verdict, Verification};
 use mz_sink_config::Config;
-use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::recovery::Runner;
-use mz_sink_core::replay::{Replayed, Stays};
-use mz_sink_core::verification::{MAX_REPAIRS, RepairPlan, Unrepaired, Verdict, Verification};
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{Progress, Verified, VerifyLimits, VerifyProgress};
+use mz_sink_protocol::dead_letter::Entry;
+use mz_sink_protocol::recovery::Runner;
+use mz_sink_replay::{Replayed, Stays};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::message::{Message, short_command};
-use mz_sink_core::replay::read::ReplayOptions;
-use mz_sink_core::replay::{Replayed, wrong_row};
-use mz_sink_core::verification::Unrepaired;
-use mz_sink_core::verify::Fault;
+use mz_sink_compare::Fault;
+use mz_sink_compare::verification::Unrepaired;
 use mz_sink_driver::budget::BudgetShare;
 use mz_sink_driver::{
     DeadLetters, PauseWorker, RepairHooks, Verified, VerifyProgress, overlapping_views,
 };
+use mz_sink_message::{Message, short_command};
+use mz_sink_protocol::dead_letter::Entry;
+use mz_sink_replay::read::ReplayOptions;
+use mz_sink_replay::{Replayed, wrong_row};
 
 use super::{VerifyRequest, compare_settled, failure, keeps_duplicated_keys};
 use crate::dead_letters::WorkerDeadLetters;

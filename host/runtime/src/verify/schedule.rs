@@ -6,9 +6,9 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mz_sink_core::recovery::Runner;
-use mz_sink_core::verification::MAX_STARTUP_BYTES;
+use mz_sink_compare::verification::MAX_STARTUP_BYTES;
 use mz_sink_driver::Progress;
+use mz_sink_protocol::recovery::Runner;
 use mz_sink_scheduler::Share;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};

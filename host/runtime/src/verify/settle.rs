@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use mz_sink_compare::Fault;
 use mz_sink_config::Config;
-use mz_sink_core::verify::Fault;
 use mz_sink_driver::Verified;
 use mz_sink_sandbox::Inspection;
 use tokio::time::{Instant, sleep_until};

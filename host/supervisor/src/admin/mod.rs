@@ -10,7 +10,7 @@ use mz_sink_admin::{
     Access, Admin, Fleet, Listening, RecentLog, Scope, Setting, SinkInfo, Tls, Token, serve_socket,
     serve_tcp, serve_tls, socket_folder,
 };
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use mz_sink_runtime::{Deployment, Worker};
 
 pub(crate) use operations::deployed;

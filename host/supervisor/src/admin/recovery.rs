@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mz_sink_admin::recovery::{ActionError, Command, MAX_DIFFERENCES, VERIFY_MEMORY};
 use mz_sink_admin::{Name, Problem, Record};
-use mz_sink_core::message::setting;
+use mz_sink_message::setting;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Failure, dead_letters};
 use mz_sink_sandbox::Engine;

@@ -21,8 +21,8 @@ use mz_sink_admin::recovery::ActionError;
 use mz_sink_admin::{Fleet, Name, Problem, Record, Upload};
 use mz_sink_config::ComponentPlace;
 use mz_sink_config::tenants::{Listing, Proposal, SinkName, TenantSink};
-use mz_sink_core::check::Level;
-use mz_sink_core::message::{Audience, Form};
+use mz_sink_message::{Audience, Form};
+use mz_sink_preflight::Level;
 use mz_sink_runtime::escape::one_line;
 use mz_sink_runtime::{Builtin, UpstreamSlot, grants, last_failure};
 

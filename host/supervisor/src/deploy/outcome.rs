@@ -6,8 +6,8 @@ use std::time::Duration;
 use mz_sink_admin::recovery::ActionError;
 use mz_sink_admin::{Fleet, Name, Problem, Record, Status};
 use mz_sink_config::tenants::TenantSink;
-use mz_sink_core::message::{Audience, Form, Message, Part, command};
 use mz_sink_health::Activity;
+use mz_sink_message::{Audience, Form, Message, Part, command};
 use mz_sink_runtime::escape::one_line;
 use tokio::time::{Instant, sleep};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use mz_sink_admin::recovery::{DeadLetterSummary, ReplayReport};
-use mz_sink_core::dead_letter::{Entry, Selection};
 use mz_sink_driver::LetterFile;
+use mz_sink_protocol::dead_letter::{Entry, Selection};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::{self, LetterStore, counted, file_failure};
 use serde_json::Value;
@@ -47,7 +47,7 @@ impl Executor {
                 self.notes.push(format!(
                     "ignoring {} of other sinks; `mz-wasm-sink dlq list --file {}` shows all",
                     counted(others),
-                    mz_sink_core::message::shell_word(&path.to_string_lossy())
+                    mz_sink_message::shell_word(&path.to_string_lossy())
                 ));
             }
         }

@@ -20,8 +20,8 @@ use mz_sink_admin::recovery::{
     MAX_DIFFERENCES, RepairOptions, RepairReport, VerifyOptions, ViewReport,
 };
 use mz_sink_config::{ComponentPlace, Config};
-use mz_sink_core::message::Message;
 use mz_sink_driver::{Verified, VerifyProgress};
+use mz_sink_message::Message;
 use mz_sink_runtime::deployment::{Accounting, LoadedComponent};
 use mz_sink_runtime::verify::{self, Repaired, VerifyRequest};
 use mz_sink_runtime::{Deployment, Failure, checkpoint_ops};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use mz_sink_config::{Config, SourceView};
-use mz_sink_core::catalog::{ObjectRef, split_name};
-use mz_sink_core::typed;
+use mz_sink_protocol::catalog::{ObjectRef, split_name};
+use mz_sink_protocol::typed;
 use mz_sink_runtime::deployment::schema_policy;
 use mz_sink_sandbox::Inspection;
 

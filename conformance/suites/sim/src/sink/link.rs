@@ -1,7 +1,7 @@
 //! What an instance of the sink needs to reach its target.
 
-use mz_sink_core::batch::{Failure, SinkError};
-use mz_sink_core::types::CLOSED;
+use mz_sink_protocol::batch::{Failure, SinkError};
+use mz_sink_protocol::types::CLOSED;
 
 use crate::bug::ModelBug;
 use crate::dice::Dice;

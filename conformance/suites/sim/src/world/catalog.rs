@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use mz_sink_core::catalog::Table;
-use mz_sink_core::server_error::ServerError;
+use mz_sink_protocol::catalog::Table;
+use mz_sink_protocol::server_error::ServerError;
 
 use super::cursor::Cursor;
 use super::errors::server_error;
@@ -84,7 +84,7 @@ impl World {
             vec![row(["v", "8", selected, "8", selected].map(String::from))]
         } else if sql.contains("mz_row_size") {
             vec![self.size(sql)?]
-        } else if sql == mz_sink_core::statements::ENVIRONMENT {
+        } else if sql == mz_sink_protocol::statements::ENVIRONMENT {
             vec![row([ENVIRONMENT.into()])]
         } else if sql == "SHOW cluster" {
             vec![row([CLUSTER.into()])]
@@ -144,7 +144,7 @@ impl World {
             .collect())
     }
 
-    /// Runs [`mz_sink_core::statements::size`].
+    /// Runs [`mz_sink_protocol::statements::size`].
     fn size(&mut self, sql: &str) -> Result<Vec<Option<String>>, ServerError> {
         let (shard, time) = self.readable(sql)?;
         let rows = self.shards[shard]
@@ -287,7 +287,7 @@ impl World {
         }
     }
 
-    /// Runs [`mz_sink_core::statements::rows_by_key`], or the same for buckets.
+    /// Runs [`mz_sink_protocol::statements::rows_by_key`], or the same for buckets.
     fn rows_by_key(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, ServerError> {
         let object = object_ids(sql).first().and_then(|id| self.by_id(*id));
         let object = object.ok_or_else(|| server_error("XX000", "invalid id"))?;

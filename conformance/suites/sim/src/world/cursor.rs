@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-use mz_sink_core::server_error::ServerError;
+use mz_sink_protocol::server_error::ServerError;
 
 use super::errors::server_error;
 use super::predicates;

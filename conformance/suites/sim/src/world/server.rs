@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mz_sink_core::server_error::ServerError;
+use mz_sink_protocol::server_error::ServerError;
 
 use super::errors::{connection_lost, server_error};
 use super::row::Layout;

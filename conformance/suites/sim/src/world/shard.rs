@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
-use mz_sink_core::server_error::ServerError;
+use mz_sink_protocol::server_error::ServerError;
 
 use super::errors::server_error;
 use super::row::{Bag, Key, Row, Upsert, upserts};

@@ -92,9 +92,9 @@ pub(crate) fn literal_ids(sql: &str) -> Vec<u64> {
 mod tests {
     use std::time::Duration;
 
-    use mz_sink_core::release::Start;
-    use mz_sink_core::statements;
-    use mz_sink_core::types::Envelope;
+    use mz_sink_protocol::release::Start;
+    use mz_sink_protocol::statements;
+    use mz_sink_protocol::types::Envelope;
 
     use super::*;
 

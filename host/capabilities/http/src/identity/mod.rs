@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use mz_sink_config::{Cloud, Config, ConfigError, IdentityRule};
-use mz_sink_core::check::{Finding, Level};
+use mz_sink_preflight::{Finding, Level};
 
 use crate::config_error::PolicyError;
 use crate::proxy::EgressProxy;

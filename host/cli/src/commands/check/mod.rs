@@ -3,7 +3,7 @@
 mod report;
 
 use clap::Args;
-use mz_sink_core::check::{Finding, Level};
+use mz_sink_preflight::{Finding, Level};
 use mz_sink_runtime::check::{self, CheckOptions, Report};
 use mz_sink_runtime::{Deployment, Failure};
 

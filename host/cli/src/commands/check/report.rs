@@ -2,9 +2,9 @@
 
 use std::io::IsTerminal;
 
-use mz_sink_core::check::{Finding, Level};
-use mz_sink_core::message::Message;
-use mz_sink_core::plural::counted;
+use mz_sink_message::Message;
+use mz_sink_message::plural::counted;
+use mz_sink_preflight::{Finding, Level};
 use mz_sink_runtime::Failure;
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mz_sink_admin::recovery::ReplayReport;
-use mz_sink_core::message::short_command;
+use mz_sink_message::short_command;
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::dead_letters::counted;
 

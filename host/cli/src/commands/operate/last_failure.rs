@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use mz_sink_core::message::{Audience, Message};
+use mz_sink_message::{Audience, Message};
 use mz_sink_runtime::Failure;
 use mz_sink_runtime::last_failure::LastFailure;
 use serde_json::json;

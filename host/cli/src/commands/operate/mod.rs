@@ -9,7 +9,7 @@ mod stale;
 pub mod status;
 mod verification;
 
-use mz_sink_core::types::{CLOSED, Frontier};
+use mz_sink_protocol::types::{CLOSED, Frontier};
 use mz_sink_runtime::{Deployment, Failure};
 
 use crate::commands::chosen::ChosenSink;

@@ -1,9 +1,9 @@
 //! `mz-wasm-sink retire`.
 
-use mz_sink_core::dead_letter::Entry;
-use mz_sink_core::message::{Message, short_command};
-use mz_sink_core::verification::Unrepaired;
+use mz_sink_compare::verification::Unrepaired;
 use mz_sink_driver::{Belongings, SteerFailure};
+use mz_sink_message::{Message, short_command};
+use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_runtime::ledger::SinkLedger;
 use mz_sink_runtime::{Config, Deployment, Failure, checkpoint_ops, dead_letters, last_failure};
 
@@ -150,7 +150,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
             output::print(&format!("kept {file}, which belongs to another address\n"))?;
         }
         for (key, count) in dead_letters::other_partitions(&state.config()).unwrap_or_default() {
-            let letters = mz_sink_core::plural::counted(count, "dead letter", "dead letters");
+            let letters = mz_sink_message::plural::counted(count, "dead letter", "dead letters");
             output::print(&format!(
                 "kept {letters} of another address, under the key {key}\n"
             ))?;

@@ -5,8 +5,8 @@ mod headline;
 
 use std::time::Duration;
 
-use mz_sink_core::message::Audience;
 use mz_sink_health::verdict::Process;
+use mz_sink_message::Audience;
 use mz_sink_runtime::last_run::LastRun;
 use mz_sink_runtime::route::Route;
 use mz_sink_runtime::{ComponentPlace, Config, Deployment, Failure};

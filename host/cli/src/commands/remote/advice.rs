@@ -1,7 +1,7 @@
 //! Completes the commands that a server's errors advise. As they are, they would act on the sink in the
 //! working directory.
 
-use mz_sink_core::message::{Audience, Form};
+use mz_sink_message::{Audience, Form};
 use mz_sink_runtime::Failure;
 
 /// How a command line selects a sink on a server.

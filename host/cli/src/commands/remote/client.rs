@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mz_sink_admin::Problem;
 use mz_sink_connect::tls::CaFile;
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use mz_sink_runtime::Failure;
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
 use serde::Deserialize as _;

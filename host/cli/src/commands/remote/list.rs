@@ -5,7 +5,7 @@ use std::time::Duration;
 use comfy_table::CellAlignment;
 use mz_sink_admin::Status;
 use mz_sink_admin::health::Health;
-use mz_sink_core::message::Audience;
+use mz_sink_message::Audience;
 use mz_sink_runtime::Failure;
 
 use super::{ProcessArguments, WorkerReport, name};

@@ -1,7 +1,7 @@
 //! `mz-wasm-sink logs`.
 
 use mz_sink_admin::Line;
-use mz_sink_core::message::Message;
+use mz_sink_message::Message;
 use mz_sink_runtime::Failure;
 use reqwest::Method;
 use serde::Deserialize as _;

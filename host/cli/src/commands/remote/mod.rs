@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mz_sink_admin::Status;
-use mz_sink_core::message::shell_word;
+use mz_sink_message::shell_word;
 use mz_sink_runtime::{ComponentPlace, Failure};
 use mz_sink_supervisor::locate;
 

@@ -2,7 +2,7 @@
 
 use mz_sink_admin::health::Evidence;
 use mz_sink_admin::{LastVerification, Status, StatusParts};
-use mz_sink_core::message::Audience;
+use mz_sink_message::Audience;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -5,9 +5,9 @@ mod report;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mz_sink_core::message::Message;
 use mz_sink_devtools::{Emulation, SinkUnderTest, scenarios, watch};
 use mz_sink_kit::{Options, Progress, Scenario, Selection, Test, Unusable};
+use mz_sink_message::Message;
 use mz_sink_project::quoted;
 use mz_sink_runtime::scaffold::Overrides;
 use mz_sink_runtime::{Failure, load, random_seed};

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use mz_sink_core::plural::counted;
 use mz_sink_kit::{Finding, Leftover, Progress, Scenario, Test};
+use mz_sink_message::plural::counted;
 use mz_sink_runtime::Failure;
 use tokio::task::JoinSet;
 

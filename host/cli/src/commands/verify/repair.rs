@@ -61,5 +61,5 @@ pub(super) async fn repair(
 }
 
 fn counted(count: usize) -> String {
-    mz_sink_core::plural::counted(count, "row", "rows")
+    mz_sink_message::plural::counted(count, "row", "rows")
 }

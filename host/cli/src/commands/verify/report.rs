@@ -2,7 +2,7 @@
 
 use indicatif::HumanCount;
 use mz_sink_admin::recovery::{RowDifference, ViewReport};
-use mz_sink_core::plural::counted;
+use mz_sink_message::plural::counted;
 use serde_json::json;
 
 use crate::output::one_line;

@@ -97,9 +97,10 @@ fn the_lookup_is_kept_only_if_the_checkpoint_and_the_environment_are_unchanged()
         script.rows(&[progress(99), put(100, 1), progress(101)]);
 
         claim.views[0].needs_snapshot = needs_snapshot;
-        let repaired = crate::replay::Writes::new("", &claim, "d1", 1)
-            .unwrap()
-            .next;
+        claim.epoch += 1;
+        let released = Checkpoint::nonce_of_command(false, 1, 2);
+        claim.nonce = claim.annotations().append_to(released);
+        let repaired = claim.encode().unwrap();
         script.on(Event::Written(Err(SinkError::Conflict(Some(
             repaired.clone(),
         )))));

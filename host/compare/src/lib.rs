@@ -1,0 +1,39 @@
+//! Compares the rows of a target with its view, while a worker may still be writing.
+//!
+//! A *pass* reads all rows of the target, and the exact time at which it reads each row is unknown.
+//! The view is therefore read as a snapshot from before the pass, followed by every change until
+//! the pass ends. A target row is correct if the view had exactly this row at some time during the
+//! pass. A key may be absent if the view had no row for it at some time during the pass. For a key
+//! that did not change during the pass, the comparison is exact.
+//!
+//! ```text
+//!   view before the pass, and its changes ──> Form ──> Comparison ──> differences
+//!   pages of the target ────────────────────> Form ──────┘
+//! ```
+//!
+//! Like the protocol, this crate must not contain I/O, async, a clock or randomness.
+
+mod comparison;
+mod expiry;
+mod form;
+mod geometry;
+mod normalize;
+mod notes;
+mod page;
+#[cfg(test)]
+mod tests;
+mod typed;
+#[doc(hidden)]
+pub mod verification;
+
+#[doc(hidden)]
+pub use comparison::rejections::Rejections;
+pub use comparison::{Change, Comparison, Counts, Difference, Fault};
+#[doc(hidden)]
+pub use expiry::Expiry;
+pub use form::{Form, Row, count};
+#[doc(hidden)]
+pub use notes::Notes;
+pub use page::PageError;
+#[doc(hidden)]
+pub use typed::normal_key;

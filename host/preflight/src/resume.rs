@@ -1,0 +1,144 @@
+//! Reports how a run would continue from the stored checkpoint.
+
+use mz_sink_protocol::catalog::{Change, Object};
+use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::recovery::{Cause, Forecast, Recovery};
+use mz_sink_protocol::release::resume_as_of;
+use mz_sink_protocol::types::{CLOSED, Frontier, View};
+
+use super::{Finding, Level};
+
+/// Checks whether a run can continue from the `stored` checkpoint. Returns the findings, and
+/// the frontier from which the run would resume.
+#[doc(hidden)]
+pub fn check_checkpoint(
+    forecast: &Forecast<'_>,
+    stored: Option<&str>,
+    views: &[View],
+) -> (Vec<Finding>, Option<Frontier>) {
+    let config = forecast.config;
+    let over = forecast.objects.iter().filter_map(|found| {
+        let error = found.object.check_not_over(config.up_to?).err()?;
+        let name = found.object.name();
+        Some(Finding::bad("up-to", &name, Level::Error, error))
+    });
+    let ok = |text: &str| Finding::ok("checkpoint", "", text);
+    let bad = |level, text: &dyn ToString| Finding::bad("checkpoint", "", level, text.to_string());
+    let Some(stored) = stored else {
+        let text = "none yet: a run begins with a snapshot";
+        let mut findings = vec![ok(text)];
+        findings.extend(over);
+        return (findings, None);
+    };
+    let found = match Checkpoint::parse(stored, &config.sink_id) {
+        Ok(found) => found,
+        Err(error) => return (vec![bad(Level::Error, &error)], None),
+    };
+    let mut findings = Vec::new();
+    if found.component != config.component_digest {
+        let text = format!(
+            "a different component wrote the checkpoint ({}); pin component.digest if you did not \
+         intend to change the component",
+            found.component
+        );
+        findings.push(bad(Level::Warning, &text));
+    }
+    let names: Vec<_> = views.iter().map(|view| view.name.as_str()).collect();
+    match forecast.spec.settings().schema.removed(&found, &names) {
+        Ok(removed) => findings.extend(removed.into_iter().map(|view| {
+            let text = "it is no longer configured, so a run removes it from the sink";
+            Finding::bad("resume", &view.object, Level::Warning, text)
+        })),
+        Err(error) => {
+            findings.push(bad(Level::Error, &error));
+            return (findings, None);
+        }
+    }
+    let mut resumes = found.frontier;
+    for (resolved, predicted) in forecast
+        .objects
+        .iter()
+        .zip(forecast.next_start(&found, views))
+    {
+        let (object, name) = (&resolved.object, resolved.object.name());
+        resumes = resumes.filter(|_| matches!(predicted, Ok((_, Recovery::Resume, _))));
+        findings.push(match (predicted, found.frontier) {
+            (Err(error), _) => Finding::bad("resume", &name, Level::Error, error),
+            (Ok((Cause::Nothing, ..)), None) => {
+                Finding::ok("resume", &name, "begins with a snapshot")
+            }
+            (Ok((cause, recovery, changes)), from) => {
+                explain(object, from.unwrap_or_default(), cause, recovery, &changes)
+            }
+        });
+    }
+    if found.frontier.is_none() {
+        findings.extend(over);
+    }
+    findings.push(match found.frontier {
+        None => ok("nothing is committed yet: a run begins with a snapshot"),
+        Some(CLOSED) => ok("everything is committed, and the views can never change"),
+        Some(frontier) if config.up_to.is_some_and(|up_to| up_to <= frontier) => {
+            let text = format!(
+                "committed up to {frontier}, and source.up_to is before that: a run ends \
+             immediately; choose a later time, or remove it"
+            );
+            bad(Level::Warning, &text)
+        }
+        Some(frontier) => {
+            let text = format!("committed up to {frontier}, epoch {}", found.epoch);
+            ok(&text)
+        }
+    });
+    (findings, resumes.filter(|frontier| *frontier != CLOSED))
+}
+
+fn explain(
+    object: &Object,
+    frontier: Frontier,
+    cause: Cause,
+    recovery: Recovery,
+    changes: &[Change],
+) -> Finding {
+    let (name, effect) = (object.name(), recovery.effect());
+    let bad = |level, text: &str| Finding::bad("resume", &name, level, text);
+    let read = object.frontiers.map(|frontiers| frontiers.read);
+    if recovery == Recovery::Resume {
+        let Some(read) = read else {
+            let text = "cannot determine how far back its history reaches";
+            return bad(Level::Warning, text);
+        };
+        let margin = resume_as_of(frontier).saturating_sub(read) / 1000;
+        let mut text = format!("{effect}; history reaches {margin} s further back");
+        text.extend(changes.iter().map(|change| match change {
+            Change::Replaced { .. } => "; a replacement was applied to it",
+            Change::NewColumns { .. } => "; added columns are ignored",
+            Change::Followed { .. } => "; it has changed, and events continue without a snapshot",
+            _ => "",
+        }));
+        return Finding::ok("resume", &name, text);
+    }
+    let reason = match (cause, changes.last()) {
+        (Cause::HistoryLost(_), _) => format!(
+            "its history reaches back to {}, but the last commit is before that ({frontier})",
+            read.unwrap_or_default()
+        ),
+        (Cause::Interrupted, _) => "its resync was interrupted".into(),
+        (Cause::Rewound, _) => "another view is behind the last commit".into(),
+        (_, Some(Change::Added)) => "it was added to the sink".into(),
+        (_, Some(Change::SnapshotAsked)) => "a snapshot was requested or interrupted".into(),
+        (_, Some(Change::Followed { difference, .. } | Change::Swapped { difference })) => {
+            format!("it has changed ({difference})")
+        }
+        _ => "it is not the object that the checkpoint was written for".into(),
+    };
+    match (recovery, cause) {
+        (Recovery::Stop, Cause::HistoryLost(_)) => {
+            let remedy = "set source.on_history_loss, or run `mz-wasm-sink resnapshot`";
+            bad(Level::Error, &format!("{reason}; {remedy}"))
+        }
+        (Recovery::Stop, _) => bad(Level::Error, &format!("{reason}; a run {effect}")),
+        (_, Cause::HistoryLost(_)) => bad(Level::Warning, &format!("{reason}; a run {effect}")),
+        _ => bad(Level::Warning, &format!("{reason}, so a run {effect}")),
+    }
+}

@@ -1,0 +1,146 @@
+//! Why a replay fails, or leaves a dead letter in its store.
+
+use mz_sink_compare::PageError;
+use mz_sink_message::Message;
+use mz_sink_protocol::checkpoint::CheckpointError;
+use mz_sink_protocol::decode::DecodeError;
+use mz_sink_protocol::release::StreamError;
+use mz_sink_protocol::types::{Frontier, Timestamp};
+
+/// Why dead letters cannot be replayed. Never contains values.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[error("{}", self.message())]
+pub enum ReplayError {
+    /// The target has no checkpoint, or its checkpoint records no commit.
+    NothingCommitted,
+    /// A dead letter's batch is not committed yet, so the sink will receive the row again anyway.
+    TooEarly {
+        /// The committed frontier.
+        frontier: Frontier,
+        /// The timestamp of the dead letter.
+        time: Timestamp,
+    },
+    /// A dead letter belongs to a view that is not in the configuration.
+    OtherView {
+        /// The view that the dead letter names.
+        view: String,
+    },
+    /// A dead letter belongs to a different sink id than the configuration has.
+    OtherSink {
+        /// The sink id of the dead letter.
+        found: String,
+        /// The sink id in the configuration.
+        expected: String,
+    },
+    /// The subscription that reads the view violated the protocol.
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+    /// The sink's `read-back` returned an invalid page.
+    #[doc(hidden)]
+    Page(#[from] PageError),
+    /// The checkpoint cannot be written.
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+}
+
+impl ReplayError {
+    /// Returns the problem and its remedy. Internal.
+    #[doc(hidden)]
+    pub fn message(&self) -> Message {
+        match self {
+            Self::NothingCommitted => Message::new(
+                "nothing is committed in the target yet, so the first snapshot will deliver these \
+                 rows",
+            )
+            .advise("run the sink instead"),
+            Self::TooEarly { frontier, time } => Message::new(format!(
+                "the target is only committed up to {frontier}, but a dead letter is from {time}"
+            ))
+            .advise("run the sink until it has committed that time, then try again"),
+            Self::OtherView { view } => Message::new(format!(
+                "a dead letter belongs to the view {view:?}, which this configuration does not have"
+            ))
+            .advise("select others with --view, or discard it"),
+            Self::OtherSink { found, expected } => Message::new(format!(
+                "a dead letter belongs to the sink id {found:?}, but the configuration has \
+                 {expected:?}"
+            ))
+            .advise("select others with --sink-id"),
+            Self::Stream(error) => Message::new(error),
+            Self::Page(error) => {
+                Message::new(format!("a page of the target cannot be read: {error}"))
+            }
+            Self::Checkpoint(error) => error.message(),
+        }
+    }
+}
+
+impl From<DecodeError> for ReplayError {
+    fn from(error: DecodeError) -> Self {
+        Self::Stream(error.into())
+    }
+}
+
+/// Why a dead letter that was selected for replay remains in the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Stays {
+    /// The view still has several rows with the dead letter's key.
+    KeyViolation,
+    /// An older version of the host stored the dead letter without the values that a replay needs.
+    NoValues,
+    /// The dead letter's values do not match the view's current columns.
+    OtherColumns,
+    /// The sink rejected the row again.
+    Refused,
+    /// The sink rejected the row again, and the view still has a row with NULL in its key.
+    NullKey,
+    /// The key changed at the last committed timestamp. Replayed rows carry that same timestamp, so
+    /// the target might ignore them.
+    JustChanged,
+    /// The sink rejected the same event again.
+    #[doc(hidden)]
+    EventRefused,
+    /// The target stores row counts but cannot be read back, and its count of this row is unknown.
+    #[doc(hidden)]
+    CountUnknown,
+    /// The dead letter is an update with its previous row, but the sink no longer requests previous
+    /// rows.
+    #[doc(hidden)]
+    PairedUpdate,
+}
+
+impl std::fmt::Display for Stays {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::KeyViolation => "several rows still have its key",
+            Self::NoValues => "an older version wrote it without values that are now required",
+            Self::OtherColumns => "its columns no longer match the view",
+            Self::Refused => {
+                "the sink rejected the row again; fix the cause in the target, or fix the row in the \
+                 view and run the sink until it has committed that change"
+            }
+            Self::EventRefused => {
+                "the sink rejected the event again; fix the receiver, or discard the event if a \
+                 later one has replaced it"
+            }
+            Self::CountUnknown => {
+                "the sink cannot read its target back, and the row may have been deleted or replayed \
+                 since, so a replay could duplicate it; remove it with `mz-wasm-sink dlq discard` and run \
+                 `mz-wasm-sink resnapshot`, which writes the current rows"
+            }
+            Self::PairedUpdate => {
+                "it is an update with its previous row, which a plain event cannot express; replay \
+                 it with the former `event_format`"
+            }
+            Self::NullKey => {
+                "the object still holds a row with NULL in its key; change that, or discard it"
+            }
+            Self::JustChanged => {
+                "its key changed just before the sink stopped: run the sink until it has \
+                 committed more, then try again"
+            }
+        })
+    }
+}

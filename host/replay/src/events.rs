@@ -1,0 +1,75 @@
+//! Replays dead letters as their original events, with the same payloads and idempotency keys.
+//! Internal to the host; not a stable API.
+
+use std::collections::BTreeMap;
+
+pub use super::event_form::{EventForm, EventKind};
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_protocol::pairing;
+use mz_sink_protocol::types::{Envelope, View};
+
+use super::{Replayed, Stays, kept};
+
+/// Rebuilds the event of a dead letter as a chunk of one row.
+fn event(
+    entry: &Entry,
+    (index, now): (u32, &View),
+    envelope: Envelope,
+    pairs_rows: bool,
+) -> Result<(EventForm, Chunk), Stays> {
+    let form = EventForm::of(entry, now)?;
+    let is_update = form.is_paired && entry.text.as_ref().is_some_and(pairing::is_update);
+    // Without pairing, an update would be sent as only its addition, and the retraction would be
+    // lost.
+    if is_update && !pairs_rows && envelope == Envelope::Diff {
+        return Err(Stays::PairedUpdate);
+    }
+    if envelope == Envelope::Upsert && form.view.key.is_empty() {
+        return Err(Stays::OtherColumns);
+    }
+    let extended = (pairs_rows && form.is_paired).then(|| pairing::extended(&form.view));
+    let view = extended.as_ref().unwrap_or(&form.view);
+    let mut row = Chunk::new(index, view.columns.iter().map(|c| &c.ty));
+    kept::push_change(&mut row, view, envelope, entry)?;
+    if pairs_rows && !form.is_paired {
+        row = pairing::of_unknown_kind(&row);
+    }
+    Ok((form, row))
+}
+
+/// Removes the dead letters that are events from `entries`, and returns them in their original
+/// order, grouped into runs with the same [`EventForm`]. A dead letter whose event cannot be
+/// rebuilt is kept, because it is the only copy of that event.
+pub fn take(
+    entries: &mut Vec<Entry>,
+    view @ (index, _): (u32, &View),
+    envelope: Envelope,
+    pairs_rows: bool,
+) -> Vec<Replayed> {
+    entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
+    let is_event =
+        |entry: &mut Entry| !matches!(entry.category.as_str(), KEY_VIOLATION | kept::WRONG);
+    let mut runs: Vec<(EventForm, Chunk, Vec<Entry>)> = Vec::new();
+    let (mut left, mut stays) = (Vec::new(), BTreeMap::new());
+    for entry in entries.extract_if(.., is_event) {
+        match (event(&entry, view, envelope, pairs_rows), runs.last_mut()) {
+            (Ok((form, row)), Some((last, rows, entries))) if form == *last => {
+                rows.push_from(&row, 0);
+                entries.push(entry);
+            }
+            (Ok((form, row)), _) => runs.push((form, row, vec![entry])),
+            (Err(why), _) => {
+                stays.insert(entry.id.clone(), why);
+                left.push(entry);
+            }
+        }
+    }
+    let runs = runs.into_iter().map(|(form, rows, entries)| {
+        let mut replayed = Replayed::new(index, entries, vec![rows], BTreeMap::new());
+        replayed.events = Some(form);
+        replayed
+    });
+    let left = (!left.is_empty()).then(|| Replayed::new(index, left, Vec::new(), stays));
+    runs.chain(left).collect()
+}

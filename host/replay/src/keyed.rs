@@ -1,0 +1,285 @@
+//! Finds the current rows of keys in the stream of their view.
+
+mod aliases;
+mod first_rows;
+mod key_filter;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use mz_sink_compare::normal_key;
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_protocol::decode::{Decoded, Decoder, Fields};
+use mz_sink_protocol::release::{StreamError, resume_as_of};
+use mz_sink_protocol::types::{Envelope, Frontier, Timestamp, View};
+use mz_sink_protocol::{keys, netting};
+
+use crate::{ReplayError, Replayed, Stays, kept};
+use aliases::Aliases;
+pub(crate) use first_rows::FirstRows;
+
+/// Determines the rows to write for the selected dead letters of one view.
+#[derive(Debug)]
+pub struct ViewReplay {
+    sink_id: String,
+    index: u32,
+    view: View,
+    envelope: Envelope,
+    /// The last committed timestamp, which replayed rows carry under the upsert envelope.
+    last: Timestamp,
+    /// The time of the snapshot that is read.
+    pub(crate) as_of: Timestamp,
+    started: bool,
+    /// The timestamp of the last progress row. All changes below it have been read.
+    pub(crate) progress: Frontier,
+    /// Whether the stream has had a change after its snapshot.
+    has_changes: bool,
+    entries: Vec<Entry>,
+    /// The correlation keys for which no row of the view has been read yet.
+    missing: BTreeSet<String>,
+    /// The correlation keys to replay. The value is true if the key has a dead letter at the last
+    /// committed timestamp.
+    selected: BTreeMap<String, bool>,
+    /// Maps normalized keys to indexes into `entries`. Used only when repairing a target with typed
+    /// values, because a key read back from such a target may have lost array bounds or a JSON
+    /// null.
+    inexact: BTreeMap<Vec<Option<String>>, usize>,
+    aliases: Aliases,
+    /// The keys that have a key-violation dead letter at the last committed timestamp. They are
+    /// tracked here because the upsert stream shows such a duplicate as an ordinary update.
+    just_duplicated: BTreeSet<String>,
+    rows: Chunk,
+    stays: BTreeMap<String, Stays>,
+}
+
+impl ViewReplay {
+    /// Prepares the replay of `entries`, which are dead letters of the view at `index`.
+    ///
+    /// # Errors
+    /// Returns [`ReplayError::TooEarly`] if a dead letter is not below the committed `frontier`.
+    pub fn new(
+        sink_id: &str,
+        index: u32,
+        view: &View,
+        envelope: Envelope,
+        frontier: Frontier,
+        entries: Vec<Entry>,
+    ) -> Result<Self, ReplayError> {
+        let last = resume_as_of(frontier);
+        let (mut selected, mut inexact) = (BTreeMap::new(), BTreeMap::new());
+        for (at, entry) in entries.iter().enumerate() {
+            inexact.extend(kept::inexact_key(view, entry).map(|key| (key, at)));
+            let time = entry.change.time;
+            if time >= frontier {
+                return Err(ReplayError::TooEarly { frontier, time });
+            }
+            *selected.entry(entry.key.clone()).or_default() |= time == last;
+        }
+        let just_duplicated = entries
+            .iter()
+            .filter(|entry| entry.category == KEY_VIOLATION && entry.change.time == last);
+        Ok(Self {
+            just_duplicated: just_duplicated.map(|entry| entry.key.clone()).collect(),
+            sink_id: sink_id.into(),
+            index,
+            envelope,
+            last,
+            as_of: last.saturating_sub(1),
+            started: false,
+            progress: 0,
+            has_changes: false,
+            missing: selected.keys().cloned().collect(),
+            selected,
+            inexact,
+            aliases: Aliases::new(view, &entries),
+            rows: Chunk::new(index, view.columns.iter().map(|c| &c.ty)),
+            view: view.clone(),
+            entries,
+            stays: BTreeMap::new(),
+        })
+    }
+
+    /// Returns the AS OF of the snapshot that the caller must read. The caller must also read the
+    /// changes from there up to the committed frontier. Returns `None` under the diff envelope,
+    /// where the stored changes are written unmodified.
+    ///
+    /// The AS OF is one millisecond before the last committed timestamp. A convergent target may
+    /// hold a row with the last committed timestamp, and would not replace it with a row that has
+    /// the same timestamp. Reading earlier reveals such keys, as changes after the snapshot.
+    pub fn reads_at(&self) -> Option<Timestamp> {
+        (self.envelope == Envelope::Upsert).then_some(self.as_of)
+    }
+
+    /// Lowers the snapshot's AS OF to at most `time`. This is needed for a view with a refresh
+    /// schedule, whose committed frontier lies in the future.
+    pub fn read_no_later_than(&mut self, time: Timestamp) {
+        self.as_of = self.as_of.min(time);
+    }
+
+    /// Processes one row of the view's snapshot, or of the changes that follow it.
+    ///
+    /// # Errors
+    /// Returns an error if the row cannot be decoded, or if the stream does not start at
+    /// [`Self::reads_at`].
+    pub fn accept(
+        &mut self,
+        decoder: &Decoder,
+        row: &(impl Fields + ?Sized),
+    ) -> Result<(), ReplayError> {
+        let expected = self.as_of;
+        let decoded = decoder.decode(row, &mut self.rows);
+        let (time, is_violation) =
+            match decoded.map_err(|e| StreamError::from(e).at(decoder, row))? {
+                Decoded::Progress(found) if !self.started && found != expected => {
+                    return Err(StreamError::WrongStart { expected, found }.into());
+                }
+                Decoded::Progress(time) => {
+                    (self.started, self.progress) = (true, time);
+                    return Ok(());
+                }
+                Decoded::Change(time) => (time, false),
+                Decoded::KeyViolation(time) => (time, true),
+            };
+        if !self.started {
+            return Err(StreamError::NoStart.into());
+        }
+        self.has_changes |= time > self.as_of;
+        let at = self.rows.rows() - 1;
+        let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, at);
+        self.resolve_aliases(&key, at);
+        self.resolve_inexact(&key, at);
+        let Some(refused_last) = self.selected.get(&key).filter(|_| time <= self.last) else {
+            self.rows.pop();
+            return Ok(());
+        };
+        self.missing.remove(&key);
+        let is_violation =
+            is_violation || (time == self.last && self.just_duplicated.contains(&key));
+        let was_violation = self.stays.contains_key(&key);
+        let stays = match time < self.last {
+            true => None,
+            // The key cannot be replayed yet in two cases. First, the target may already hold a row
+            // for it with the last committed timestamp. Second, one of several rows with this key
+            // was deleted, and the stream does not show the remaining row.
+            false if !refused_last || was_violation => Some(Stays::JustChanged),
+            false => None,
+        };
+        match stays.or_else(|| is_violation.then_some(Stays::KeyViolation)) {
+            None => {}
+            Some(why) => {
+                self.rows.pop();
+                self.stays.insert(key, why);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the view's row at index `row` to the replay if its key matches an entry only after
+    /// normalization. This applies to the entries that a repair creates.
+    fn resolve_inexact(&mut self, key: &str, row: usize) {
+        if !self.inexact.is_empty()
+            && !self.selected.contains_key(key)
+            && let Some(normal) = normal_key(&self.view, keys::key(&self.view, &self.rows, row))
+            && let Some(&at) = self.inexact.get(&normal)
+        {
+            let mut entry = self.entries[at].clone();
+            self.missing.remove(&entry.key);
+            (entry.id, entry.key) = (key.into(), key.into());
+            self.entries.push(entry);
+            self.selected.insert(key.into(), false);
+        }
+    }
+
+    /// Returns the rows to write and the dead letters that must remain. Call this after the whole
+    /// stream has been read.
+    ///
+    /// # Errors
+    /// Returns an error if the view had to be read, but no progress row arrived.
+    pub fn finish(mut self) -> Result<Replayed, ReplayError> {
+        if self.reads_at().is_some() && !self.started {
+            return Err(StreamError::EndedBeforeStart.into());
+        }
+        let entries = std::mem::take(&mut self.entries);
+        let chunks = match self.envelope {
+            Envelope::Upsert => {
+                self.delete_missing(&entries);
+                self.one_row_per_key()
+            }
+            Envelope::Diff => {
+                self.repeat_changes(&entries);
+                vec![self.rows]
+            }
+        };
+        let mut replayed = Replayed::new(self.index, entries, chunks, self.stays);
+        replayed.add_aliases(self.aliases.found);
+        Ok(replayed)
+    }
+
+    /// Returns the latest row of each replayable key. Sets the timestamp of every row to the last
+    /// committed timestamp.
+    fn one_row_per_key(&mut self) -> Vec<Chunk> {
+        let mut rows = self.rows.empty_like();
+        for row in 0..self.rows.rows() {
+            let key = keys::correlation_key(&self.sink_id, &self.view, &self.rows, row);
+            if !self.stays.contains_key(&key) {
+                rows.push_from(&self.rows, row);
+            }
+        }
+        let mut chunks = netting::net(&[Arc::new(rows)], &self.view.key);
+        for (slot, ordinal) in chunks.iter_mut().flat_map(|c| &mut c.ordinals).zip(0..) {
+            *slot = ordinal;
+        }
+        let times = chunks.iter_mut().flat_map(|c| &mut c.timestamps);
+        times.for_each(|time| *time = self.last);
+        chunks
+    }
+
+    /// Adds a delete for each key that the view no longer has.
+    fn delete_missing(&mut self, entries: &[Entry]) {
+        // Collect in reverse, so that the first entry of each key is kept.
+        let by_key = BTreeMap::from_iter(entries.iter().rev().map(|entry| (&entry.key, entry)));
+        for key in std::mem::take(&mut self.missing) {
+            let Some(entry) = by_key.get(&key) else {
+                continue;
+            };
+            let at = self.rows.rows();
+            if let Err(stays) = self.push(entry, self.last, "delete") {
+                self.stays.insert(key, stays);
+            } else if keys::correlation_key(&self.sink_id, &self.view, &self.rows, at) != key {
+                // The view's key columns have changed since the dead letter was stored. Drop the
+                // delete, because the replay has not checked whether the view has a row with this
+                // key.
+                self.rows.pop();
+                self.stays.insert(key, Stays::OtherColumns);
+            } else {
+                self.delete_old_spelling(entry);
+            }
+        }
+    }
+
+    /// Adds the stored changes unmodified, in their original order.
+    fn repeat_changes(&mut self, entries: &[Entry]) {
+        let mut entries: Vec<_> = entries.iter().collect();
+        entries.sort_by_key(|entry| (entry.change.time, entry.change.ordinal));
+        for entry in entries {
+            if let Err(stays) = kept::push_change(&mut self.rows, &self.view, self.envelope, entry)
+            {
+                self.stays.insert(entry.id.clone(), stays);
+            }
+        }
+    }
+
+    /// Appends a row that is built from a dead letter's stored values.
+    fn push(&mut self, entry: &Entry, time: Timestamp, state_or_diff: &str) -> Result<(), Stays> {
+        let text = entry.text.as_ref().ok_or(Stays::NoValues)?;
+        kept::push(
+            &mut self.rows,
+            &self.view,
+            self.envelope,
+            text,
+            time,
+            state_or_diff,
+        )
+    }
+}

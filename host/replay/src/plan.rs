@@ -1,0 +1,94 @@
+//! Divides the dead letters of a replay into events, which are sent as they were, and keys or rows
+//! that are written as their view has them now.
+
+use mz_sink_protocol::catalog::CatalogError;
+use mz_sink_protocol::dead_letter::{Entry, KEY_VIOLATION};
+use mz_sink_protocol::session::{SessionConfig, SessionError};
+use mz_sink_protocol::types::{Envelope, View};
+
+use super::read::{Committed, ReplayOptions, ViewRead};
+use super::{ReplayError, Replayed, events};
+
+/// Returns the events among `entries`, and a read for each view that has other entries.
+///
+/// # Errors
+/// Returns an error if an entry is not this sink's or not committed, or its view awaits a snapshot.
+pub fn plan<E: From<ReplayError> + From<SessionError>>(
+    committed: Committed<'_>,
+    config: &SessionConfig,
+    entries: Vec<Entry>,
+    options: ReplayOptions,
+) -> Result<(Vec<Replayed>, Vec<ViewRead>), E> {
+    let frontier = committed.frontier()?;
+    let sends_events = options.sends_events(config);
+    let (mut replayed, mut reads) = (Vec::new(), Vec::new());
+    for (index, mut entries) in by_view(committed.views, config, entries)? {
+        let view = &committed.views[index];
+        if let Some(time) = entries.iter().map(|entry| entry.change.time).max()
+            && time >= frontier
+        {
+            return Err(ReplayError::TooEarly { frontier, time }.into());
+        }
+        if sends_events || options.pairs_rows {
+            let view = (index as u32, view);
+            let events = events::take(&mut entries, view, config.envelope, options.pairs_rows);
+            replayed.extend(events);
+        }
+        if entries.is_empty() {
+            continue;
+        }
+        // Refuse to replay while a snapshot is pending: the checkpoint may record settings that the
+        // target does not reflect yet.
+        let mut recorded = committed.checkpoint.views.iter();
+        if !sends_events && recorded.any(|then| then.needs_snapshot && then.name == view.name) {
+            let pending = CatalogError::SnapshotPending(view.name.clone());
+            return Err(SessionError::from(pending).into());
+        }
+        let config = for_current_rows(config, options, &entries);
+        reads.push(ViewRead::new(committed, index, config, entries, options)?);
+    }
+    Ok((replayed, reads))
+}
+
+/// Returns the configuration for reading the current rows of `entries`. If the sink gets previous
+/// rows and an entry is a key violation, the result uses the upsert envelope, because only that
+/// envelope yields a key's current row.
+pub fn for_current_rows<'a>(
+    config: &SessionConfig,
+    options: ReplayOptions,
+    entries: impl IntoIterator<Item = &'a Entry>,
+) -> SessionConfig {
+    let mut config = config.clone();
+    if options.pairs_rows
+        && entries
+            .into_iter()
+            .any(|entry| entry.category == KEY_VIOLATION)
+    {
+        config.envelope = Envelope::Upsert;
+    }
+    config
+}
+
+/// Groups `entries` by view index, and omits views without entries. Fails if an entry belongs to
+/// another sink or an unknown view.
+pub fn by_view(
+    views: &[View],
+    config: &SessionConfig,
+    entries: Vec<Entry>,
+) -> Result<Vec<(usize, Vec<Entry>)>, ReplayError> {
+    let mut of: Vec<Vec<Entry>> = views.iter().map(|_| Vec::new()).collect();
+    for entry in entries {
+        if entry.sink_id != config.sink_id {
+            return Err(ReplayError::OtherSink {
+                found: entry.sink_id,
+                expected: config.sink_id.clone(),
+            });
+        }
+        match views.iter().position(|view| view.name == entry.view) {
+            Some(index) => of[index].push(entry),
+            None => return Err(ReplayError::OtherView { view: entry.view }),
+        }
+    }
+    let of = of.into_iter().enumerate();
+    Ok(of.filter(|(_, entries)| !entries.is_empty()).collect())
+}

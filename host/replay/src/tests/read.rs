@@ -1,0 +1,141 @@
+//! The sequence of reads for one view.
+
+use std::time::Duration;
+
+use mz_sink_protocol::catalog::{Object, ResolvedObject};
+use mz_sink_protocol::session::SessionConfig;
+use mz_sink_protocol::types::{CLOSED, Guarantee};
+
+use super::rows::{Row, difference, violation};
+use super::*;
+use crate::read::{Committed, ReplayOptions, Step, ViewRead};
+
+/// Prepares the repair of key 1, which was rejected at the timestamp 10.
+fn repair(envelope: Envelope, guarantee: Guarantee, frontier: Frontier) -> ViewRead {
+    let object = Object {
+        id: "u1".into(),
+        full_name: ["d", "s", "t"].map(String::from),
+        shard: None,
+        retention: Duration::ZERO,
+        index: None,
+        frontiers: None,
+        has_own_timeline: false,
+        columns: Vec::new(),
+    };
+    let committed = Committed {
+        checkpoint: &Checkpoint {
+            format: FORMAT,
+            sink_id: "s".into(),
+            epoch: 1,
+            generation: 1,
+            frontier: Some(frontier),
+            nonce: String::new(),
+            component: String::new(),
+            views: Vec::new(),
+        },
+        objects: &[ResolvedObject::new(object, "TABLE".into())],
+        views: &[view(TYPES)],
+    };
+    let mut config = SessionConfig::new("s".into(), String::new(), Vec::new(), envelope);
+    config.guarantee = guarantee;
+    let rejected = match envelope {
+        Envelope::Upsert => change(10, 1, "old"),
+        Envelope::Diff => difference(10, 1, 1, "old"),
+    };
+    let options = ReplayOptions {
+        selects_keys: true,
+        writes_first_rows: true,
+        ..ReplayOptions::default()
+    };
+    let entries = dead_letters(envelope, &[rejected]);
+    ViewRead::new(committed, 0, config, entries, options).unwrap()
+}
+
+fn stream(read: &mut ViewRead, rows: &[Row]) -> String {
+    let kind = match read.config.envelope {
+        Envelope::Upsert => "mz_state",
+        Envelope::Diff => "mz_diff",
+    };
+    let names = ["mz_timestamp", "mz_progressed", kind, "id", "name"].map(String::from);
+    read.handle_columns(&names, 0).unwrap();
+    rows.iter().for_each(|row| read.handle_row(row).unwrap());
+    shown(read.handle_end().unwrap())
+}
+
+fn shown(step: Step) -> String {
+    match step {
+        Step::Subscribe(mut scan) => scan.statements().concat(),
+        Step::Done(replayed) => format!("{:?}", written(&replayed)),
+        step => format!("{step:?}"),
+    }
+}
+
+const WHOLE: &str = "SubscribeInPieces(SnapshotAt(98), Some(100))";
+
+#[test]
+fn a_key_that_the_filter_misses_is_deleted_only_if_the_whole_view_lacks_it() {
+    let mut read = repair(Envelope::Upsert, Guarantee::Convergent, 100);
+    assert!(shown(read.start().unwrap()).contains("WHERE"));
+    assert_eq!(stream(&mut read, &[progress(98)]), WHOLE);
+    assert_eq!(
+        stream(&mut read, &[progress(98)]),
+        "[(99, Delete, 1, None)]"
+    );
+}
+
+#[test]
+fn a_failed_filter_is_replaced_but_a_failed_read_of_the_view_writes_nothing() {
+    let mut read = repair(Envelope::Upsert, Guarantee::Convergent, 100);
+    read.start().unwrap();
+    assert_eq!(shown(read.handle_error(false).unwrap().unwrap()), WHOLE);
+    assert!(read.handle_error(true).unwrap().is_none());
+    read.handle_end().unwrap_err();
+}
+
+#[test]
+fn a_duplicated_key_is_read_again_with_all_of_its_rows() {
+    let mut read = repair(Envelope::Upsert, Guarantee::Convergent, 100);
+    read.start().unwrap();
+    for _ in ["the keys", "the view"] {
+        assert_eq!(stream(&mut read, &[progress(98), violation(98, 1)]), WHOLE);
+    }
+    let rows = [
+        progress(98),
+        difference(98, 1, 1, "b"),
+        difference(98, 1, 1, "a"),
+    ];
+    assert_eq!(stream(&mut read, &rows), r#"[(99, Put, 1, Some("a"))]"#);
+}
+
+#[test]
+fn a_receiver_gets_the_rows_of_an_ended_view_only_once_their_time_has_come() {
+    let mut read = repair(Envelope::Upsert, Guarantee::AtLeastOnce, CLOSED);
+    assert_eq!(shown(read.start().unwrap()), "Time");
+    assert_eq!(shown(read.handle_time(1000).unwrap()), "Wait(2s)");
+    let sql = shown(read.start().unwrap());
+    assert!(
+        sql.ends_with("AS OF 2998") && !sql.contains("WHERE"),
+        "{sql}"
+    );
+}
+
+#[test]
+fn counts_come_from_the_last_snapshot_if_the_history_is_lost() {
+    let mut read = repair(Envelope::Diff, Guarantee::Transactional, 100);
+    assert_eq!(shown(read.start().unwrap()), "Page(None)");
+    assert!(shown(read.handle_page(None).unwrap()).contains("SnapshotAt(10)"));
+    assert!(shown(read.handle_error(true).unwrap().unwrap()).contains("SnapshotAt(99)"));
+    assert!(read.handle_error(true).unwrap().is_none());
+}
+
+#[test]
+fn pages_that_never_end_fail_the_replay() {
+    let mut read = repair(Envelope::Diff, Guarantee::Transactional, 100);
+    let page = || Some((r#"[{"id":2,"name":"b"}]"#.to_owned(), Some(vec![7])));
+    read.handle_page(page()).unwrap();
+    assert_eq!(stream(&mut read, &[progress(99)]), "Page(Some([7]))");
+    assert!(matches!(
+        read.handle_page(page()),
+        Err(ReplayError::Page(_))
+    ));
+}

@@ -1,0 +1,116 @@
+//! The checkpoints that a replay stores.
+
+use std::sync::Arc;
+
+use mz_sink_protocol::batch::BatchInfo;
+use mz_sink_protocol::checkpoint::Checkpoint;
+use mz_sink_protocol::chunk::Chunk;
+use mz_sink_protocol::types::Frontier;
+
+use super::{ReplayError, Replayed};
+
+/// The encoded checkpoints of a replay. The first write claims a new epoch, and the last write
+/// stores the rows and releases the sink.
+#[derive(Clone, Debug)]
+pub struct Writes {
+    /// The checkpoint that the target is expected to hold before the replay.
+    pub stored: String,
+    /// The checkpoint that claims a new epoch and makes a running worker wait.
+    pub claim: String,
+    /// The checkpoint that is stored with the rows. It lets a waiting worker continue.
+    pub next: String,
+    /// The checkpoint that lets a waiting worker continue after a failure, without writing rows.
+    pub release: String,
+    /// The committed frontier, which does not change.
+    pub frontier: Frontier,
+    claimed: Checkpoint,
+    command: u64,
+}
+
+impl Writes {
+    /// Prepares the checkpoints. `stored` is the encoded form of `found`, and `command` must be
+    /// unique to this replay.
+    ///
+    /// # Errors
+    /// Returns [`ReplayError::NothingCommitted`] if `found` has no frontier, and
+    /// [`ReplayError::Checkpoint`] if a checkpoint is too long to store.
+    pub fn new(
+        stored: &str,
+        found: &Checkpoint,
+        component: &str,
+        command: u64,
+    ) -> Result<Self, ReplayError> {
+        let frontier = found.frontier.ok_or(ReplayError::NothingCommitted)?;
+        let claimed = Checkpoint {
+            epoch: found.epoch + 1,
+            component: component.into(),
+            ..found.clone()
+        };
+        let text = |holds: bool, attempt: u32| {
+            let next = Checkpoint {
+                nonce: found
+                    .annotations()
+                    .append_to(Checkpoint::nonce_of_command(holds, command, attempt)),
+                ..claimed.clone()
+            };
+            next.encode()
+        };
+        Ok(Self {
+            stored: stored.into(),
+            claim: text(true, 1)?,
+            next: text(false, 2)?,
+            release: text(false, 3)?,
+            frontier,
+            claimed,
+            command,
+        })
+    }
+
+    /// Returns the checkpoint [`Self::next`], extended with the timestamp ranges that a later
+    /// replay must not write again. Internal.
+    #[doc(hidden)]
+    pub fn next_for(&self, replayed: &[Replayed]) -> Result<String, ReplayError> {
+        let mut annotations = self.claimed.annotations();
+        for (view, range) in replayed
+            .iter()
+            .filter_map(|result| result.unrepeatable.clone())
+        {
+            let known = annotations.replayed.entry(view).or_insert(range);
+            *known = (known.0.min(range.0), known.1.max(range.1));
+        }
+        let next = Checkpoint {
+            nonce: annotations.append_to(Checkpoint::nonce_of_command(false, self.command, 2)),
+            ..self.claimed.clone()
+        };
+        Ok(next.encode()?)
+    }
+
+    /// Returns the checkpoint for an intermediate write, when a replay needs several writes.
+    /// `write` is the number of that write. The checkpoint keeps a running worker waiting.
+    /// Internal.
+    #[doc(hidden)]
+    pub fn held(&self, write: usize) -> Result<String, ReplayError> {
+        let mut held = self.claimed.clone();
+        held.nonce = held.annotations().append_to(Checkpoint::nonce_of_command(
+            true,
+            self.command,
+            u32::try_from(write).unwrap_or(u32::MAX).saturating_add(4),
+        ));
+        Ok(held.encode()?)
+    }
+
+    /// Describes `rows` as a batch for the sink. All of the rows are below the committed frontier.
+    pub fn info(&self, rows: &[Arc<Chunk>]) -> BatchInfo {
+        let first = rows.iter().flat_map(|c| &c.timestamps).min();
+        BatchInfo {
+            lower: first.copied().unwrap_or(self.frontier),
+            upper: self.frontier,
+            committed: Some(self.frontier),
+            generation: self.claimed.generation,
+            epoch: self.claimed.epoch,
+            rows: rows.iter().map(|c| c.rows() as u64).sum(),
+            bytes: rows.iter().map(|c| c.byte_len() as u64).sum(),
+            snapshot_of: Vec::new(),
+        }
+    }
+}
