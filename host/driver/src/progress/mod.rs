@@ -316,7 +316,7 @@ impl Progress {
     pub fn mention(&self, code: &str, text: &str) {
         self.mention_message(
             code,
-            Message::parse_error(code, &excerpt(text, MAX_MESSAGE)),
+            Message::from_server(code, &excerpt(text, MAX_MESSAGE)),
         );
     }
 

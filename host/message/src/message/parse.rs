@@ -70,12 +70,6 @@ impl Message {
             _ => split(text, Author::Server),
         }
     }
-
-    /// An alias of [`Self::from_server`], kept for compatibility with earlier releases.
-    #[allow(clippy::disallowed_methods, reason = "an alias")]
-    pub fn parse_error(code: &str, text: &str) -> Self {
-        Self::from_server(code, text)
-    }
 }
 
 /// Prepares error text from a target or from Materialize for embedding in a message. Returns the

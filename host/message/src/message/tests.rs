@@ -53,7 +53,7 @@ fn text_is_split_into_summary_detail_and_help() {
         (r#"no "\"x; run y\"" here"#, r#"no "\"x; run y\"" here"#),
         ("", ""),
     ] {
-        let message = Message::parse_error("sink-retryable", text);
+        let message = Message::from_server("sink-retryable", text);
         assert_eq!(lines(&message, &Audience::default()), expected);
         assert_eq!(message.to_string(), text);
     }
