@@ -148,21 +148,12 @@ impl Comparison {
 
     /// Records a row of the target. Call this only after the view's last change.
     pub fn found(&mut self, row: Row) {
-        self.found_ref(&row);
-    }
-
-    /// Like [`Self::found`], but borrows the row, and does not allocate if the row matches.
-    #[doc(hidden)]
-    pub fn found_ref(&mut self, row: &Row) {
-        let state = match self.keys.get_mut(&row.key) {
-            Some(state) => state,
-            None => self.keys.entry(row.key.clone()).or_default(),
-        };
+        let state = self.keys.entry(row.key).or_default();
         state.found += 1;
         if state.had(&row.rest) {
             state.matching += 1;
         } else {
-            state.wrong = Some(row.rest.as_slice().into());
+            state.wrong = Some(row.rest.into());
         }
     }
 
