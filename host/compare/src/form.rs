@@ -147,19 +147,12 @@ impl Form {
         })
     }
 
-    /// Records [`Self::has_older_rows`] after a comparison.
+    /// Records [`Notes::has_older_rows`] after a comparison.
     #[doc(hidden)]
     #[must_use]
     pub fn with_older_rows(mut self, has_older_rows: bool) -> Self {
         self.notes.has_older_rows = has_older_rows;
         self
-    }
-
-    /// Returns whether the comparison skipped some outdated target rows. The target keeps such a
-    /// row when a newer change to its key is rejected.
-    #[doc(hidden)]
-    pub fn has_older_rows(&self) -> bool {
-        self.notes.has_older_rows
     }
 
     /// Returns the names of the columns that are not compared, because the target does not return

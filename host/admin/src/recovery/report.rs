@@ -87,7 +87,7 @@ impl ViewReport {
             extra: counts.extra,
             different: counts.different,
             rejected: counts.rejected,
-            has_older_rows: form.has_older_rows(),
+            has_older_rows: form.notes.has_older_rows,
             other_rows: form.notes.other_rows,
             awaits_refresh: form.notes.awaits_refresh,
             not_compared: form.left_out().iter().map(ToString::to_string).collect(),
