@@ -6,8 +6,7 @@
 //! formats are pinned by `conformance/fixtures/vectors/checkpoint.json`.
 
 pub(crate) mod annotations;
-#[doc(hidden)]
-pub mod binding;
+pub(crate) mod binding;
 mod component;
 pub(crate) mod digest;
 mod endpoints;
