@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use super::config::{KeyCheck, OnHistoryLoss, OnViewError, SessionConfig};
-use crate::budget::MemoryBudget;
 use crate::catalog::{ObjectRef, ResolvedObject};
 use crate::evolution::SchemaPolicy;
 use crate::recovery::{Keyword, Settings, SinkSpec, Strategy};
@@ -54,13 +53,6 @@ pub struct SourcePolicy {
     /// Whether the driver keeps a [ledger](crate::ledger). Internal.
     #[doc(hidden)]
     pub keeps_ledger: bool,
-    /// Whether the driver [pairs](crate::pairing) the rows of the diff envelope. Internal.
-    #[doc(hidden)]
-    pub pairs_rows: bool,
-    /// The memory budget that bounds the size of reads. If set, the driver must execute
-    /// [`Command::Reserve`](super::Command::Reserve). Internal.
-    #[doc(hidden)]
-    pub memory_budget: Option<MemoryBudget>,
     /// The settings and keywords of the [`SinkSpec`] that this policy was converted from. They
     /// preserve the values that have no field in this struct.
     pub(super) origin: (Settings, Vec<Keyword>),
@@ -99,10 +91,9 @@ impl SourcePolicy {
     #[doc(hidden)]
     pub fn to_spec(&self, config: &SessionConfig) -> SinkSpec {
         let (settings, mut keywords) = self.origin.clone();
-        keywords.retain(|keyword| *keyword == Keyword::StoresState);
+        keywords.retain(|keyword| matches!(keyword, Keyword::StoresState | Keyword::PreviousRows));
         keywords.extend(self.marks_violations.then_some(Keyword::KeyViolations));
         keywords.extend(self.is_target_volatile.then_some(Keyword::Volatile));
-        keywords.extend(self.pairs_rows.then_some(Keyword::PreviousRows));
         let objects = config.views.iter().map(|view| view.object.as_str());
         SinkSpec {
             settings: Settings {
@@ -113,7 +104,6 @@ impl SourcePolicy {
                 retry_attempts: if self.retries_while_held { u32::MAX } else { 0 },
                 key_check: self.key_check,
                 stream_above: self.stream_above,
-                memory_budget: self.memory_budget,
                 ..settings
             },
             strategy: match (self.resyncs, self.keeps_ledger) {
@@ -145,8 +135,6 @@ impl From<SinkSpec> for SourcePolicy {
             schema: spec.settings.schema.clone(),
             resyncs,
             keeps_ledger: spec.keeps_ledger(),
-            pairs_rows: spec.declares(Keyword::PreviousRows),
-            memory_budget: spec.settings.memory_budget,
             origin: (spec.settings, spec.keywords),
             ..Self::default()
         }

@@ -13,10 +13,9 @@ pub(super) fn describe(command: &Command) -> String {
 }
 
 fn policy() -> SourcePolicy {
-    SourcePolicy {
-        memory_budget: Some(MemoryBudget::new(1 << 20)),
-        ..SourcePolicy::default()
-    }
+    let mut policy = SourcePolicy::default();
+    policy.origin.0.memory_budget = Some(MemoryBudget::new(1 << 20));
+    policy
 }
 
 /// Claims a sink that is committed up to 1,000,000, and returns the commands that follow the claim.
