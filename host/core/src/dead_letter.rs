@@ -66,11 +66,7 @@ impl Refused<'_> {
         let texts = view.columns.iter().zip(&chunk.columns).map(|(c, values)| {
             let text = match values.get(row) {
                 Value::Null => None,
-                value => {
-                    let mut text = Vec::new();
-                    text::write(value, &c.ty, &mut text);
-                    Some(String::from_utf8_lossy(&text).into_owned())
-                }
+                value => Some(text::to_string(value, &c.ty)),
             };
             (c.name.as_str(), text)
         });
