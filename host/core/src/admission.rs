@@ -195,7 +195,7 @@ pub fn accept_rename(
         .map(|component| component.name.clone());
     next.annotate(|annotations| annotations.renamed_to = name);
     next.annotations().check_component(&policy.settings)?;
-    Ok(reclaim(next, operator))
+    Ok(operator.reclaim(next))
 }
 
 /// Records the operator's confirmation that the embedding endpoints of `policy` compute the same
@@ -210,14 +210,7 @@ pub fn accept_endpoints(
             .endpoints
             .extend(policy.settings.endpoints.configured())
     });
-    reclaim(stored, operator)
-}
-
-/// Advances the checkpoint to the next epoch and marks it as released by an operator command. A
-/// running worker continues from a released checkpoint.
-pub fn reclaim(mut stored: Checkpoint, operator: Operator) -> Checkpoint {
-    stored.epoch += 1;
-    operator.sign(stored)
+    operator.reclaim(stored)
 }
 
 /// Advances the checkpoint to the next epoch and marks it as held by an operator command. A running

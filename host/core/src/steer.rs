@@ -93,8 +93,12 @@ pub struct Operator {
 }
 
 impl Operator {
-    pub(crate) fn sign(self, checkpoint: Checkpoint) -> Checkpoint {
+    /// Advances the checkpoint to the next epoch and marks it as released by an operator command. A
+    /// running worker continues from a released checkpoint. Internal.
+    #[doc(hidden)]
+    pub fn reclaim(self, checkpoint: Checkpoint) -> Checkpoint {
         Checkpoint {
+            epoch: checkpoint.epoch + 1,
             nonce: checkpoint
                 .annotations()
                 .append_to(Checkpoint::nonce_of_command(false, self.command, 1)),
@@ -119,7 +123,6 @@ pub fn ask_for_snapshot(
         return Err(SteerError::NothingCommitted);
     }
     let mut next = found.clone();
-    next.epoch += 1;
     for view in &mut next.views {
         let is_selected = views.is_empty() || views.contains(&view.name);
         view.needs_snapshot |= is_selected && found.frontier.is_some();
@@ -131,7 +134,7 @@ pub fn ask_for_snapshot(
             views: names(&found.views),
         });
     }
-    Ok(operator.sign(next))
+    Ok(operator.reclaim(next))
 }
 
 /// Like [`ask_for_snapshot`], but also accepts the differences between the `configured` views and
@@ -166,8 +169,7 @@ pub fn accept_changes(
     }
     next.nonce = annotations.append_to(String::new());
     if differs && found.frontier.is_none() {
-        next.epoch += 1;
-        return Ok(operator.sign(next));
+        return Ok(operator.reclaim(next));
     }
     ask_for_snapshot(&next, views, operator)
 }
@@ -184,10 +186,7 @@ pub fn accept_environment(
     operator: Operator,
 ) -> Result<Checkpoint, SteerError> {
     match accept_changes(found, configured, &[], operator) {
-        Err(SteerError::NothingCommitted) => Ok(operator.sign(Checkpoint {
-            epoch: found.epoch + 1,
-            ..found.clone()
-        })),
+        Err(SteerError::NothingCommitted) => Ok(operator.reclaim(found.clone())),
         accepted => accepted,
     }
 }
@@ -299,8 +298,8 @@ pub fn import_into(
     annotations.snapshots.extend(of_target.snapshots);
     annotations.replayed.extend(of_target.replayed);
     given.nonce = annotations.append_to(String::new());
-    Ok(operator.sign(Checkpoint {
-        epoch: epoch.max(given.epoch) + 1,
+    Ok(operator.reclaim(Checkpoint {
+        epoch: epoch.max(given.epoch),
         generation: generation.max(given.generation),
         ..given
     }))
@@ -333,10 +332,10 @@ pub fn reset(
     annotations.ledger =
         (earlier.ledger).filter(|_| earlier.target.as_ref().is_some_and(is_shared));
     (annotations.target, annotations.endpoints) = (earlier.target, earlier.endpoints);
-    operator.sign(Checkpoint {
+    operator.reclaim(Checkpoint {
         format: 1,
         sink_id: sink_id.into(),
-        epoch: epoch + 1,
+        epoch,
         nonce: annotations.append_to(String::new()),
         generation,
         frontier,

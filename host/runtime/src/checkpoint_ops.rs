@@ -39,9 +39,7 @@ pub async fn request_snapshot(
         other_rows::admit(&found, &policy)?;
         let restarts_first = found.frontier.is_none() && !ends_sharing;
         let requested = match accept_changes(&found, &configured, views, operator()) {
-            Err(SteerError::NothingCommitted) if ends_sharing => {
-                Ok(admission::reclaim(found, operator()))
-            }
+            Err(SteerError::NothingCommitted) if ends_sharing => Ok(operator().reclaim(found)),
             requested => requested,
         };
         let is_known = |name: &String| configured.iter().any(|view| view.name == *name);
@@ -108,7 +106,7 @@ pub async fn accept_endpoint(deployment: &Deployment) -> Result<Checkpoint, Fail
 /// to a new address: the claim makes the sink adopt its ledger and dead letters there.
 pub(crate) async fn reclaim(deployment: &Deployment) -> Result<Checkpoint, Failure> {
     update(deployment, |stored, _| {
-        Ok(admission::reclaim(parse(deployment, stored)?, operator()))
+        Ok(operator().reclaim(parse(deployment, stored)?))
     })
     .await
 }
