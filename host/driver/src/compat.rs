@@ -9,7 +9,6 @@ use mz_sink_protocol::session::context::PriorRun;
 use mz_sink_protocol::session::{Outcome, SessionError, SourcePolicy};
 
 use crate::budget::BudgetShare;
-use crate::ledger::LedgerOptions;
 use crate::{HoldLease, NameWatch, Options, Services, SharedCatalog, Sink, Source, SpillFiles};
 
 /// Converts an error of a sink's `open`.
@@ -41,10 +40,6 @@ pub struct SourceOptions {
     /// Internal.
     #[doc(hidden)]
     pub names: Option<NameWatch>,
-    /// The ledger's store and quota. If `None`, [`SourcePolicy::keeps_ledger`] is ignored.
-    /// Internal.
-    #[doc(hidden)]
-    pub ledger: Option<LedgerOptions>,
     /// The tenant's share of the memory budget. By default, the run has the budget to itself.
     /// Internal.
     #[doc(hidden)]
@@ -85,14 +80,12 @@ pub async fn run_with<S: Source>(
         lease: source_options.lease,
         catalog: source_options.catalog,
         names: source_options.names,
-        ledger: source_options.ledger,
         budget: source_options.budget,
-        is_once: false,
-        keeps_hold: false,
-        prefetched: Vec::new(),
         prior: policy.has_connected.then_some(PriorRun::Connected),
+        ..Services::default()
     };
-    policy.keeps_ledger &= services.ledger.is_some();
+    // `SourceOptions` provides no store for a ledger.
+    policy.keeps_ledger = false;
     policy.hold_limit = policy.hold_limit.filter(|_| services.lease.is_some());
     if sources.len() < policy.peak_connections(&options.session) {
         policy.stream_above = None;
