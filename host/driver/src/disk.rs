@@ -2,8 +2,8 @@
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
 
 type Work<T> = Box<dyn FnOnce() -> T + Send>;
 
@@ -19,28 +19,30 @@ pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
 
 /// A task that runs disk operations in order.
 pub(crate) struct Disk<T> {
+    /// Aborts the task when dropped, before its channels close.
+    task: JoinSet<()>,
     work: mpsc::UnboundedSender<(usize, Work<T>)>,
     done: mpsc::UnboundedReceiver<(usize, T)>,
     /// Bytes in memory that belong to unfinished operations.
     waiting: usize,
-    task: JoinHandle<()>,
 }
 
 impl<T: Send + 'static> Disk<T> {
     pub(crate) fn spawn() -> Self {
         let (work, mut inbox) = mpsc::unbounded_channel::<(usize, Work<T>)>();
         let (outbox, done) = mpsc::unbounded_channel();
-        let task = tokio::spawn(async move {
+        let mut task = JoinSet::new();
+        task.spawn(async move {
             while let Some((bytes, work)) = inbox.recv().await {
                 // The operation must run even if nobody reads its result.
                 let _ = outbox.send((bytes, blocking(work)));
             }
         });
         Self {
+            task,
             work,
             done,
             waiting: 0,
-            task,
         }
     }
 
@@ -66,23 +68,13 @@ impl<T: Send + 'static> Disk<T> {
 
     /// Waits for all queued operations to finish, but not past the deadline `until`.
     pub(crate) async fn close(mut self, until: Instant) {
-        let (work, _) = mpsc::unbounded_channel();
-        self.work = work;
+        drop(self.work);
         // A join error is ignored, because the runtime has already reported the panic.
-        if tokio::time::timeout_at(until, &mut self.task)
-            .await
-            .is_err()
-        {
+        if timeout_at(until, self.task.join_next()).await.is_err() {
             tracing::warn!(
                 "a write or disk I/O did not finish within `limits.stop_within`; stopping without waiting for \
                  it"
             );
         }
-    }
-}
-
-impl<T> Drop for Disk<T> {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }

@@ -11,7 +11,8 @@ use mz_sink_protocol::session::{Command, Event, Session, Write};
 use mz_sink_protocol::types::View;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
 
 use crate::batch::Prepare;
@@ -58,11 +59,12 @@ type Call = (Command, Option<Poll>, Option<Origin>);
 
 /// A handle to the sink task, for sending calls and receiving their results.
 pub(crate) struct SinkTask {
+    /// Aborts the task when dropped, before its channels close.
+    task: JoinSet<()>,
     commands: mpsc::UnboundedSender<Call>,
     events: mpsc::UnboundedReceiver<Event>,
     /// The number of calls that have no response yet.
     pending: usize,
-    task: tokio::task::JoinHandle<()>,
 }
 
 impl SinkTask {
@@ -99,28 +101,17 @@ impl SinkTask {
     /// that was committed.
     pub(crate) async fn close(mut self, until: Instant) {
         if self.pending > 0 {
-            self.task.abort();
             return;
         }
-        let (commands, _) = mpsc::unbounded_channel();
-        self.commands = commands;
+        drop(self.commands);
         // Ignore a panic of the sink task: Tokio has already reported it, and nothing is left to
         // close.
-        if tokio::time::timeout_at(until, &mut self.task)
-            .await
-            .is_err()
-        {
+        if timeout_at(until, self.task.join_next()).await.is_err() {
             tracing::warn!(
                 "the sink did not close within `limits.stop_within`; stopping without waiting for \
                  it"
             );
         }
-    }
-}
-
-impl Drop for SinkTask {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 
@@ -203,8 +194,7 @@ pub(crate) fn spawn<S: Sink>(
 ) -> SinkTask {
     let (commands, mut inbox) = mpsc::unbounded_channel::<Call>();
     let (outbox, events) = mpsc::unbounded_channel();
-    let threads = threads.unwrap_or_else(Handle::current);
-    let task = threads.spawn(async move {
+    let calls = async move {
         let mut writer = Writer::new(&mut sink, ledger)
             .with_intent(Intent::Run)
             .with_policy(policy);
@@ -282,11 +272,13 @@ pub(crate) fn spawn<S: Sink>(
             }
         }
         sink.close().await;
-    });
+    };
+    let mut task = JoinSet::new();
+    task.spawn_on(calls, &threads.unwrap_or_else(Handle::current));
     SinkTask {
+        task,
         commands,
         events,
         pending: 0,
-        task,
     }
 }

@@ -11,6 +11,7 @@ use mz_sink_protocol::server_error::ServerError;
 use mz_sink_protocol::session::SourceCommand;
 use mz_sink_protocol::spelling;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tracing::Instrument as _;
 
 /// How many blocks of rows the source task may read ahead of the run loop.
@@ -124,13 +125,14 @@ pub(crate) enum SourceResponse<B> {
 
 /// A handle to the source task, for sending commands and receiving their results.
 pub(crate) struct SourceTask<B> {
+    /// Aborts the task when dropped, before its channels close.
+    _task: JoinSet<()>,
     commands: mpsc::UnboundedSender<Box<(SourceCommand, Vec<String>)>>,
     /// Messages from the task. They are boxed to save memory, because a channel allocates room for
     /// 32 messages at once.
     reports: mpsc::Receiver<Box<Report<B>>>,
     /// The sequence number of the current connection, which increases with each disconnect.
     connection: u64,
-    task: tokio::task::JoinHandle<()>,
 }
 
 impl<B> SourceTask<B> {
@@ -182,16 +184,11 @@ pub(crate) async fn next_report<B>(
     .await
 }
 
-impl<B> Drop for SourceTask<B> {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
 pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::Block> {
     let (commands, mut inbox) = mpsc::unbounded_channel::<Box<(SourceCommand, Vec<String>)>>();
     let (outbox, reports) = mpsc::channel(BLOCKS_AHEAD);
-    let task = tokio::spawn(async move {
+    let mut task = JoinSet::new();
+    task.spawn(async move {
         let mut connection = 0;
         let mut interrupted = None;
         loop {
@@ -251,10 +248,10 @@ pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::
         source.disconnect().await;
     });
     SourceTask {
+        _task: task,
         commands,
         reports,
         connection: 0,
-        task,
     }
 }
 
