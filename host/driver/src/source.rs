@@ -107,12 +107,9 @@ pub trait Source: Send + 'static {
     fn disconnect(&mut self) -> impl Future<Output = ()> + Send;
 }
 
-/// A message from the source task. `connection` is the connection's sequence number, so that late
-/// messages from a closed connection can be ignored.
-pub(crate) struct Report<B> {
-    pub(crate) connection: u64,
-    pub(crate) response: SourceResponse<B>,
-}
+/// A message from the source task. It has the connection's sequence number, so that late messages
+/// from a closed connection can be ignored.
+type Report<B> = (u64, SourceResponse<B>);
 
 /// The result of a source command, or a block of rows from a running FETCH.
 pub(crate) enum SourceResponse<B> {
@@ -153,9 +150,9 @@ impl<B> SourceTask<B> {
     /// Polls for the next response on the current connection. Yields `None` if the task has ended.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<SourceResponse<B>>> {
         loop {
-            match std::task::ready!(self.reports.poll_recv(context)) {
-                Some(report) if report.connection != self.connection => {}
-                report => return Poll::Ready(report.map(|report| report.response)),
+            match std::task::ready!(self.reports.poll_recv(context)).map(|report| *report) {
+                Some((connection, _)) if connection != self.connection => {}
+                report => return Poll::Ready(report.map(|(_, response)| response)),
             }
         }
     }
@@ -234,14 +231,7 @@ pub(crate) fn spawn<S: Source>(mut source: S, sink_id: String) -> SourceTask<S::
                     }
                 }
             };
-            if outbox
-                .send(Box::new(Report {
-                    connection,
-                    response,
-                }))
-                .await
-                .is_err()
-            {
+            if outbox.send(Box::new((connection, response))).await.is_err() {
                 break;
             }
         }
@@ -268,12 +258,7 @@ async fn fetch<S: Source>(
         let end = source.next_block(&mut block, silence).await?;
         let response = SourceResponse::Rows(block);
         // Ignore a send error: the run loop has ended, which the `select!` in `spawn` detects.
-        let _ = outbox
-            .send(Box::new(Report {
-                connection,
-                response,
-            }))
-            .await;
+        let _ = outbox.send(Box::new((connection, response))).await;
         if end == BlockEnd::Complete {
             return Ok(());
         }
