@@ -226,35 +226,26 @@ impl<'a, S: Sink> Writer<'a, S> {
         let Some(state) = &self.state else {
             return Ok(None);
         };
-        let opening = Opening {
-            stored: None,
-            origin: &self.origin,
-            views: &self.views,
-            intent: self.intent,
-        };
-        let mut found = state
-            .identify(Opening {
+        let mut attempt = 1;
+        let found = loop {
+            let opening = Opening {
                 stored: stored.as_deref(),
-                ..opening
-            })
-            .await;
-        for _ in 1..FIND_ATTEMPTS {
-            if !matches!(found, Err(SessionError::ForeignState(_))) {
-                break;
+                origin: &self.origin,
+                views: &self.views,
+                intent: self.intent,
+            };
+            let found = state.identify(opening).await;
+            if attempt == FIND_ATTEMPTS || !matches!(found, Err(SessionError::ForeignState(_))) {
+                break found;
             }
             // If a running worker has committed meanwhile, its newer ledger looks as if it belonged
             // to another sink. Retry with the latest checkpoint.
             let latest = self.sink.checkpoint().await?;
             if std::mem::replace(stored, latest) == *stored {
-                break;
+                break found;
             }
-            found = state
-                .identify(Opening {
-                    stored: stored.as_deref(),
-                    ..opening
-                })
-                .await;
-        }
+            attempt += 1;
+        };
         let identity = self.identity.insert(found?);
         (self.has_reserved_state, self.has_adopted_state) = (false, false);
         if let Some(ledger) = &mut self.ledger {
