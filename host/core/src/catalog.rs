@@ -27,6 +27,7 @@ pub use name::{ObjectRef, is_allowed};
 pub use resolved::{LookUpResult, Refresh, ResolvedObject};
 
 use crate::statements::identifier;
+use crate::typed::SCALARS;
 use crate::types::{CLOSED, Column, ColumnType, Envelope, Frontier, Timestamp, View};
 use crate::view_identity::ViewIdentity;
 
@@ -240,31 +241,16 @@ pub fn names(table: &Table) -> Result<Names, CatalogError> {
 /// Converts a catalog type name and type modifier to a [`ColumnType`]. The catalog reports scale 39
 /// for a `numeric` without a fixed scale.
 pub fn column_type(name: &str, type_mod: i64) -> ColumnType {
-    use ColumnType as T;
     match name {
-        "boolean" => T::Boolean,
-        "smallint" => T::Int16,
-        "integer" => T::Int32,
-        "bigint" => T::Int64,
-        "uint2" => T::Uint16,
-        "uint4" | "oid" => T::Uint32,
-        "uint8" => T::Uint64,
-        "real" => T::Float32,
-        "double precision" => T::Float64,
+        "oid" => ColumnType::Uint32,
+        "character varying" | "character" => ColumnType::Text,
         "numeric" => {
             let scale = (type_mod - 4) & 0x7ff;
-            T::Numeric((type_mod >= 4 && scale < 39).then_some(scale as u8))
+            ColumnType::Numeric((type_mod >= 4 && scale < 39).then_some(scale as u8))
         }
-        "text" | "character varying" | "character" => T::Text,
-        "bytea" => T::Bytes,
-        "uuid" => T::Uuid,
-        "jsonb" => T::Json,
-        "date" => T::Date,
-        "time" => T::Time,
-        "timestamp without time zone" => T::Timestamp,
-        "timestamp with time zone" => T::TimestampTz,
-        "interval" => T::Interval,
-        "mz_timestamp" => T::MzTimestamp,
-        other => T::Other(other.into()),
+        _ => match SCALARS.iter().find(|(_, _, sql)| *sql == name) {
+            Some((scalar, _, _)) => scalar.clone(),
+            None => ColumnType::Other(name.into()),
+        },
     }
 }

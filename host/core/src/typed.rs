@@ -57,7 +57,8 @@ impl ValueForm {
     }
 }
 
-static SCALARS: [(ColumnType, Type, &str); 20] = [
+/// Each scalar type as a column type, as an element type, and by its SQL name.
+pub(crate) static SCALARS: [(ColumnType, Type, &str); 20] = [
     (ColumnType::Boolean, Type::Boolean, "boolean"),
     (ColumnType::Int16, Type::Int16, "smallint"),
     (ColumnType::Int32, Type::Int32, "integer"),
