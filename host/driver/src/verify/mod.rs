@@ -16,13 +16,12 @@ mod target;
 mod view;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use mz_sink_compare::{Counts, Difference, Form, PageError, Rejections};
 use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::release::resume_as_of;
 use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_protocol::typed::ValueForm;
 use mz_sink_protocol::types::{Envelope, Frontier, View};
@@ -484,19 +483,4 @@ async fn committed(
     let stored = stored.ok_or(VerifyFailure::NothingCommitted)?;
     let found = Checkpoint::parse(&stored, &config.sink_id).map_err(SessionError::from)?;
     found.frontier.ok_or(VerifyFailure::NothingCommitted)
-}
-
-impl VerifyProgress {
-    fn add_view(&self, rows: usize) {
-        self.of_views.fetch_add(rows as u64, Relaxed);
-    }
-
-    fn add_target(&self, rows: usize) -> u64 {
-        self.of_targets.fetch_add(rows as u64, Relaxed) + rows as u64
-    }
-}
-
-/// Returns the timestamp at which the view matches a target that has committed `frontier`.
-fn before(frontier: Frontier) -> u64 {
-    resume_as_of(frontier)
 }

@@ -94,7 +94,7 @@ pub(super) async fn read(
         }
         let form = form.clone();
         let store = move || {
-            let (mut count, mut stored) = (0, Ok(()));
+            let (mut count, mut stored) = (0_u64, Ok(()));
             form.for_each_row_with_members(&rows, |row, has_member| {
                 count += 1;
                 if stored.is_ok() {
@@ -113,7 +113,7 @@ pub(super) async fn read(
         }
         let count;
         (parts, columns, count) = stored.await.map_err(std::io::Error::other)??;
-        let so_far = progress.add_target(count) - earlier;
+        let so_far = progress.of_targets.fetch_add(count, Relaxed) + count - earlier;
         let (factor, slack) = MAX_EXCESS;
         let is_excessive = so_far > progress.of_views.load(Relaxed).max(view_rows) * factor + slack
             && seen_tokens.len() > 1000;

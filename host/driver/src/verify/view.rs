@@ -1,18 +1,20 @@
 //! Reads a view as it was at the committed frontier, and its changes since.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use mz_sink_compare::{Change, Form, Row};
 use mz_sink_protocol::catalog::{self, ResolvedObject, Table};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::classify::ErrorClass;
 use mz_sink_protocol::decode::{Decoded, Decoder, Fields};
-use mz_sink_protocol::release::{Start, StreamError};
+use mz_sink_protocol::release::{Start, StreamError, resume_as_of};
 use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_protocol::statements;
 use mz_sink_protocol::types::{CLOSED, Envelope, Frontier, Op, Timestamp, View};
 use tokio::sync::watch;
 
 use super::parts::Parts;
-use super::{VerifyFailure, VerifyProgress, before};
+use super::{VerifyFailure, VerifyProgress};
 use crate::budget::BudgetShare;
 use crate::cursor::{Consumer, Cursor, ReadPlan};
 use crate::look_up::{connect, run};
@@ -93,7 +95,7 @@ impl<'a, S: Source> Reading<'a, S> {
         let start = if reads_present {
             plan.present(side).await?
         } else {
-            Start::SnapshotAt(before(committed))
+            Start::SnapshotAt(resume_as_of(committed))
         };
         let mut reading = Self {
             cursor: Cursor::open(source, plan.scan(start, None), cost).await?,
@@ -157,7 +159,8 @@ impl<'a, S: Source> Reading<'a, S> {
                     self.cursor.pending_query = Some(statements::frontiers(found.frontier_ids()));
                 }
             }
-            progress.add_view(self.rows.chunk.rows());
+            let count = self.rows.chunk.rows() as u64;
+            progress.of_views.fetch_add(count, Relaxed);
             self.rows.chunk.truncate(0);
             let (closed, is_last_piece) = (self.rows.closed, self.cursor.is_last_piece());
             let is_enough = async {
