@@ -232,8 +232,7 @@ pub fn by_id(id: &str, full_name: &[String; 3]) -> String {
     if id.starts_with('(') {
         return id.into();
     }
-    let name = full_name.each_ref().map(|part| identifier(part)).join(".");
-    format!("[{id} AS {name}]")
+    format!("[{id} AS {}]", identifiers(full_name, "."))
 }
 
 /// Returns `query` as a SUBSCRIBE target. A newline precedes the closing parenthesis, so that a
@@ -246,16 +245,13 @@ pub fn by_query(query: &str) -> String {
 pub fn subscribe_live(live: &LiveSubscribe<'_>) -> [String; 2] {
     let mut sql = format!("DECLARE {CURSOR} CURSOR FOR SUBSCRIBE {}", live.of);
     if !live.key.is_empty() {
-        let key: Vec<_> = live.key.iter().map(|k| identifier(k)).collect();
-        sql += &format!(" ENVELOPE UPSERT (KEY ({}))", key.join(", "));
+        sql += &format!(" ENVELOPE UPSERT (KEY ({}))", identifiers(live.key, ", "));
     }
     sql += match live.with_snapshot {
         true => " WITH (PROGRESS)",
         false => " WITH (PROGRESS, SNAPSHOT = false)",
     };
-    if let Some(as_of) = live.as_of {
-        sql += &format!(" AS OF {as_of}");
-    }
+    sql += &as_of_clause(live.as_of);
     if let Some(up_to) = live.up_to {
         sql += &format!(" UP TO {up_to}");
     }
@@ -392,23 +388,21 @@ pub fn held_timestamp() -> String {
 /// Returns a query for the read and write frontiers of objects. An object gains a global id for
 /// each replacement that is applied to it, and only the row of the newest global id is relevant.
 pub fn frontiers<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
-    let ids: Vec<_> = ids.into_iter().map(literal).collect();
+    let ids = literals(ids);
     format!(
         "SELECT g.id, g.global_id, f.read_frontier, f.write_frontier \
          FROM mz_internal.mz_object_global_ids g \
-         JOIN mz_internal.mz_frontiers f ON f.object_id = g.global_id WHERE g.id IN ({})",
-        ids.join(", ")
+         JOIN mz_internal.mz_frontiers f ON f.object_id = g.global_id WHERE g.id IN ({ids})"
     )
 }
 
 /// Returns a query for the full names of the objects with these catalog ids.
 /// [`crate::catalog::names`] parses the response.
 pub fn names<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
-    let ids: Vec<_> = ids.into_iter().map(literal).collect();
+    let ids = literals(ids);
     format!(
         "SELECT id, database_name, schema_name, name \
-         FROM mz_internal.mz_object_fully_qualified_names WHERE id IN ({})",
-        ids.join(", ")
+         FROM mz_internal.mz_object_fully_qualified_names WHERE id IN ({ids})"
     )
 }
 
