@@ -87,6 +87,9 @@ pub async fn tail_within<S: Source>(
     let mut names = Vec::new();
     loop {
         release_hold(&mut hold, &reader).await;
+        if hold.is_none() {
+            reader.stop_dividing();
+        }
         if reader.is_due() {
             reader.open_piece(start.elapsed());
         }

@@ -24,7 +24,7 @@ pub fn fitness(object: &Object, kind: &str, config: &SessionConfig) -> Vec<Findi
             Finding::ok(
                 "retention",
                 &name,
-                format!("retains {kept:?}, but {needed:?} is needed"),
+                format!("retains {kept:?}, and {needed:?} is needed"),
             )
         }
         Err(error) if config.allow_short_retention => {

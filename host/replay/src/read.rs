@@ -157,7 +157,7 @@ impl ViewRead {
         // If a filtered read at the current time failed, that time might no longer be readable for
         // the whole view.
         if self.options.selects_keys
-            && !is_ahead
+            && !self.reads_present()
             && let Some(scan) = self.select_keys(self.end())
         {
             return Ok(Step::Subscribe(scan.into()));
@@ -283,6 +283,10 @@ impl ViewRead {
         replay.advance_to(frontier)?.finish().ok()
     }
 
+    fn reads_present(&self) -> bool {
+        self.present.is_some_and(|now| now != CLOSED)
+    }
+
     fn has_receiver(&self) -> bool {
         self.config.guarantee == Guarantee::AtLeastOnce
     }
@@ -342,7 +346,7 @@ impl ViewRead {
         self.stage = stage;
         let start = Start::SnapshotAt(as_of);
         // No hold keeps the current time readable from one piece to the next.
-        if self.present.is_some() {
+        if self.reads_present() {
             Step::Subscribe(Scan::new(self.relation(), start, self.end()).into())
         } else {
             Step::SubscribeInPieces(start, self.end())

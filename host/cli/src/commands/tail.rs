@@ -177,11 +177,12 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
     // Materialize refuses an unknown key column without naming the others.
     let names = Vec::from_iter(columns.iter().flatten().map(|it| it.name.clone()));
     let has_unknown_key = !names.is_empty() && key.iter().any(|it| !names.contains(it));
+    let spill =
+        SpillFiles::open(arguments.spill_dir()).map_err(|e| live_failure(LiveFailure::Spill(e)))?;
     let planned = tokio::select! {
         planned = plan(arguments, &mut source, found, &key, cluster) => planned,
         Ok(_) = shutdown.wait_for(|is_requested| *is_requested) => return Ok(()),
     };
-    let planned = planned.transpose().map_err(failure)?;
     let live = Live::new(LiveConfig {
         of,
         columns,
@@ -193,8 +194,6 @@ async fn tail(arguments: &Arguments) -> Result<(), Failure> {
         memory_bytes: arguments.memory.as_u64() as usize,
         spill_bytes: arguments.spill.as_u64(),
     });
-    let spill =
-        SpillFiles::open(arguments.spill_dir()).map_err(|e| live_failure(LiveFailure::Spill(e)))?;
     let shown = tail_within(source, planned, live, Arc::new(spill), show, shutdown).await;
     shown.map_err(|error| match live_failure(error) {
         failure if has_unknown_key => {
@@ -212,9 +211,10 @@ async fn plan(
     found: Option<ResolvedObject>,
     key: &[String],
     cluster: String,
-) -> Option<Result<PresentRead<Materialize>, SessionError>> {
+) -> Option<PresentRead<Materialize>> {
     let found = found.filter(|found| found.object.shard.is_some() && found.follows_clock())?;
-    if arguments.no_snapshot || arguments.as_of.is_some() {
+    // The time of `--up-to` could pass while the object is measured.
+    if arguments.no_snapshot || arguments.as_of.is_some() || arguments.up_to.is_some() {
         return None;
     }
     let envelope = match key {
@@ -224,10 +224,15 @@ async fn plan(
     // The subscription reports a wrong key.
     let view = found.view(None, key, envelope).ok()?;
     let mut config = SessionConfig::new(String::new(), String::new(), Vec::new(), envelope);
-    (config.cluster, config.up_to) = (Some(cluster), arguments.up_to);
+    config.cluster = Some(cluster);
     source.memory_budget.get_or_insert_default();
     let side = source.unconnected();
-    Some(PresentRead::plan(source, side, &found, &view, &config).await)
+    let planned = PresentRead::plan(source, side, &found, &view, &config).await;
+    if let Err(error) = &planned {
+        let cause = error.cause_message().without_remedy();
+        tracing::warn!("the snapshot cannot be sliced, and is read in one piece: {cause}");
+    }
+    planned.ok()
 }
 
 #[allow(clippy::disallowed_methods, reason = "released `LiveFailure`")]

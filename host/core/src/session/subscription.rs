@@ -121,6 +121,12 @@ impl ViewReader {
         self.connection.is_fetching() && self.scan.holds_history()
     }
 
+    /// Makes a result that is too large fail the subscription. Without a hold, smaller pieces would
+    /// usually fail too, with an error about lost history that hides the cause.
+    pub fn stop_dividing(&mut self) {
+        self.scan.relation.is_live = true;
+    }
+
     /// Starts the piece that is due.
     pub fn open_piece(&mut self, now: Now) {
         (self.scan).open_piece(now, true, &mut self.connection, &mut self.commands);

@@ -126,7 +126,7 @@ pub struct PresentRead<S> {
 }
 
 impl<S: Source> PresentRead<S> {
-    /// Plans a read that ends at `config.up_to`. `side` connects only if the snapshot needs slices.
+    /// Plans the read. `side` connects only if the snapshot needs slices.
     ///
     /// # Errors
     /// Returns the server's error.
@@ -141,14 +141,8 @@ impl<S: Source> PresentRead<S> {
         if plan.is_sliced() {
             connect(&mut side, config.cluster.as_deref()).await?;
         }
-        let (start, hold) = match plan.present(&mut side).await? {
-            // Slices would deliver a snapshot from beyond the end.
-            start @ Start::SnapshotAt(time) if config.up_to.is_none_or(|end| time < end) => {
-                (start, Some(side))
-            }
-            _ => (Start::Snapshot, None),
-        };
-        let scan = plan.scan(start, config.up_to);
+        let scan = plan.scan(plan.present(&mut side).await?, None);
+        let hold = plan.is_sliced().then_some(side);
         Ok(Self { scan, hold })
     }
 }

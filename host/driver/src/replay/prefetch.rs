@@ -66,8 +66,7 @@ impl<'a, S: Source> Prefetch<'a, S> {
             objects: &inspection.objects,
             views: &inspection.views,
         };
-        // There are no objects if their lookup has failed, which the claim reports.
-        let (object, options) = (committed.objects.get(index)?, ReplayOptions::default());
+        let (object, options) = (&committed.objects[index], ReplayOptions::default());
         let mut read = ViewRead::new(committed, index, config.clone(), entries, options).ok()?;
         let scan = read.prefetch()?;
 
