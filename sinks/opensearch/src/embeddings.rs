@@ -103,7 +103,7 @@ struct Indices<'a, 's, H: Http> {
 impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
     type Error = Unsent;
 
-    fn look_up(&mut self, vectors: &mut Vectors<'_>) -> Result<(), Error> {
+    fn look_up(&mut self, vectors: &mut Vectors) -> Result<(), Error> {
         let (sink, view) = (self.sink, vectors.chunk().view());
         let active = sink.control.incarnations().active.swap_remove(view);
         let is_snapshot = self.places[view].as_ref().is_some_and(|place| place.is_new);
@@ -121,7 +121,7 @@ impl<H: Http + Clock + Log> VectorStore for Indices<'_, '_, H> {
 
     fn store(
         &mut self,
-        vectors: &Vectors<'_>,
+        vectors: &Vectors,
         rows: Vec<u32>,
         batch: &mut impl Batch,
     ) -> Result<(), Unsent> {
@@ -170,7 +170,7 @@ impl<H: Http + Clock + Log> OpenSearch<H> {
         &self,
         index: &str,
         table: &Table,
-        vectors: &mut Vectors<'_>,
+        vectors: &mut Vectors,
         is_repair: bool,
     ) -> Result<(), Error> {
         let (chunk, fields) = (vectors.chunk(), table.embedding_fields());

@@ -173,7 +173,7 @@ impl<H: Postgres + Log + Http + Clock> VectorStore for FirstPass<'_, H> {
     type Error = Error;
 
     /// A vector that is staged already is added as an empty string.
-    fn look_up(&mut self, vectors: &mut Vectors<'_>) -> Result {
+    fn look_up(&mut self, vectors: &mut Vectors) -> Result {
         let table = &self.sink.tables[vectors.chunk().view()];
         self.staging.copy_stored(table, vectors, self.is_repair)?;
         self.staging.read(vectors, "''")
@@ -187,7 +187,7 @@ impl<H: Postgres + Log + Http + Clock> VectorStore for FirstPass<'_, H> {
         Ok(())
     }
 
-    fn store(&mut self, vectors: &Vectors<'_>, rows: Vec<u32>, batch: &mut impl Batch) -> Result {
+    fn store(&mut self, vectors: &Vectors, rows: Vec<u32>, batch: &mut impl Batch) -> Result {
         self.refused.extend(vectors.refused().cloned());
         self.staging.insert(vectors, &rows)?;
         // For a transactional sink, this only restarts the host's idle timeout.
@@ -195,7 +195,7 @@ impl<H: Postgres + Log + Http + Clock> VectorStore for FirstPass<'_, H> {
         Ok(())
     }
 
-    fn keep_partial(&mut self, vectors: &Vectors<'_>, rows: &[u32]) -> Result {
+    fn keep_partial(&mut self, vectors: &Vectors, rows: &[u32]) -> Result {
         self.staging.insert(vectors, rows)
     }
 
@@ -214,7 +214,7 @@ struct EmbeddingStage<H> {
 
 impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
     /// Stages the computed vectors of some rows.
-    fn insert(&self, vectors: &Vectors<'_>, rows: &[u32]) -> Result {
+    fn insert(&self, vectors: &Vectors, rows: &[u32]) -> Result {
         let all = rows.iter().flat_map(|row| vectors.of_row(*row as usize));
         let vectors = BTreeMap::from_iter(all.filter(|(_, vector)| !vector.is_empty()));
         if vectors.is_empty() {
@@ -235,7 +235,7 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
 
     /// Stages the vectors of the rows whose text has not changed. Whoever has edited a stored text may
     /// have edited its vector too, so a repair compares the text itself and not only its hash.
-    fn copy_stored(&self, table: &Table, vectors: &Vectors<'_>, is_repair: bool) -> Result {
+    fn copy_stored(&self, table: &Table, vectors: &Vectors, is_repair: bool) -> Result {
         let chunk = vectors.chunk();
         let hashes = Vec::from_iter(missing_hashes(vectors)).join(" ");
         if hashes.is_empty() {
@@ -291,7 +291,7 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
     }
 
     /// Adds the staged vectors that are missing, each as the expression `value`.
-    fn read(&self, vectors: &mut Vectors<'_>, value: &str) -> Result {
+    fn read(&self, vectors: &mut Vectors, value: &str) -> Result {
         let hashes = Vec::from_iter(missing_hashes(vectors)).join(" ");
         if hashes.is_empty() {
             return Ok(());
@@ -312,7 +312,7 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
     }
 }
 
-fn missing_hashes(vectors: &Vectors<'_>) -> BTreeSet<String> {
+fn missing_hashes(vectors: &Vectors) -> BTreeSet<String> {
     let missing = vectors.missing();
     missing.map(|(.., hash)| hash.to_owned()).collect()
 }

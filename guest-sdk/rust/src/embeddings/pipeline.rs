@@ -29,7 +29,7 @@ pub trait VectorStore {
     type Error: From<Error>;
 
     /// Looks up the missing vectors in the target, and adds those that it finds to `vectors`.
-    fn look_up(&mut self, vectors: &mut Vectors<'_>) -> Result<(), Error>;
+    fn look_up(&mut self, vectors: &mut Vectors) -> Result<(), Error>;
 
     /// Fails if another worker has taken over, because a fenced worker must not pay for embeddings.
     fn check_not_fenced(&mut self) -> Result<(), Error>;
@@ -38,14 +38,14 @@ pub trait VectorStore {
     /// is passed only once.
     fn store(
         &mut self,
-        vectors: &Vectors<'_>,
+        vectors: &Vectors,
         rows: Vec<u32>,
         batch: &mut impl Batch,
     ) -> Result<(), Self::Error>;
 
     /// Saves the vectors computed so far for rows that still lack the vector of another transform.
     /// A target with no place for such partial results can do nothing.
-    fn keep_partial(&mut self, _vectors: &Vectors<'_>, _rows: &[u32]) -> Result<(), Error> {
+    fn keep_partial(&mut self, _vectors: &Vectors, _rows: &[u32]) -> Result<(), Error> {
         Ok(())
     }
 
@@ -54,8 +54,8 @@ pub trait VectorStore {
 }
 
 /// A part of a chunk whose rows are waiting for vectors or have not been stored yet.
-struct Piece<'a> {
-    vectors: Vectors<'a>,
+struct Piece {
+    vectors: Vectors,
     /// For each text hash, the rows that are waiting for its vector.
     awaited: HashMap<String, Vec<usize>>,
     unstored: Vec<u32>,
@@ -67,7 +67,7 @@ struct Pipeline<'a, H: Http, S> {
     store: &'a mut S,
     /// The texts to embed, each tagged with its hash.
     queue: EmbeddingQueue<'a, H, String>,
-    pieces: Vec<Piece<'a>>,
+    pieces: Vec<Piece>,
 }
 
 /// Passes all rows of a batch to `store` with their vectors, and makes dead letters of the rows

@@ -8,8 +8,7 @@ use crate::{Batch, Chunk, ColumnData, Error, Op, Values};
 
 /// Collects the vectors for a chunk's rows, from the target and from the embeddings service. Each
 /// vector is held in the text form of `real[]`.
-pub struct Vectors<'a> {
-    embedders: &'a [Embedder],
+pub struct Vectors {
     chunk: Chunk,
     /// The hash of each text, indexed by embedder and then by row. `None` for a delete and for a
     /// row without text.
@@ -18,16 +17,15 @@ pub struct Vectors<'a> {
     refused: HashSet<String>,
 }
 
-impl<'a> Vectors<'a> {
+impl Vectors {
     /// Hashes the texts of `chunk`. All vectors start out as missing.
-    pub fn new(embedders: &'a [Embedder], chunk: Chunk) -> Self {
+    pub fn new(embedders: &[Embedder], chunk: Chunk) -> Self {
         let hash = |embedder: &Embedder, row| {
             let text = (chunk.op(row) == Op::Put).then(|| embedder.text(&chunk, row))?;
             (!text.is_empty()).then(|| embedder.hash(&text) + embedder.scope())
         };
         let of_rows = |embedder| (0..chunk.len()).map(|row| hash(embedder, row)).collect();
         Vectors {
-            embedders,
             hashes: embedders.iter().map(of_rows).collect(),
             chunk,
             found: BTreeMap::new(),

@@ -117,7 +117,7 @@ impl Log for &World {
 impl VectorStore for &World {
     type Error = Error;
 
-    fn look_up(&mut self, _: &mut Vectors<'_>) -> Result<(), Error> {
+    fn look_up(&mut self, _: &mut Vectors) -> Result<(), Error> {
         Ok(())
     }
 
@@ -127,7 +127,7 @@ impl VectorStore for &World {
 
     fn store(
         &mut self,
-        vectors: &Vectors<'_>,
+        vectors: &Vectors,
         rows: Vec<u32>,
         _: &mut impl Batch,
     ) -> Result<(), Error> {

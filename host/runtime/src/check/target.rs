@@ -132,7 +132,7 @@ pub(super) async fn check(
         report.add(Finding::bad("ledger", "", Level::Warning, text))?;
         forecast.ledger = LedgerState::Invalid;
     }
-    let (findings, resumes) = check::check_checkpoint(&forecast, stored, views);
+    let (findings, resumes) = check::check_checkpoint(forecast, stored, views);
     report.extend(findings)?;
     Ok(resumes)
 }
