@@ -89,8 +89,10 @@ impl Api {
                 Some(new) if is_same(&old.signature, &new.signature) => continue,
                 Some(new) => format!("was `{}`, and is `{}`", old.signature, new.signature),
             };
-            if old.is_hidden {
-                let name = path.rsplit(':').next().unwrap_or(path);
+            let (parent, name) = path.rsplit_once("::").unwrap_or_default();
+            if release.0.contains_key(parent) && !self.0.contains_key(parent) {
+                // The loss of a module or type stands for that of its members.
+            } else if old.is_hidden {
                 changes.hidden.insert(name.trim_end_matches("()").into());
             } else {
                 changes.shown.push(format!("{path}: {change}"));

@@ -1,6 +1,8 @@
 //! Executes a [`ViewReader`] for an operator's command, within the memory budget.
 
 mod plan;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 

@@ -22,6 +22,8 @@ pub(super) struct Modules {
     modules: Vec<Module>,
     /// Each definition with its members, by their last path segments.
     definitions: Vec<(Item, Vec<(String, Item)>)>,
+    /// The definitions that are private or hidden. Implementing such a trait is no promise.
+    private: Vec<Target>,
     /// Each `impl` block with its module.
     impls: Vec<(usize, ItemImpl)>,
 }
@@ -39,7 +41,7 @@ struct Binding {
     is_hidden: bool,
 }
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 enum Target {
     Module(usize),
     Definition(usize),
@@ -58,6 +60,11 @@ impl Modules {
             let Type::Path(ty) = &*block.self_ty else {
                 continue;
             };
+            let traits = block.trait_.iter().map(|(path, _)| segments(path));
+            let mut traits = traits.flat_map(|path| all.resolve(module, &path, 0));
+            if traits.any(|target| all.private.contains(&target)) {
+                continue;
+            }
             for target in all.resolve(module, &segments(&ty.path), 0) {
                 if let Target::Definition(index) = target {
                     all.definitions[index].1.extend(signature::of_impl(&block));
@@ -107,6 +114,9 @@ impl Modules {
                 item => {
                     if let Some(definition) = signature::of_item(item, is_hidden) {
                         let target = Target::Definition(self.definitions.len());
+                        if !is_public || is_hidden {
+                            self.private.push(target.clone());
+                        }
                         targets.push((definition.0.name.clone(), target));
                         self.definitions.push(definition);
                     }
@@ -179,47 +189,37 @@ impl Modules {
         for binding in public {
             let is_hidden = is_hidden || binding.is_hidden;
             let path = format!("{prefix}::{}", binding.name);
-            let mut add = |path: String, mut item: Item, is_hidden: bool| {
-                item.is_hidden |= is_hidden;
-                // Functions do not share a namespace with modules and fields.
-                let is_function = item.signature.split(' ').take(3).any(|token| token == "fn");
-                out.insert(path + if is_function { "()" } else { "" }, item);
-            };
             let opaque = || signature::item(&binding.name, String::new(), false);
             let targets = match &binding.target {
                 Target::Import(path) => self.resolve(module, path, 0),
                 target => vec![target.clone()],
             };
             if targets.is_empty() {
-                add(path.clone(), opaque(), is_hidden);
+                add(out, path.clone(), opaque(), is_hidden);
             }
-            let mut children = Vec::new();
             for target in targets {
                 match target {
-                    Target::Module(child) if binding.name == GLOB => children.push((child, prefix)),
+                    Target::Module(child) if binding.name == GLOB => {
+                        self.list(child, prefix, is_hidden, out)
+                    }
                     Target::Module(child) => {
-                        add(path.clone(), opaque(), is_hidden);
-                        children.push((child, &path));
+                        let own = self.declaration(child);
+                        // Importing a function does not export a private module of the same name.
+                        if own.is_none_or(|own| own.is_public) {
+                            let is_hidden = is_hidden || own.is_some_and(|own| own.is_hidden);
+                            add(out, path.clone(), opaque(), is_hidden);
+                            self.list(child, &path, is_hidden, out);
+                        }
                     }
                     Target::Definition(index) => {
                         let (item, members) = &self.definitions[index];
-                        add(path.clone(), item.clone(), is_hidden);
+                        add(out, path.clone(), item.clone(), is_hidden);
                         for (name, member) in members {
                             let path = format!("{path}::{name}");
-                            add(path, member.clone(), is_hidden || item.is_hidden);
+                            add(out, path, member.clone(), is_hidden || item.is_hidden);
                         }
                     }
                     Target::Import(_) => {}
-                }
-            }
-            for (child, path) in children {
-                if let Some(own) = self.declaration(child).filter(|_| path != prefix) {
-                    // Importing a function does not export a private module of the same name.
-                    if own.is_public {
-                        self.list(child, path, is_hidden || own.is_hidden, out);
-                    }
-                } else {
-                    self.list(child, path, is_hidden, out);
                 }
             }
         }
@@ -230,6 +230,13 @@ impl Modules {
         let mut siblings = self.modules[self.modules[module].parent].bindings.iter();
         siblings.find(|binding| matches!(binding.target, Target::Module(child) if child == module))
     }
+}
+
+fn add(out: &mut BTreeMap<String, Item>, path: String, mut item: Item, is_hidden: bool) {
+    item.is_hidden |= is_hidden;
+    // Functions do not share a namespace with modules and fields.
+    let is_function = item.signature.split(' ').take(3).any(|token| token == "fn");
+    out.insert(path + if is_function { "()" } else { "" }, item);
 }
 
 fn parse(file: &Path) -> Result<Vec<syn::Item>> {

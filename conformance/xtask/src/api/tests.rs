@@ -17,6 +17,8 @@ mod private {
     }
     pub fn exported() {}
     pub fn unreachable() {}
+    trait Own {}
+    impl Own for crate::shown::Mode {}
 }
 #[doc(hidden)] pub mod inner { pub fn adapter() {} pub fn promoted() {} }
 pub use {inner::promoted, private::exported};
@@ -43,6 +45,7 @@ fn a_planted_change_of_a_shown_item_is_found() {
         ("#[derive(Clone)]", "", "shown::Options::impl Clone"),
         ("size: u32", "size: u64", "shown::Options::size"),
         ("size: u32", "size: u32, b: u8", "shown::Options::(all)"),
+        ("pub enum", "enum", "shown::Mode"),
         ("Fast,", "Fast, Other,", "shown::Mode::(all)"),
         ("by: u8", "by: i8", "shown::Mode::Slow::by"),
         ("(&self);", "(&self); fn b();", "shown::Sink::(all)"),
@@ -74,6 +77,7 @@ fn an_item_may_move_or_be_renamed_behind_its_released_path() {
         .replace("Options", "Settings")
         .replace("shown", "moved")
         .replace("options: &", "other: &self::")
+        .replace("Own", "Other")
         .replace("pub fn unreachable() {}", "")
         + "pub mod shown { pub use crate::moved::{*, Settings as Options}; }";
     assert_eq!(api(&moved).changes_since(&api(RELEASE)).shown, [""; 0]);
