@@ -27,7 +27,7 @@ const HOST_LAYERS: &[&[&str]] = &[
     &["host/config", "host/driver", "host/registry"],
     &["host/checkpoints", "host/plugin", "host/source"],
     &["host/capabilities", "host/subscribe"],
-    &["host/runtime"],
+    &["host/runtime", "conformance/servers/materialize-model"],
     &["host/admin", "host/kit", "host/project"],
     &["host/supervisor", "conformance/servers/simulators"],
     &["host/demo", "host/devtools", "host/kubernetes"],

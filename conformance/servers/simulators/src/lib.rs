@@ -1,6 +1,6 @@
 //! The simulators that `mz-wasm-sink dev` and `test` start, so that sink authors need no servers.
 //!
-//! This is the only crate under `conformance/` that the product may depend on.
+//! Of the crates under `conformance/`, the product may depend only on this and `materialize-model`.
 
 pub use event_receiver as receiver;
 pub use kv_sim as kv;

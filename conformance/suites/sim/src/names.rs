@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use materialize_model::cursor::{Block, TextRow};
 use mz_sink_core::catalog::Table;
 use mz_sink_core::server_error::ServerError;
 use mz_sink_driver::{BlockEnd, Source};
 
 use crate::dice::Dice;
-use crate::source::ModelBlock;
 use crate::state::Shared;
-use crate::world::TextRow;
 
 /// Serves only the subscription of [`mz_sink_core::statements::subscribe_names`], without faults.
 pub(crate) struct NameSource {
@@ -43,7 +42,7 @@ impl NameSource {
 }
 
 impl Source for NameSource {
-    type Block = ModelBlock;
+    type Block = Block;
 
     async fn connect(&mut self) -> Result<(), ServerError> {
         (self.sent, self.time) = Default::default();
@@ -61,7 +60,7 @@ impl Source for NameSource {
 
     async fn next_block(
         &mut self,
-        block: &mut ModelBlock,
+        block: &mut Block,
         _silence: Duration,
     ) -> Result<BlockEnd, ServerError> {
         tokio::time::sleep(Duration::from_millis(self.dice.within(1..=3_000))).await;

@@ -1,12 +1,13 @@
 //! A worker's connection to the model of Materialize.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use materialize_model::cursor::{Block, TextRow};
+use materialize_model::errors::{connection_lost, server_error};
+use materialize_model::statement::fetch_timeout;
 use mz_sink_core::catalog::Table;
-use mz_sink_core::decode::Fields;
 use mz_sink_core::server_error::ServerError;
-use mz_sink_driver::{BlockEnd, RowBlock, Source};
+use mz_sink_driver::{BlockEnd, Source};
 use tokio::time::Instant;
 
 use crate::dice::Dice;
@@ -15,7 +16,7 @@ use crate::point::point;
 use crate::profile::{Fault, Kind};
 use crate::state::Shared;
 use crate::worker::Mark;
-use crate::world::{Session, TextRow, connection_lost, server_error};
+use crate::world::Session;
 
 /// One connection. A reconnect belongs to the same worker.
 pub(crate) struct ModelSource {
@@ -204,11 +205,7 @@ impl ModelSource {
         }
         point(&self.sim, self.worker, "fetch").await;
         self.pass(3).await;
-        let timeout = sql
-            .split_once("timeout = '")
-            .and_then(|(_, rest)| rest.split_once("ms"))
-            .and_then(|(millis, _)| millis.parse().ok());
-        self.deadline = timeout.map(|millis| Instant::now() + Duration::from_millis(millis));
+        self.deadline = fetch_timeout(sql).map(|timeout| Instant::now() + timeout);
         self.alive()?;
         let mut state = self.sim.state();
         let cursor = self.session.as_mut().and_then(|s| s.cursor.as_mut());
@@ -220,7 +217,7 @@ impl ModelSource {
 
     /// Returns the rows that can be sent now. An empty block means that there are none, and `None`
     /// means that the stream has ended.
-    fn rows(&mut self) -> Result<Option<ModelBlock>, ServerError> {
+    fn rows(&mut self) -> Result<Option<Block>, ServerError> {
         self.alive()?;
         let most = self.dice.within(1..=12) as usize;
         let state = self.sim.state();
@@ -244,20 +241,12 @@ impl ModelSource {
                 )
             });
         }
-        let mut rows = cursor.take(most);
-        if rows.is_empty() {
-            cursor.advance(&state.world, &mut self.dice)?;
-            rows = cursor.take(most);
-        }
-        let names = cursor.names.clone();
-        let ended = rows.is_empty() && cursor.is_ended();
-        drop(state);
-        Ok((!ended).then_some(ModelBlock { names, rows }))
+        cursor.fetch(most, &state.world, &mut self.dice)
     }
 
     async fn try_next(
         &mut self,
-        block: &mut ModelBlock,
+        block: &mut Block,
         silence: Duration,
     ) -> Result<BlockEnd, ServerError> {
         if let Some(table) = self.response.take() {
@@ -295,14 +284,14 @@ impl ModelSource {
             match self.rows()? {
                 None => return Ok(BlockEnd::Complete),
                 Some(ready) if !ready.rows.is_empty() => {
-                    if ready.has_violation() {
+                    if has_violation(&ready) {
                         self.sim.state().workers[self.worker].mark(Mark::KeyViolation);
                     }
                     self.sim.note(format_args!(
                         "worker {} gets {} row(s) up to {}",
                         self.worker,
                         ready.rows.len(),
-                        ready.last_time()
+                        last_time(&ready)
                     ));
                     *block = ready;
                     return Ok(BlockEnd::More);
@@ -322,7 +311,7 @@ impl ModelSource {
 }
 
 impl Source for ModelSource {
-    type Block = ModelBlock;
+    type Block = Block;
 
     async fn connect(&mut self) -> Result<(), ServerError> {
         let result = self.try_connect().await;
@@ -341,7 +330,7 @@ impl Source for ModelSource {
 
     async fn next_block(
         &mut self,
-        block: &mut ModelBlock,
+        block: &mut Block,
         silence: Duration,
     ) -> Result<BlockEnd, ServerError> {
         let result = self.try_next(block, silence).await;
@@ -385,49 +374,15 @@ fn gist(sql: &str) -> &str {
     }
 }
 
-/// Rows that a FETCH returned.
-#[derive(Default)]
-pub(crate) struct ModelBlock {
-    names: Arc<Vec<String>>,
-    pub(crate) rows: Vec<TextRow>,
+fn has_violation(block: &Block) -> bool {
+    // Only the key watch reads rows without their value.
+    let is_watch = block.names.iter().all(|name| name != "value");
+    let violation = if is_watch { "1" } else { "key_violation" };
+    let violates = |row: &TextRow| row[2].as_deref() == Some(violation);
+    block.rows.iter().any(violates)
 }
 
-impl ModelBlock {
-    fn has_violation(&self) -> bool {
-        // Only the key watch reads rows without their value.
-        let is_watch = self.names.iter().all(|name| name != "value");
-        let violation = if is_watch { "1" } else { "key_violation" };
-        let violates = |row: &TextRow| row[2].as_deref() == Some(violation);
-        self.rows.iter().any(violates)
-    }
-
-    fn last_time(&self) -> &str {
-        let last = self.rows.last().and_then(|row| row[0].as_deref());
-        last.unwrap_or_default()
-    }
-}
-
-/// One of these rows.
-pub(crate) struct ModelRow<'a>(&'a TextRow);
-
-impl Fields for ModelRow<'_> {
-    fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    fn get(&self, index: usize) -> Option<&[u8]> {
-        self.0[index].as_deref().map(str::as_bytes)
-    }
-}
-
-impl RowBlock for ModelBlock {
-    type Row<'a> = ModelRow<'a>;
-
-    fn names(&self) -> &[String] {
-        &self.names
-    }
-
-    fn rows(&self) -> impl Iterator<Item = ModelRow<'_>> {
-        self.rows.iter().map(ModelRow)
-    }
+fn last_time(block: &Block) -> &str {
+    let last = block.rows.last().and_then(|row| row[0].as_deref());
+    last.unwrap_or_default()
 }

@@ -7,15 +7,11 @@
 //! It answers exactly the statements that the core sends, and a step of the scenario is one
 //! timestamp, so that every run is the same. There is no SQL: `dev` has a server for that.
 //!
-//! That server, `materialize-sim`, cannot replace this model. It is reached over a socket and shares
-//! no code with the host, whereas the kit needs an in-process `Source` that it advances step by step
-//! to replay and shrink a failure. The model in `conformance/suites/sim` has fixed row shapes and
-//! random outages, and cannot hold a scenario's arbitrary columns.
+//! The statements, the catalog and the cursors are those of [`materialize_model`].
 
 mod answer;
 mod cursor;
 mod feed;
-mod statement;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -289,12 +285,6 @@ fn summed<'a>(changes: impl Iterator<Item = &'a (Row, i64)>) -> Vec<(Row, i64)> 
     }
     rows.retain(|(_, count)| *count != 0);
     rows
-}
-
-/// The values of a row, padded with NULL for columns that were added after it.
-fn padded(row: &Row, columns: usize) -> impl Iterator<Item = Option<&str>> {
-    let values = row.iter().map(Option::as_deref);
-    values.chain(std::iter::repeat(None)).take(columns)
 }
 
 #[cfg(test)]

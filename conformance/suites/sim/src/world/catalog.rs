@@ -2,18 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use materialize_model::catalog::{CLUSTER, Catalog, Entry, Values, row};
+use materialize_model::errors::{history_lost, server_error};
+use materialize_model::statement::{Subscribe, number_after, object_id, object_name};
 use mz_sink_core::catalog::Table;
 use mz_sink_core::server_error::ServerError;
 
-use super::cursor::Cursor;
-use super::errors::server_error;
+use super::cursor::Subscription;
 use super::predicates;
 use super::row::value_of;
 use super::server::{ConnectionId, DEFAULT_HISTORY, Object, World};
-use super::statement::{Subscribe, literal_ids, number_after, object_ids, read_object};
-
-/// The cluster of every session.
-const CLUSTER: &str = "quickstart";
 
 /// The id of the only environment.
 const ENVIRONMENT: &str = "model";
@@ -25,7 +23,7 @@ const ROW_BYTES: u64 = 50;
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) id: ConnectionId,
-    pub(crate) cursor: Option<Cursor>,
+    pub(crate) cursor: Option<Subscription>,
     /// Whether a transaction is open, and its timestamp once it has one.
     in_transaction: bool,
     time: Option<u64>,
@@ -42,10 +40,6 @@ impl Session {
     }
 }
 
-fn row<const N: usize>(values: [String; N]) -> Vec<Option<String>> {
-    values.into_iter().map(Some).collect()
-}
-
 impl World {
     /// Runs one statement, except FETCH.
     pub(crate) fn answer(
@@ -53,6 +47,7 @@ impl World {
         session: &mut Session,
         sql: &str,
     ) -> Result<Table, ServerError> {
+        let unknown = || server_error("0A000", &format!("the model does not know: {sql}"));
         let rows = if sql.starts_with("DECLARE") {
             session.cursor = Some(self.declare(sql)?);
             Vec::new()
@@ -66,7 +61,7 @@ impl World {
             self.holds.remove(&session.id);
             Vec::new()
         } else if sql == "SHOW max_result_size" {
-            vec![row([self.result_limit.map_or_else(
+            vec![row([&self.result_limit.map_or_else(
                 || "1GB".into(),
                 |rows| format!("{}B", rows * ROW_BYTES),
             )])]
@@ -76,48 +71,41 @@ impl World {
             self.hash_query(sql)?
         } else if sql.starts_with("EXPLAIN FILTER PUSHDOWN") {
             // The parts of every third object are not sorted.
-            let selected = if object_ids(sql)[0].is_multiple_of(3) {
+            let selected = if object_id(sql).is_some_and(|id| id.is_multiple_of(3)) {
                 "8"
             } else {
                 "1"
             };
-            vec![row(["v", "8", selected, "8", selected].map(String::from))]
+            vec![row(["v", "8", selected, "8", selected])]
         } else if sql.contains("mz_row_size") {
             vec![self.size(sql)?]
         } else if sql == mz_sink_core::statements::ENVIRONMENT {
-            vec![row([ENVIRONMENT.into()])]
+            vec![row([ENVIRONMENT])]
         } else if sql == "SHOW cluster" {
-            vec![row([CLUSTER.into()])]
+            vec![row([CLUSTER])]
         } else if sql.contains("mz_catalog.") || sql.contains("mz_internal.") {
-            self.look_up(sql)?
+            self.catalog().look_up(sql).ok_or_else(unknown)?
         } else if sql.starts_with("EXPLAIN") {
             vec![row([
-                "Explained Query:\n  ReadStorage v // { arity: 2, keys: \"()\" }\n".into(),
+                "Explained Query:\n  ReadStorage v // { arity: 2, keys: \"()\" }\n",
             ])]
         } else if sql.contains("mz_now()") && session.in_transaction {
             self.read_in_transaction(session, sql)?
         } else if sql.starts_with("SET ") || sql.starts_with("CLOSE") {
             Vec::new()
         } else {
-            return Err(server_error(
-                "0A000",
-                &format!("the model does not know: {sql}"),
-            ));
+            return Err(unknown());
         };
         Ok(Table { rows })
     }
 
     /// The shard and the time that a SELECT reads.
     fn readable(&self, sql: &str) -> Result<(usize, u64), ServerError> {
-        let object = object_ids(sql).first().and_then(|id| self.by_id(*id));
-        let object = object.ok_or_else(|| server_error("XX000", "invalid id"))?;
+        let object = self.read_by(sql)?;
         let as_of = number_after(sql, "AS OF ");
         let (shard, time) = (object.shard, as_of.unwrap_or(self.clock));
         if time < self.since_of(object) {
-            return Err(server_error(
-                "22000",
-                "could not find a valid timestamp for the query",
-            ));
+            return Err(history_lost());
         }
         // Releases after v26.40 give the error of a SELECT its own code.
         let code = ["XX000", "22012"][time as usize % 2];
@@ -126,7 +114,7 @@ impl World {
         Ok((shard, time))
     }
 
-    fn hash_query(&mut self, sql: &str) -> Result<Vec<Vec<Option<String>>>, ServerError> {
+    fn hash_query(&mut self, sql: &str) -> Result<Vec<Values>, ServerError> {
         let (shard, time) = self.readable(sql)?;
         if time.is_multiple_of(11) {
             return Err(server_error("42883", "function seahash does not exist"));
@@ -145,7 +133,7 @@ impl World {
     }
 
     /// Runs [`mz_sink_core::statements::size`].
-    fn size(&mut self, sql: &str) -> Result<Vec<Option<String>>, ServerError> {
+    fn size(&mut self, sql: &str) -> Result<Values, ServerError> {
         let (shard, time) = self.readable(sql)?;
         let rows = self.shards[shard]
             .at(time)
@@ -166,97 +154,28 @@ impl World {
         self.objects.iter().find(|object| object.id == id)
     }
 
-    fn look_up(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, ServerError> {
-        let objects: Vec<_> = literal_ids(sql)
-            .into_iter()
-            .filter_map(|id| self.by_id(id))
-            .collect();
-        let mut rows = Vec::new();
-        if sql.contains("mz_object_fully_qualified_names WHERE id IN") {
-            for object in objects {
-                let name = object.name.clone();
-                rows.push(row([
-                    format!("u{}", object.id),
-                    "db".into(),
-                    "s".into(),
-                    name,
-                ]));
-            }
-        } else if sql.contains("mz_object_fully_qualified_names") {
-            let is_named = |object: &&Object| sql.contains(&format!("'{}'", object.name));
-            for object in self.objects.iter().filter(is_named) {
-                rows.push(row([
-                    format!("u{}", object.id),
-                    "materialized-view".into(),
-                    "db".into(),
-                    "s".into(),
-                    object.name.clone(),
-                ]));
-            }
-        } else if sql.contains("mz_columns") {
-            for object in objects {
-                for (name, ty, nullable) in object.layout.columns() {
-                    let nullable = if *nullable { "t" } else { "f" };
-                    rows.push(row([
-                        (*name).into(),
-                        nullable.into(),
-                        (*ty).into(),
-                        "-1".into(),
-                        format!("u{}", object.id),
-                    ]));
-                }
-            }
-        } else if sql.contains("mz_frontiers") {
-            for object in objects {
-                let id = format!("u{}", object.id);
-                let mut values = row([id.clone(), id, self.since_of(object).to_string()]);
-                let ends = self.shards[object.shard].constant;
-                values.push((!ends).then(|| (self.clock + 1).to_string()));
-                rows.push(values);
-            }
-        } else if sql.contains("mz_storage_shards") {
-            let shard = |object: &Object| {
-                row([
-                    self.shards[object.shard].name.clone(),
-                    format!("u{}", object.id),
-                ])
-            };
-            rows.extend(objects.into_iter().map(shard));
-        } else if sql.contains("mz_history_retention_strategies") {
-            for object in objects {
-                if let Some(millis) = object.history {
-                    rows.push(row([
-                        "FOR".into(),
-                        millis.to_string(),
-                        format!("u{}", object.id),
-                    ]));
-                }
-            }
-        } else if sql.contains("mz_indexes") {
-            // The answer lists the cluster even when the object has no index there.
-            for object in objects.iter().filter(|object| object.indexed) {
-                rows.push(row([
-                    format!("{}_idx", object.name),
-                    CLUSTER.into(),
-                    format!("u{}", object.id),
-                    ENVIRONMENT.into(),
-                ]));
-            }
-            if rows.is_empty() {
-                rows.push(vec![
-                    None,
-                    Some(CLUSTER.into()),
-                    None,
-                    Some(ENVIRONMENT.into()),
-                ]);
-            }
-        } else if !sql.contains("mz_sources") && !sql.contains("refresh_strategies") {
-            return Err(server_error(
-                "0A000",
-                &format!("the model does not know: {sql}"),
-            ));
+    /// The object that a SELECT reads by id.
+    fn read_by(&self, sql: &str) -> Result<&Object, ServerError> {
+        let object = object_id(sql).and_then(|id| self.by_id(id));
+        object.ok_or_else(|| server_error("XX000", "invalid id"))
+    }
+
+    fn catalog(&self) -> Catalog<'_> {
+        let column = |&(name, ty, nullable)| (name, ty, -1, nullable);
+        let entries = self.objects.iter().map(|object| Entry {
+            id: object.id,
+            full_name: ["db", "s", &object.name],
+            columns: object.layout.columns().iter().map(column).collect(),
+            shard: self.shards[object.shard].name.clone(),
+            since: self.since_of(object),
+            upper: (!self.shards[object.shard].constant).then_some(self.clock + 1),
+            history: object.history,
+            is_indexed: object.indexed,
+        });
+        Catalog {
+            environment: Some(ENVIRONMENT),
+            entries: entries.collect(),
         }
-        Ok(rows)
     }
 
     /// The earliest time at which a SUBSCRIBE can read `object`. If there is an index, it decides
@@ -275,11 +194,11 @@ impl World {
         }
     }
 
-    fn declare(&self, sql: &str) -> Result<Cursor, ServerError> {
+    fn declare(&self, sql: &str) -> Result<Subscription, ServerError> {
         let subscribe = Subscribe::parse(sql)
             .ok_or_else(|| server_error("42601", &format!("the model cannot read: {sql}")))?;
         match self.by_id(subscribe.id) {
-            Some(object) => Ok(Cursor::new(subscribe, object.clone())),
+            Some(object) => Ok(Subscription::new(subscribe, object.clone())),
             None => Err(server_error(
                 "XX000",
                 &format!("invalid id u{}", subscribe.id),
@@ -288,21 +207,18 @@ impl World {
     }
 
     /// Runs [`mz_sink_core::statements::rows_by_key`], or the same for buckets.
-    fn rows_by_key(&self, sql: &str) -> Result<Vec<Vec<Option<String>>>, ServerError> {
-        let object = object_ids(sql).first().and_then(|id| self.by_id(*id));
-        let object = object.ok_or_else(|| server_error("XX000", "invalid id"))?;
+    fn rows_by_key(&self, sql: &str) -> Result<Vec<Values>, ServerError> {
+        let object = self.read_by(sql)?;
         let time = sql
             .rsplit_once(" AS OF ")
             .and_then(|(_, time)| time.parse::<u64>().ok());
         let time = time.filter(|time| *time >= self.since_of(object));
-        let time = time.ok_or_else(|| {
-            server_error("22000", "could not find a valid timestamp for the query")
-        })?;
+        let time = time.ok_or_else(history_lost)?;
         let shard = &self.shards[object.shard];
         shard.check_healthy(time..time + 1)?;
         let (mut rows, mut keys) = (Vec::new(), BTreeSet::new());
         for (row, count) in shard.at(time).into_iter().rev() {
-            let value = |name: &str| value_of(name, &row, false).map(|value| value.to_string());
+            let value = |name: &str| value_of(name, &row).map(|value| value.to_string());
             let equals =
                 |name: &&str| format!("\"{name}\" = '{}'", value(name).unwrap_or_default());
             let terms: Vec<_> = object.layout.key().iter().map(equals).collect();
@@ -332,23 +248,22 @@ impl World {
         &mut self,
         session: &mut Session,
         sql: &str,
-    ) -> Result<Vec<Vec<Option<String>>>, ServerError> {
+    ) -> Result<Vec<Values>, ServerError> {
         let time = *session.time.get_or_insert(self.clock);
-        for name in sql.split(" UNION ALL ").filter_map(read_object) {
-            let shard = self.object(name).map(|object| object.shard);
+        for name in sql.split(" UNION ALL ").filter_map(object_name) {
+            let shard = self.object(&name).map(|object| object.shard);
             let Some(shard) = shard else {
                 let message = format!("unknown catalog item '{name}'");
                 return Err(server_error("XX000", &message));
             };
             if self.shards[shard].since > time {
-                let message = "could not find a valid timestamp for the query";
-                return Err(server_error("22000", message));
+                return Err(history_lost());
             }
             self.shards[shard].check_healthy(time..time + 1)?;
             // The transaction holds the whole schema.
             let schema = self.objects.iter().map(|object| (object.shard, time));
             self.holds.insert(session.id, schema.collect());
         }
-        Ok(vec![row([time.to_string()])])
+        Ok(vec![row([&time.to_string()])])
     }
 }

@@ -1,9 +1,59 @@
 //! Buckets and ranges: the queries that plan them, and the predicates that select them.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use super::row::{Bag, Row, value_of};
-use super::statement::number_after;
+use materialize_model::statement::number_after;
+
+use super::row::{Bag, Row, Text, value_of};
+
+/// The name of the bucket column.
+pub(super) const BUCKET: &str = "mz_wasm_sink_bucket";
+
+/// What the query of a SUBSCRIBE selects from its object.
+#[derive(Debug)]
+pub(super) struct Selection {
+    /// Whether it reads the duplicated keys instead of the rows.
+    pub(super) duplicates: bool,
+    /// The modulus of the extra bucket column.
+    pub(super) buckets: Option<u64>,
+    /// The index and modulus of a slice.
+    slice: Option<(u64, u64)>,
+    /// Whether the hash covers the value as well as the key.
+    hashes_value: bool,
+    /// What follows WHERE.
+    filter: Option<String>,
+}
+
+impl Selection {
+    pub(super) fn parse(query: &str) -> Self {
+        Self {
+            duplicates: query.contains("HAVING count(*) > 1"),
+            buckets: number_after(query, " % ").filter(|_| query.contains(BUCKET)),
+            slice: query.split_once("WHERE crc32").and_then(|(_, filter)| {
+                number_after(filter, " = ").zip(number_after(filter, " % "))
+            }),
+            hashes_value: query.contains("\"value\""),
+            filter: query.split_once(" WHERE ").map(|(_, filter)| filter.into()),
+        }
+    }
+
+    pub(super) fn has(&self, row: &Row) -> bool {
+        let is_in_slice = |(index, modulus)| self.hash(row) % modulus == index;
+        self.slice.is_none_or(is_in_slice) && self.filter.iter().all(|sql| matches(sql, row))
+    }
+
+    /// The value of the bucket column, if there is one.
+    pub(super) fn bucket(&self, row: &Row) -> Option<Text> {
+        let buckets = self.buckets?;
+        Some((self.hash(row) % buckets).to_string().into())
+    }
+
+    fn hash(&self, row: &Row) -> u64 {
+        let value = row.value.as_ref().filter(|_| self.hashes_value);
+        BuildHasherDefault::<DefaultHasher>::new().hash_one((row.key.id, &row.key.tag, value))
+    }
+}
 
 /// The names in the first `ROW(...)` of `sql`.
 fn columns(sql: &str) -> impl Iterator<Item = &str> {
@@ -13,7 +63,7 @@ fn columns(sql: &str) -> impl Iterator<Item = &str> {
 
 /// The hash of the first `ROW(...)` in `sql`. No value has a quote or a backslash.
 fn hash(salt: &str, sql: &str, row: &Row) -> u64 {
-    let field = |name| match value_of(name, row, false) {
+    let field = |name| match value_of(name, row) {
         Some(text) if text.is_empty() || text.contains([' ', ',', '(', ')']) => {
             format!("\"{text}\"")
         }
@@ -41,7 +91,7 @@ pub(super) fn select(sql: &str, bag: &Bag, row_bytes: u64) -> Option<Vec<Vec<Str
         rows.sort_by_key(|row| row.key.tag.as_ref().filter(|_| column == "tag"));
         let output = |row| {
             Some(vec![
-                value_of(column, row, true)?.to_string(),
+                value_of(column, row)?.to_string(),
                 row_bytes.to_string(),
             ])
         };

@@ -1,13 +1,8 @@
 //! The rows of the simulated objects, their columns, and the upsert envelope.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-/// A value as text.
-pub(crate) type Text = Arc<str>;
-
-/// A row, as the server sends it.
-pub(crate) type TextRow = Vec<Option<Text>>;
+pub(crate) use materialize_model::cursor::Text;
 
 /// Every sink rejects values that begin with this.
 pub(crate) const REFUSED: &str = "refused";
@@ -114,44 +109,30 @@ impl Layout {
     }
 }
 
-/// The value of the column `name`. With `key_only`, only key columns have values.
-pub(crate) fn value_of(name: &str, row: &Row, key_only: bool) -> Option<Text> {
+/// The value of the column `name`.
+pub(crate) fn value_of(name: &str, row: &Row) -> Option<Text> {
     match name {
         "id" => Some(row.key.id.to_string().into()),
         "tag" => row.key.tag.clone(),
-        _ if key_only => None,
         _ => row.value.clone(),
     }
 }
 
 /// What the envelope reports for one key at one timestamp.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Upsert {
-    Put(Option<Text>),
-    Delete,
-    Violation,
-}
+pub(crate) type Upsert = materialize_model::cursor::Upsert<Option<Text>>;
 
 /// The upsert envelope, as the server computes it: from the changes of a single timestamp.
 pub(crate) fn upserts<'a>(
     changes: impl IntoIterator<Item = (&'a Row, i64)>,
 ) -> BTreeMap<Key, Upsert> {
-    let mut by_key: BTreeMap<Key, Vec<(&Row, i64)>> = BTreeMap::new();
-    for (row, diff) in changes {
-        by_key.entry(row.key.clone()).or_default().push((row, diff));
+    let mut by_key: BTreeMap<&Key, Vec<_>> = BTreeMap::new();
+    for (Row { key, value }, diff) in changes {
+        by_key.entry(key).or_default().push((value.clone(), diff));
     }
-    let judged = by_key.into_iter().map(|(key, changes)| {
-        let put = changes.iter().find(|(_, diff)| *diff == 1);
-        let mut diffs: Vec<_> = changes.iter().map(|(_, diff)| *diff).collect();
-        diffs.sort_unstable();
-        let upsert = match (diffs.as_slice(), put) {
-            ([1] | [-1, 1], Some((row, _))) => Upsert::Put(row.value.clone()),
-            ([-1], _) => Upsert::Delete,
-            _ => Upsert::Violation,
-        };
-        (key, upsert)
-    });
-    judged.collect()
+    by_key
+        .into_iter()
+        .map(|(key, changes)| (key.clone(), Upsert::of(&changes)))
+        .collect()
 }
 
 #[cfg(test)]

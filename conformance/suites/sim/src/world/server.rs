@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use materialize_model::errors::{connection_lost, server_error};
 use mz_sink_core::server_error::ServerError;
 
-use super::errors::{connection_lost, server_error};
 use super::row::Layout;
 use super::shard::Shard;
 use crate::profile::Profile;

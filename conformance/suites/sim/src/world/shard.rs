@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
+use materialize_model::errors::server_error;
 use mz_sink_core::server_error::ServerError;
 
-use super::errors::server_error;
 use super::row::{Bag, Key, Row, Upsert, upserts};
 
 /// A shard with its whole history. `since` says how much of it the server would still return.

@@ -2,7 +2,8 @@
 
 use mz_sink_core::server_error::{ErrorKind, ServerError};
 
-pub(crate) fn server_error(code: &str, message: &str) -> ServerError {
+/// An error response with this SQLSTATE.
+pub fn server_error(code: &str, message: &str) -> ServerError {
     ServerError {
         kind: ErrorKind::Server,
         code: Some(code.into()),
@@ -13,7 +14,7 @@ pub(crate) fn server_error(code: &str, message: &str) -> ServerError {
 }
 
 /// An error without a code, because the connection itself failed.
-pub(crate) fn connection_lost(message: &str) -> ServerError {
+pub fn connection_lost(message: &str) -> ServerError {
     ServerError {
         kind: ErrorKind::Connection,
         code: None,
@@ -21,4 +22,9 @@ pub(crate) fn connection_lost(message: &str) -> ServerError {
         detail: None,
         hint: None,
     }
+}
+
+/// The error for a time whose history does not exist any more.
+pub fn history_lost() -> ServerError {
+    server_error("22000", "could not find a valid timestamp for the query")
 }

@@ -1,0 +1,19 @@
+//! An in-process model of Materialize for the test kit and the simulator. Internal to the host.
+//!
+//! ```text
+//!   the core's SQL ─┬─> Catalog ──────────────> rows of a lookup
+//!                   └─> Subscribe ─> Cursor ──> Block of a FETCH
+//! ```
+//!
+//! The caller owns the rows and decides when frontiers advance, so this crate has no I/O, clock or
+//! randomness. `materialize-sim` cannot replace it, because sockets would make a failure impossible
+//! to repeat and shrink.
+
+#[doc(hidden)]
+pub mod catalog;
+#[doc(hidden)]
+pub mod cursor;
+#[doc(hidden)]
+pub mod errors;
+#[doc(hidden)]
+pub mod statement;
