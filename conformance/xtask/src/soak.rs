@@ -7,10 +7,9 @@ use anyhow::{Context, Result};
 
 use crate::{guests, kubernetes, process, setup, share};
 
-const SINKS: [&str; 8] = [
+const SINKS: [&str; 7] = [
     "turbopuffer",
     "postgres",
-    "webhook",
     "kv-rust",
     "kv-javascript",
     "kv-python",

@@ -8,9 +8,9 @@
 //! ```
 //!
 //! The commands `postgres` and `redis` do the same with those sinks and real servers, and `serve` with
-//! many sinks in one process. `webhook` kills a sink for events. The command `memory` writes many
-//! batches with one instance of a sink in each language. `lifecycle` combines source events,
-//! operator commands and target events.
+//! many sinks in one process. The command `memory` writes many batches with one instance of a sink in
+//! each language. `lifecycle` combines source events, operator commands and target events, and
+//! `webhook` and `resync` are aliases for two of its modes.
 
 mod cycle;
 mod deployment;
@@ -21,9 +21,7 @@ mod plan;
 mod postgres;
 mod redis;
 mod report;
-mod resync;
 mod serve;
-mod webhook;
 
 use std::process::ExitCode;
 
@@ -56,9 +54,9 @@ enum What {
     #[command(hide = true)]
     Kubelet,
     /// Kill workers of the webhook sink, and lose answers of the endpoint.
-    Webhook(webhook::Options),
+    Webhook(lifecycle::Cycles),
     /// Kill workers and restart Materialize without history, for an event sink and a convergent one.
-    Resync(resync::Options),
+    Resync(lifecycle::Cycles),
     /// Play random sequences of source events, operator commands and target events against every
     /// built-in sink.
     Lifecycle(lifecycle::Options),
@@ -94,8 +92,8 @@ async fn main() -> ExitCode {
         What::Serve(options) => finish(serve::run(&options).await),
         What::Kubernetes(options) => finish(kubernetes::run(&options).await),
         What::Kubelet => finish(kubernetes::kubelet::run().await),
-        What::Webhook(options) => finish(webhook::run(&options).await),
-        What::Resync(options) => finish(resync::run(&options).await),
+        What::Webhook(options) => finish(lifecycle::webhook(options).await),
+        What::Resync(options) => finish(lifecycle::resync(options).await),
         What::Lifecycle(options) => finish(lifecycle::run(&options).await),
         What::Memory(options) => finish(memory::run(&options).await),
     }

@@ -13,7 +13,7 @@ use super::source::{Extra, Shape, Source};
 use super::targets::Target;
 
 /// Enough rows that most buckets are equal, whatever happens to the others.
-const STABLE_KEYS: Range<i64> = 100..116;
+pub const STABLE_KEYS: Range<i64> = 100..116;
 
 impl<T: Target> Scenario<T> {
     /// Leaves a worker that has caught up with a live view.

@@ -16,6 +16,7 @@
 
 mod advice;
 mod checks;
+mod crashes;
 mod damage;
 mod deployments;
 mod edits;
@@ -39,6 +40,8 @@ mod targets;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use clap::Parser;
+use e2e::Random;
 use futures::{StreamExt, stream};
 
 use plan::{Action, Plan};
@@ -46,7 +49,7 @@ use scenario::{Failure, RunOptions};
 use targets::SinkKind;
 
 /// Which seeds to run, and how.
-#[derive(clap::Args)]
+#[derive(Parser)]
 pub struct Options {
     /// The number of seeds.
     #[arg(long, default_value_t = 24)]
@@ -68,16 +71,24 @@ pub struct Options {
     #[arg(long, value_name = "NAME", value_parser = SinkKind::named)]
     sink: Option<&'static SinkKind>,
     /// Make every step damage the target of a sink that verifies itself.
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     damage: bool,
     /// Instead of the steps, let each worker compare an undamaged target this often, under constant
     /// changes, swaps and restarts.
-    #[arg(long, value_name = "NUMBER", conflicts_with = "damage")]
+    #[arg(long, value_name = "NUMBER", group = "mode")]
     comparisons: Option<usize>,
     /// Instead of the steps, run commands through a second, slower address of a webhook's state, during
     /// traffic and with stores that sometimes fail.
-    #[arg(long, conflicts_with_all = ["damage", "comparisons", "sink", "steps", "list"])]
+    #[arg(long, group = "mode", conflicts_with_all = ["sink", "steps", "list"])]
     second_address: bool,
+    /// Instead of the steps, kill this many workers of `--sink webhook` during traffic, and compare
+    /// the events with the changes of the view.
+    #[arg(long, value_name = "NUMBER", group = "mode", requires = "sink")]
+    crashes: Option<usize>,
+    /// Instead of the steps, kill the worker or restart Materialize this often during traffic, on a
+    /// server that keeps no history.
+    #[arg(long, value_name = "NUMBER", group = "mode")]
+    gaps: Option<usize>,
     /// Seeds that run at the same time.
     #[arg(long, default_value_t = 8)]
     jobs: usize,
@@ -95,6 +106,34 @@ pub struct Options {
     verbose: bool,
 }
 
+/// The size of `soak webhook` and `soak resync`, which are aliases.
+#[derive(clap::Args)]
+pub struct Cycles {
+    /// How often workers are interrupted.
+    #[arg(long, default_value_t = 200)]
+    cycles: usize,
+}
+
+/// Runs `--crashes` with up to ten kills for each seed, so that first snapshots are tested often.
+pub async fn webhook(Cycles { cycles }: Cycles) -> Result<()> {
+    let (seeds, crashes) = (cycles.div_ceil(10), cycles.min(10));
+    let flags = format!("--sink webhook --seeds {seeds} --crashes {crashes}");
+    run_alias(flags, Random::new().below(1 << 32)).await
+}
+
+/// Runs `--gaps` with an event sink and a convergent one.
+pub async fn resync(Cycles { cycles }: Cycles) -> Result<()> {
+    let first = Random::new().below(1 << 32);
+    let play = |sink| run_alias(format!("--sink {sink} --seeds 1 --gaps {cycles}"), first);
+    tokio::try_join!(play("webhook"), play("turbopuffer")).map(drop)
+}
+
+async fn run_alias(flags: String, first: u64) -> Result<()> {
+    // On a busy machine, most workers would be killed before they write.
+    let line = format!("lifecycle {flags} --first {first} --jobs 1");
+    run(&Options::try_parse_from(line.split(' '))?).await
+}
+
 /// Runs all seeds, and fails if any of them did.
 pub async fn run(options: &Options) -> Result<()> {
     let mut seeds = options.seed.clone();
@@ -109,6 +148,10 @@ pub async fn run(options: &Options) -> Result<()> {
         plan.sink = options.sink.unwrap_or(plan.sink);
         if let Some(count) = options.comparisons {
             plan.repeat(Action::Undamaged(count), 1);
+        } else if let Some(count) = options.crashes {
+            plan.isolate(Action::Crashes(count));
+        } else if let Some(count) = options.gaps {
+            plan.isolate(Action::Gaps(count));
         } else if options.damage {
             plan.repeat(Action::Damage, options.length);
         }
@@ -165,10 +208,12 @@ async fn run_seed(plan: Plan, options: &Options) -> Option<u64> {
     } else {
         format!(" --steps {}", numbers.join(","))
     };
-    let mode = match options.comparisons {
-        Some(count) => format!(" --comparisons {count}"),
-        None if options.damage => " --damage".into(),
-        None => String::new(),
+    let mode = match (options.comparisons, options.crashes, options.gaps) {
+        (Some(count), ..) => format!(" --comparisons {count}"),
+        (_, Some(count), _) => format!(" --crashes {count}"),
+        (.., Some(count)) => format!(" --gaps {count}"),
+        _ if options.damage => " --damage".into(),
+        _ => String::new(),
     };
     println!(
         "FAILED {plan}\n{:#}\nrepeat with: cargo xtask soak lifecycle --sink {} --length {} --seed {seed}{steps}{mode} --verbose\n",

@@ -126,6 +126,11 @@ pub enum Action {
     Damage,
     /// The sink compares its intact target this many times.
     Undamaged(usize),
+
+    /// Kills this many workers of a webhook during traffic.
+    Crashes(usize),
+    /// Loses history this many times during traffic, on a server without `RETAIN HISTORY`.
+    Gaps(usize),
 }
 
 /// An action with its own randomness, so that removing a step does not change the others.
@@ -218,6 +223,16 @@ impl Plan {
             starts_empty,
             steps,
         }
+    }
+
+    pub fn first_action(&self) -> Option<Action> {
+        Some(self.steps.first()?.action)
+    }
+
+    /// Makes this action the only step, of a sink that has one view and a process of its own.
+    pub fn isolate(&mut self, action: Action) {
+        self.repeat(action, 1);
+        (self.mode, self.has_second_view, self.follows) = (Mode::Run, false, false);
     }
 
     /// Gives the first `count` steps this action, and removes the others.

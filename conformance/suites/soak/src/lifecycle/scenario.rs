@@ -86,7 +86,8 @@ pub async fn play<T: Target>(
 impl<T: Target> Scenario<T> {
     async fn new(start_target: StartTarget<T>, plan: &Plan, options: RunOptions) -> Result<Self> {
         let target = start_target().await?;
-        let mut source = Source::start(target.traits().is_keyed).await?;
+        let is_stock = matches!(plan.first_action(), Some(Action::Gaps(_)));
+        let mut source = Source::start_with(target.traits().is_keyed, is_stock).await?;
         source.has_numerics = target.traits().rounds_numerics;
         if target.traits().shares_rows {
             source.put(PINNED_KEY, false);
@@ -133,8 +134,14 @@ impl<T: Target> Scenario<T> {
         if plan.steps.iter().any(|it| it.action == Action::Restore) {
             self.target.back_up().await?;
         }
-        self.settle().await?;
-        self.check().await?;
+        // These actions choose the rows of the first snapshot.
+        if !matches!(
+            plan.first_action(),
+            Some(Action::Crashes(_) | Action::Gaps(_))
+        ) {
+            self.settle().await?;
+            self.check().await?;
+        }
         for step in &plan.steps {
             *steps_begun += 1;
             self.trace(format_args!("step {step}"));

@@ -55,6 +55,8 @@ pub struct Sink {
     pub verifies: bool,
     /// Whether rows above the size limit are rejected.
     pub rejects_bad_rows: bool,
+    /// Whether a webhook needs many rounds of requests for a batch, so that kills fall between them.
+    pub has_small_requests: bool,
     /// Whether it may replace what is already at its place.
     pub replaces: bool,
     /// How it differs from the initial configuration.

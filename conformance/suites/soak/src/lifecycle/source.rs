@@ -1,9 +1,11 @@
 //! A simulated Materialize with the sink's views, and the model of their rows.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use e2e::{Random, World};
 use materialize_sim::{Column, Control};
 
@@ -25,8 +27,14 @@ pub const PINNED_KEY: i64 = 0;
 
 const KEYS: u64 = 6;
 
+/// The keys of [`Source::churn`]: so few that each changes often.
+pub const BUSY_KEYS: Range<i64> = 0..20;
+
 /// History is only lost when a step says so, and never because the machine is slow.
 const RETENTION: &str = "RETAIN HISTORY FOR '48h'";
+
+/// The new value of a key, or its deletion, by the time of the change and the key.
+pub type Changes = BTreeMap<(u64, i64), Option<String>>;
 
 /// How the frontier of a view advances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +67,7 @@ pub struct Source {
     /// The row of [`SECOND_VIEW`].
     pub note: Option<Row>,
     is_keyed: bool,
+    is_stock: bool,
     /// The table that a live view reads.
     input: String,
     /// Makes names and values unique.
@@ -68,8 +77,14 @@ pub struct Source {
 impl Source {
     /// Starts a server without views.
     pub async fn start(is_keyed: bool) -> Result<Self> {
+        Self::start_with(is_keyed, false).await
+    }
+
+    /// Like [`Self::start`]. A stock server keeps history only while a worker holds it.
+    pub async fn start_with(is_keyed: bool, is_stock: bool) -> Result<Self> {
         let world = World::ticking(materialize_sim::Options {
             tick: Duration::from_millis(100),
+            stock: is_stock,
             ..Default::default()
         })
         .await?;
@@ -78,7 +93,8 @@ impl Source {
             control.create_schema(schema);
         }
         let columns = format!("{KEY} int, {VALUE} text");
-        let create = format!("CREATE TABLE {SECOND_VIEW} ({columns}) WITH ({RETENTION})");
+        let options = with_clause(is_stock, "");
+        let create = format!("CREATE TABLE {SECOND_VIEW} ({columns}){options}");
         world.sql(&[&create]).await?;
         Ok(Self {
             world,
@@ -90,6 +106,7 @@ impl Source {
             rows: Vec::new(),
             note: None,
             is_keyed,
+            is_stock,
             input: String::new(),
             serial: 0,
         })
@@ -186,6 +203,23 @@ impl Source {
         duplicate
     }
 
+    /// Deletes or puts one of [`BUSY_KEYS`], or puts all of them, and applies that.
+    pub fn churn(&mut self, random: &mut Random) -> Result<()> {
+        let key = random.below(BUSY_KEYS.end as u64) as i64;
+        self.rows.retain(|row| row.key != key);
+        match random.below(16) {
+            0 => BUSY_KEYS.for_each(|key| self.put(key, false)),
+            1..=4 => {}
+            // Few values, so that a key often returns to what was delivered.
+            _ => self.rows.push(Row {
+                key,
+                value: random.below(3).to_string(),
+                extra: None,
+            }),
+        }
+        self.update_input()
+    }
+
     /// Applies the model. A view that is not live can only change by being created again.
     pub async fn publish(&mut self) -> Result<()> {
         if self.is_live() {
@@ -224,6 +258,27 @@ impl Source {
         Ok(())
     }
 
+    /// Waits until a stock server has compacted the present of [`VIEW`], which nobody may hold.
+    pub async fn await_compaction(&self) -> Result<()> {
+        self.world.lose_history(VIEW).await
+    }
+
+    /// The rows of [`VIEW`] at `time`, and all changes after it.
+    pub async fn changes_since(&self, time: u64) -> Result<Changes> {
+        let end = self.frontier()?;
+        let declare = format!(
+            "DECLARE c CURSOR FOR SUBSCRIBE {VIEW} ENVELOPE UPSERT (KEY ({KEY})) AS OF {time} UP TO {end}"
+        );
+        let rows = self.world.sql(&["BEGIN", &declare, "FETCH ALL c"]).await?;
+        let changes = rows.into_iter().map(|row| {
+            let [Some(time), Some(_), Some(key), value] = &row[..] else {
+                bail!("a row is not a change\n{row:?}");
+            };
+            Ok(((time.parse()?, key.parse()?), value.clone()))
+        });
+        changes.collect()
+    }
+
     fn fill(&self, table: &str, rows: Vec<Row>) -> Result<()> {
         let old = self.control.fold(table, u64::MAX)?;
         let retractions = old.into_iter().map(|(row, count)| (row, -count));
@@ -231,7 +286,7 @@ impl Source {
             let values = [row.key.to_string(), row.value].into_iter();
             (values.chain(row.extra).map(Some).collect(), 1)
         });
-        let mut net = std::collections::BTreeMap::<materialize_sim::Row, i64>::new();
+        let mut net = BTreeMap::<materialize_sim::Row, i64>::new();
         for (row, diff) in retractions.chain(additions) {
             *net.entry(row).or_default() += diff;
         }
@@ -290,8 +345,8 @@ impl Source {
         if self.control.frontier(name).is_ok() {
             self.control.drop_object(name)?;
         }
-        let create =
-            format!("CREATE MATERIALIZED VIEW {name} WITH ({RETENTION}{schedule}) AS {query}");
+        let options = with_clause(self.is_stock, schedule);
+        let create = format!("CREATE MATERIALIZED VIEW {name}{options} AS {query}");
         let (schema, _) = name.split_once('.').context("no schema")?;
         let id = format!(
             "SELECT o.id FROM mz_objects o JOIN mz_schemas s ON o.schema_id = s.id \
@@ -332,5 +387,13 @@ impl Source {
         (self.rows, self.input, self.id) = kept;
         self.shape = shape;
         Ok(())
+    }
+}
+
+fn with_clause(is_stock: bool, schedule: &str) -> String {
+    if is_stock {
+        String::new()
+    } else {
+        format!(" WITH ({RETENTION}{schedule})")
     }
 }

@@ -118,6 +118,8 @@ impl<T: Target> Scenario<T> {
             Action::Tamper => self.tamper(random).await?,
             Action::Damage => self.damage(random).await?,
             Action::Undamaged(count) => self.undamaged(count, random).await?,
+            Action::Crashes(count) => self.crashes(count, random).await?,
+            Action::Gaps(count) => self.gaps(count, random).await?,
         }
         Ok(())
     }

@@ -181,8 +181,18 @@ pub trait Target {
 
     fn gate(&self) -> &Gate;
 
+    /// The endpoint of a webhook, for faults and raw requests.
+    fn receiver(&self) -> Option<&event_receiver::Server> {
+        None
+    }
+
     /// The stored text, if there is one.
     async fn checkpoint(&self, sink: &Sink) -> Result<Option<String>>;
+
+    /// The name of the index that readers use, if each snapshot creates another one.
+    async fn incarnation(&self, _sink: &Sink) -> Result<Option<String>> {
+        Ok(None)
+    }
 
     /// What a reader sees who follows the README.
     async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {

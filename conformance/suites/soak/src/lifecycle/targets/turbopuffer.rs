@@ -111,6 +111,10 @@ impl Target for Turbopuffer {
         self.control(sink, "checkpoint").await
     }
 
+    async fn incarnation(&self, sink: &Sink) -> Result<Option<String>> {
+        self.active(sink).await.map(Some)
+    }
+
     async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
         let Some(active) = self.control(sink, &qualified("active", sink)).await? else {
             return Ok(Vec::new());

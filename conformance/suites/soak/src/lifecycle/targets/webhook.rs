@@ -78,12 +78,17 @@ sink.url = 'http://{address}/{receiver}'"
             Format::Plain | Format::ByKey => ("plain", sink.rejects_bad_rows),
         };
         let max_bytes = SIZE_LIMIT * if is_limited { 1 } else { 16 };
+        let limits = match (sink.has_small_requests, request_per) {
+            (false, _) => "",
+            (true, "batch") => "\nsink.in_flight = 4\nsink.max_events = 7",
+            (true, _) => "\nsink.in_flight = 4",
+        };
         format!(
             "{common}
 component.file = 'builtin:webhook'
 sink.event_format = '{event_format}'
 sink.request_per = '{request_per}'
-sink.max_bytes = {max_bytes}"
+sink.max_bytes = {max_bytes}{limits}"
         )
     }
 
@@ -103,6 +108,10 @@ sink.max_bytes = {max_bytes}"
 
     fn gate(&self) -> &Gate {
         &self.gate
+    }
+
+    fn receiver(&self) -> Option<&Server> {
+        Some(&self.receiver)
     }
 
     async fn checkpoint(&self, sink: &Sink) -> Result<Option<String>> {
