@@ -159,18 +159,19 @@ impl<T: Target> Scenario<T> {
     async fn check_changes(&self, snapshot: u64) -> Result<()> {
         let expected = self.source.changes_since(snapshot).await?;
         let (received, repeats) = self.received()?;
-        let lost = expected
-            .keys()
-            .find(|change| !received.contains_key(change));
-        ensure!(lost.is_none(), "a change did not arrive\n{lost:?}");
+        let mut lost = expected.clone();
         for ((time, key), value) in &received {
-            // A snapshot that was interrupted is older, and has the same rows.
-            let known = expected.get(&(snapshot.max(*time), *key));
+            // An interrupted snapshot is older and has the same rows. Its successor omits those that
+            // were delivered.
+            let change = (snapshot.max(*time), *key);
+            lost.remove(&change);
+            let known = expected.get(&change);
             ensure!(
                 known == Some(value),
                 "an event is no change of the view\n{value:?} for {key} at {time}, instead of {known:?}"
             );
         }
+        ensure!(lost.is_empty(), "changes did not arrive\n{lost:?}");
         ensure!(repeats > 0, "nothing came again, so this proves nothing");
         self.trace(format_args!(
             "{} changes, {repeats} repeats",
