@@ -148,7 +148,8 @@ pub async fn tail_within<S: Source>(
             report = source::next_report(&mut sources, &mut turn, |_| has_room), if !has_ended => {
                 let event = match report.map(|(_, response)| response) {
                     Some(SourceResponse::Rows(block)) => {
-                        if names.is_empty() {
+                        // A later slice has the columns that were added meanwhile.
+                        if block.rows().next().is_some() && names != block.names() {
                             names = block.names().to_vec();
                         }
                         for row in reader.filter(block.rows()) {

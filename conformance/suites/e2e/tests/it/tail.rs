@@ -145,7 +145,7 @@ async fn an_object_is_shown_with_its_snapshot_and_then_its_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_snapshot_is_read_within_the_budget_and_followed_by_its_changes() {
+async fn a_large_snapshot_is_read_within_the_budget_while_rows_and_a_column_are_added() {
     for key in [&[][..], &["--key", "k"]] {
         let world = World::simulated(Default::default()).await.unwrap();
         let control = world.control().unwrap();
@@ -157,10 +157,18 @@ async fn a_large_snapshot_is_read_within_the_budget_and_followed_by_its_changes(
         let config = edited(&world.config(&table).unwrap(), "[materialize]\n", budget);
         let config = world.config_file(&config).unwrap();
         let arguments = [&table.name, "--config", config.to_str().unwrap()];
+        control.stall_slice(&table.name, Some(2)).unwrap();
         let mut tail = Tail::start(&world, &[&arguments, key].concat());
-        let mut rows = tail.until("k", 1.into());
+        let started = Instant::now();
+        while !control.statements().concat().contains("= 2::uint4") {
+            assert!(started.elapsed() < PATIENCE, "no slice was requested");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
         insert(&world, &table, 201).await;
-        rows.extend(tail.until("k", 201.into()));
+        let alter = format!("ALTER TABLE {} ADD COLUMN z int", table.name);
+        world.sql(&[&alter]).await.unwrap();
+        control.stall_slice(&table.name, None).unwrap();
+        let rows = tail.until("k", 201.into());
         let mut keys = Vec::from_iter(rows.iter().map(|row| row["row"]["k"].as_u64().unwrap()));
         keys.sort_unstable();
         assert_eq!(keys, Vec::from_iter(1..=201));
