@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use crate::support::{Guest, OK, Rows, view};
 use mz_sink_protocol::batch::{Failure, SinkError};
-use mz_sink_protocol::fair::Terms;
 use mz_sink_sandbox::{Counts, Limit, Limits, PluginSink};
-use mz_sink_scheduler::FairSemaphore;
+use mz_sink_scheduler::{FairSemaphore, Quota};
 
 const FOR_EVER: &str = "(loop $again (br $again)) (unreachable)";
 
@@ -295,7 +294,7 @@ async fn a_new_instance_that_finds_another_checkpoint_writes_nothing() {
 #[tokio::test]
 async fn a_sink_computes_only_with_a_permit_of_its_tenant() {
     let processor = FairSemaphore::new(1);
-    let [own, other] = [(); 2].map(|()| processor.share(Terms::default()));
+    let [own, other] = [(); 2].map(|()| processor.share(Quota::default()));
     let mut sink = Guest::default().sink(Limits::default());
     sink.join_others(Counts::default(), own);
     sink.open(&[view()]).await.expect("open");

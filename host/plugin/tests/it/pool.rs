@@ -7,6 +7,7 @@ use crate::support::{Guest, Rows, new_engine, view};
 
 /// Fails if someone was in its memory before, and leaves something there.
 const LEAVES_A_TRACE: Guest = Guest {
+    describe: "",
     imports: "",
     open: "(i32.const 512)",
     checkpoint: "(i32.const 512)",

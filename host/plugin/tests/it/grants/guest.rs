@@ -113,6 +113,7 @@ pub fn sender(requests: &[Asked]) -> Vec<u8> {
     let write = WRITE.replace("REQUEST", &request);
     let write = write.replace("START", &START.to_string());
     let guest = Guest {
+        describe: "",
         imports: &format!("{IMPORTS}(data (i32.const {START}) \"{escaped}\")"),
         open: OK,
         checkpoint: OK,
