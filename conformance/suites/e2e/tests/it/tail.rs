@@ -6,6 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use e2e::{PATIENCE, Table, World, edited, program};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 const COLUMNS: [(&str, &str); 2] = [("k", "int"), ("v", "text")];
@@ -56,11 +57,15 @@ impl Tail {
         panic!("it ended:\n{}", self.end(None).1);
     }
 
+    fn signal(&self, signal: Signal) {
+        let pid = nix::unistd::Pid::from_raw(self.child.id().try_into().unwrap());
+        nix::sys::signal::kill(pid, signal).unwrap();
+    }
+
     /// Waits for the end. Returns the exit code and the error output.
-    fn end(&mut self, signal: Option<nix::sys::signal::Signal>) -> (Option<i32>, String) {
+    fn end(&mut self, signal: Option<Signal>) -> (Option<i32>, String) {
         if let Some(signal) = signal {
-            let pid = nix::unistd::Pid::from_raw(self.child.id().try_into().unwrap());
-            nix::sys::signal::kill(pid, signal).unwrap();
+            self.signal(signal);
         }
         let started = Instant::now();
         while self.child.try_wait().unwrap().is_none() {
@@ -165,9 +170,12 @@ async fn a_large_snapshot_is_read_within_the_budget_while_rows_and_a_column_are_
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         insert(&world, &table, 201).await;
+        // The stall could not be ended on the table's old version, so `tail` is frozen instead.
+        tail.signal(Signal::SIGSTOP);
+        control.stall_slice(&table.name, None).unwrap();
         let alter = format!("ALTER TABLE {} ADD COLUMN z int", table.name);
         world.sql(&[&alter]).await.unwrap();
-        control.stall_slice(&table.name, None).unwrap();
+        tail.signal(Signal::SIGCONT);
         let rows = tail.until("k", 201.into());
         let mut keys = Vec::from_iter(rows.iter().map(|row| row["row"]["k"].as_u64().unwrap()));
         keys.sort_unstable();
