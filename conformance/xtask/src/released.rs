@@ -20,7 +20,7 @@ use anyhow::{Context, Result, ensure};
 use crate::api::Api;
 use crate::process;
 use crate::share::Share;
-use crate::workspace::{packages, published_libraries};
+use crate::workspace::{Package, packages, published_libraries};
 
 /// The commits of the releases whose library interfaces must keep working, the latest first.
 const RELEASES: [&str; 7] = [
@@ -39,7 +39,7 @@ pub fn check(share: &Share) -> Result<()> {
     for commit in RELEASES {
         require_commit(&root, commit)?;
     }
-    let members = packages(&root)?;
+    let members = without_xtask(&root)?;
     let libraries = artifacts::libraries(&members)?;
     let published = published_libraries(&members);
     let api = Api::of(&members, &published)?;
@@ -50,7 +50,7 @@ pub fn check(share: &Share) -> Result<()> {
         let folder = target.join("released").join(release);
         println!("checking {}", folder.display());
         export(&root, commit, &folder)?;
-        let released = packages(&folder)?;
+        let released = without_xtask(&folder)?;
         for name in published_libraries(&released) {
             ensure!(
                 published.contains(&name),
@@ -69,7 +69,7 @@ pub fn check(share: &Share) -> Result<()> {
         if *commit == RELEASES[0] {
             errors.extend(changes.shown);
         }
-        if let Err(error) = compare_errors(&root, release, &errors) {
+        if let Err(error) = compare_errors(&root, release, &errors, changes.hidden.is_empty()) {
             eprintln!("{error:#}");
             broken.push(release);
         }
@@ -81,6 +81,14 @@ pub fn check(share: &Share) -> Result<()> {
         broken.join(" and ")
     );
     Ok(())
+}
+
+/// The packages of a workspace, except this program. It shares `syn` with macros, and no library shows
+/// which of the two builds is its own.
+fn without_xtask(root: &Path) -> Result<Vec<Package>> {
+    let mut packages = packages(root)?;
+    packages.retain(|package| package.name != env!("CARGO_PKG_NAME"));
+    Ok(packages)
 }
 
 /// Returns whether a compile error quotes one of `names`, or points to a line that has one.
@@ -112,9 +120,9 @@ fn require_commit(root: &Path, commit: &str) -> Result<()> {
 }
 
 /// Compares the places of compile errors with the release's `conflicts.txt`. That lists the uses of
-/// items to which a later release gave an incompatible definition. A listed error need not occur,
-/// because rustc does not check the types of a crate that imports a removed hidden item.
-fn compare_errors(root: &Path, release: &str, errors: &[String]) -> Result<()> {
+/// items to which a later release gave an incompatible definition. Unless `is_complete`, a listed error may
+/// be missing: it may be excused, or be in a target whose library uses a removed hidden item.
+fn compare_errors(root: &Path, release: &str, errors: &[String], is_complete: bool) -> Result<()> {
     let list = root.join(format!(
         "conformance/fixtures/releases/{release}/conflicts.txt"
     ));
@@ -128,6 +136,12 @@ fn compare_errors(root: &Path, release: &str, errors: &[String]) -> Result<()> {
         .filter(|line| !expected.contains(place(line)))
         .collect();
     ensure!(new.is_empty(), "{}", Vec::from_iter(new).join("\n"));
+    let found: BTreeSet<_> = errors.iter().map(|error| place(error)).collect();
+    let stale: Vec<_> = expected.difference(&found).collect();
+    ensure!(
+        stale.is_empty() || !is_complete,
+        "no error at these places of conflicts.txt: {stale:?}"
+    );
     Ok(())
 }
 
