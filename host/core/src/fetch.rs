@@ -20,7 +20,7 @@ pub(crate) struct Fetch {
     proves_end: bool,
 }
 
-/// What a completed FETCH shows about the stream.
+/// The state of the stream after a FETCH has completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fetched {
     More,

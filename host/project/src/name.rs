@@ -10,7 +10,7 @@ const KEYWORDS: &str = "abstract as async await become box break const continue 
     return self static struct super trait true try type typeof unsafe unsized use virtual where while \
     yield";
 
-/// What else cargo refuses: the names of its own folders, and of crates that come with the compiler.
+/// Other package names that cargo refuses: its own folders, and crates that come with the compiler.
 const NOT_IN_CARGO: [&str; 8] = [
     "alloc",
     "core",

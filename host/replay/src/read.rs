@@ -68,7 +68,7 @@ impl Committed<'_> {
     }
 }
 
-/// What the caller of a [`ViewRead`] does next.
+/// The next action that the caller of a [`ViewRead`] must perform.
 #[derive(Debug)]
 pub enum Step {
     /// Pass the server's current time to [`ViewRead::handle_time`].

@@ -140,7 +140,7 @@ impl Cursor {
     }
 }
 
-/// What the upsert envelope reports for one key at one timestamp.
+/// The change of one key at one timestamp, in the upsert envelope.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upsert<T> {
     Put(T),

@@ -10,7 +10,7 @@ use super::row::{Bag, Row, Text, value_of};
 /// The name of the bucket column.
 pub(super) const BUCKET: &str = "mz_wasm_sink_bucket";
 
-/// What the query of a SUBSCRIBE selects from its object.
+/// The rows and columns that the query of a SUBSCRIBE selects from its object.
 #[derive(Debug)]
 pub(super) struct Selection {
     /// Whether it reads the duplicated keys instead of the rows.
@@ -21,7 +21,7 @@ pub(super) struct Selection {
     slice: Option<(u64, u64)>,
     /// Whether the hash covers the value as well as the key.
     hashes_value: bool,
-    /// What follows WHERE.
+    /// The predicate of the WHERE clause.
     filter: Option<String>,
 }
 

@@ -180,7 +180,7 @@ impl<T: Target> Scenario<T> {
         Ok(())
     }
 
-    /// What has arrived without repeats, and how many repeats there were. Fails if a change has come
+    /// Returns the distinct received events, and the number of repeats. Fails if a change has come
     /// with two keys, or after a later one of the same row.
     fn received(&self) -> Result<(Changes, usize)> {
         let receiver = self.target.receiver().context("the sink is no webhook")?;
