@@ -164,11 +164,14 @@ impl ModelSink {
             next,
         };
         let changes = self.link.pull(&self.views, &mut *rows).await?;
+        let kind = self.link.sim.state().profile.kind;
+        if kind != Kind::AtLeastOnce {
+            self.link.reject(&mut *rows, 0, &changes).await?;
+        }
         point(&self.link.sim, self.link.worker, "pulled").await;
         if commit.info.committed.is_none() && !commit.resync_of.is_empty() {
             self.link.sim.state().count("a first snapshot continued");
         }
-        let kind = self.link.sim.state().profile.kind;
         let written = match kind {
             Kind::Transactional => self.link.transact(commit, changes).await,
             Kind::Convergent if self.is_stored() => self.link.overwrite(commit, changes).await,

@@ -26,6 +26,12 @@ fn twenty_seeds_break_no_promise_and_are_the_same_twice() {
 }
 
 #[test]
+fn an_event_sink_deletes_the_older_state_of_a_rejected_row_despite_a_lost_request() {
+    let (_, report) = run_seed(862, &Cut::default(), None).unwrap();
+    assert_eq!(report.broken, None);
+}
+
+#[test]
 fn seeds_differ() {
     let hash = |seed| run_seed(seed, &Cut::default(), None).unwrap().1.hash;
     assert_ne!(hash(1), hash(3));

@@ -44,6 +44,8 @@ impl Link {
                 point(&self.sim, self.worker, "effects").await;
                 self.send_effects(effects(&commit, changes)).await?;
             }
+            // A retry omits rejected rows, so the delete of such a row's older state must come first.
+            self.reject(rows, position, changes).await?;
             let end = position + changes.len() as u64;
             rows.acknowledge(std::mem::replace(&mut position, end)..end);
         }

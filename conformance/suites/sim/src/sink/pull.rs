@@ -21,25 +21,15 @@ impl Link {
         views: &[View],
         rows: &mut dyn BatchRows,
     ) -> Answer<Vec<Change>> {
-        let sim = self.sim.clone();
-        let lost = |error: PullError| {
-            if matches!(error, PullError::SourceLost(_)) {
-                sim.state().count("a snapshot lost during its write");
-            }
-            SinkError::Retryable(mz_sink_protocol::batch::Failure {
-                message: error.to_string(),
-                ..failure("rows-lost")
-            })
-        };
         let info = rows.info().clone();
         let mut changes: Vec<Change> = Vec::new();
         let most = self.dice.pick(&[1, 200, 64 << 10]);
         if self.dice.chance(100) {
             // Sometimes the sink reads the first rows, and then goes back to the beginning.
-            next(rows, most).await.map_err(lost)?;
+            next(rows, most).await.map_err(|error| self.lost(&error))?;
             rows.rewind();
         }
-        while let Some((at, chunk)) = next(rows, most).await.map_err(lost)? {
+        while let Some((at, chunk)) = next(rows, most).await.map_err(|error| self.lost(&error))? {
             if at != changes.len() as u64 {
                 let worker = self.worker;
                 self.sim
@@ -71,15 +61,35 @@ impl Link {
                 ));
             }
         }
+        Ok(changes)
+    }
+
+    /// Rejects the refused rows among `changes`, which begin at the position `first`.
+    pub(super) async fn reject(
+        &self,
+        rows: &mut dyn BatchRows,
+        first: u64,
+        changes: &[Change],
+    ) -> Answer<()> {
         let silent = self.sim.has_bug(ModelBug::SilentReject);
-        for (at, change) in changes.iter().enumerate().filter(|(_, c)| c.refused) {
-            if !silent || change.time % 4 > 0 {
-                poll_fn(|context| rows.poll_ready(context, Access::Reject(at as u64))).await;
-                rows.reject(at as u64, "model", "refused by the model")
-                    .map_err(lost)?;
+        for (at, change) in (first..).zip(changes) {
+            if change.refused && (!silent || change.time % 4 > 0) {
+                poll_fn(|context| rows.poll_ready(context, Access::Reject(at))).await;
+                rows.reject(at, "model", "refused by the model")
+                    .map_err(|error| self.lost(&error))?;
             }
         }
-        Ok(changes)
+        Ok(())
+    }
+
+    fn lost(&self, error: &PullError) -> SinkError {
+        if matches!(error, PullError::SourceLost(_)) {
+            self.sim.state().count("a snapshot lost during its write");
+        }
+        SinkError::Retryable(mz_sink_protocol::batch::Failure {
+            message: error.to_string(),
+            ..failure("rows-lost")
+        })
     }
 
     /// Only sinks for events need this key.

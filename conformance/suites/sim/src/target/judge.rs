@@ -245,7 +245,7 @@ impl Target {
             return if shown.is_none() {
                 Ok(())
             } else {
-                wrong(&None::<()>)
+                wrong(&format_args!("absent (rejected at {time})"))
             };
         }
         // A resync leaves rows that have not changed as they are, and a receiver may have got the same
