@@ -25,6 +25,7 @@ mod random;
 mod redis;
 mod refusal;
 pub mod release;
+mod resumes;
 mod search;
 mod target;
 mod traffic;

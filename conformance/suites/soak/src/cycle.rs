@@ -48,8 +48,7 @@ async fn in_new_worlds(cycles: Range<u32>, random: &mut Random, report: &mut Rep
         report.cycle_done();
     }
     for deployment in deployments {
-        let late = deployment.late_snapshots();
-        ensure!(late == 0, "{late} snapshots were asked for after a commit");
+        deployment.check_resumes()?;
         report.resumes += deployment.resumes();
         report.changes += deployment.finish().await?;
     }

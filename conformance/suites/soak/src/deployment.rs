@@ -20,6 +20,8 @@ pub struct Deployment {
     /// Written only once, because a worker that starts must not read an incomplete file.
     config: PathBuf,
     last: Option<Committed>,
+    /// The number of statements that Materialize had received when the first commit was seen.
+    statements_before_commit: usize,
     traffic: Arc<Traffic>,
     changes: Vec<JoinHandle<Result<u64>>>,
 }
@@ -65,6 +67,7 @@ impl Deployment {
             tables: made,
             config,
             last: None,
+            statements_before_commit: 0,
             traffic,
             changes,
         })
@@ -103,6 +106,8 @@ impl Deployment {
                 now.namespace == last.namespace && now.namespaces == last.namespaces,
                 "a snapshot has replaced {last:?}, now {now:?}"
             );
+        } else {
+            self.statements_before_commit = self.control.statements().len();
         }
         self.last.clone_from(&now);
         Ok(now)
@@ -143,13 +148,10 @@ impl Deployment {
         Ok(rows)
     }
 
-    /// How often a worker requested a snapshot after the first commit.
-    pub fn late_snapshots(&self) -> usize {
-        let statements = self.control.statements();
-        let subscribes = statements.iter().filter(|sql| sql.contains("SUBSCRIBE"));
-        let resumes = |sql: &&String| sql.contains("SNAPSHOT = false");
-        let after = subscribes.skip_while(|sql| !resumes(sql));
-        after.filter(|sql| !resumes(sql)).count()
+    /// Checks that all workers after the first commit have resumed.
+    pub fn check_resumes(&self) -> Result<()> {
+        let statements = &self.control.statements()[self.statements_before_commit..];
+        self.world.check_resumes(statements, self.tables.len())
     }
 
     /// How often a worker resumed without a snapshot.

@@ -112,7 +112,7 @@ fn finish(result: anyhow::Result<()>) -> ExitCode {
 async fn sim(options: &Options) -> ExitCode {
     let seed = options
         .seed
-        .unwrap_or_else(|| u64::from(std::process::id()));
+        .unwrap_or_else(|| e2e::Random::new().below(1 << 32));
     let mut report = Report::new(seed, options.cycles);
     let outcome = cycle::run(seed, options.cycles, &mut report).await;
     let is_well = report.finish(options.json, outcome.as_ref().err());

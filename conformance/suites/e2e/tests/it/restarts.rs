@@ -76,10 +76,7 @@ async fn twenty_crashes_at_random_points_lose_and_invent_nothing() {
     let mut host = world.host(&table).unwrap();
     world.caught_up(&table, &mut host).await.unwrap();
     if let Some(control) = world.control() {
-        let resumed = |sql: &String| sql.contains("SNAPSHOT = false");
-        let subscriptions = subscriptions(&control);
-        let mut after = subscriptions.iter().skip_while(|sql| !resumed(sql));
-        assert!(after.all(resumed), "{subscriptions:#?}");
+        world.check_resumes(&control.statements(), 1).unwrap();
     }
 }
 

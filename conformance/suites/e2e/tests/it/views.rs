@@ -73,10 +73,9 @@ async fn crashes_at_random_points_leave_all_views_at_one_moment() {
     writer.await.unwrap();
     world.all_caught_up(&all, &mut host).await.unwrap();
     if let Some(control) = world.control() {
-        let resumed = |sql: &String| sql.contains("SNAPSHOT = false");
-        let subscriptions = subscriptions(&control);
-        let mut after = subscriptions.iter().skip_while(|sql| !resumed(sql));
-        assert!(after.all(resumed), "{subscriptions:#?}");
+        world
+            .check_resumes(&control.statements(), all.len())
+            .unwrap();
     }
 }
 
