@@ -46,8 +46,14 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
 /// Runs the part of every test run.
 pub fn test(share: &share::Share) -> Result<()> {
     let program = program(&SINKS)?;
-    let soak =
-        |arguments: &[&str]| process::run(Command::new(program.get_program()).args(arguments));
+    let soak = |arguments: &[&str]| {
+        let mut command = Command::new(program.get_program());
+        // Only a full run tries new plans, so that `--rotation` repeats the plans of a default run.
+        if !share.is_full && std::env::var_os("E2E_SEED").is_none() {
+            command.env("E2E_SEED", (share.rotation + 1).to_string());
+        }
+        process::run(command.args(arguments))
+    };
     for target in ["sim", "postgres", "webhook", "resync"] {
         soak(&[target, "--cycles", share.soak_cycles])?;
     }
