@@ -140,6 +140,8 @@ fn a_released_policy_keeps_everything_that_decisions_depend_on() {
     for names in configurations() {
         let mut spec = resolve(names, OnViewError::Wait);
         spec.settings.allowed_objects = Some(vec!["db.tenant.*".into()]);
+        spec.keywords.insert(0, Keyword::RestartsSnapshots);
+        spec.keywords.insert(0, Keyword::TracksProgress);
         let config = SessionConfig {
             guarantee: spec.guarantee,
             on_history_loss: spec.settings.on_history_loss,

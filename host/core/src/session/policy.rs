@@ -91,7 +91,7 @@ impl SourcePolicy {
     #[doc(hidden)]
     pub fn to_spec(&self, config: &SessionConfig) -> SinkSpec {
         let (settings, mut keywords) = self.origin.clone();
-        keywords.retain(|keyword| matches!(keyword, Keyword::StoresState | Keyword::PreviousRows));
+        keywords.retain(|keyword| !matches!(keyword, Keyword::KeyViolations | Keyword::Volatile));
         keywords.extend(self.marks_violations.then_some(Keyword::KeyViolations));
         keywords.extend(self.is_target_volatile.then_some(Keyword::Volatile));
         let objects = config.views.iter().map(|view| view.object.as_str());
