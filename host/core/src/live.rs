@@ -142,6 +142,8 @@ impl Live {
                 name.clone_from(&columns[position].name);
             }
         }
+        let mut seen = std::collections::BTreeSet::new();
+        config.key.retain(|name| seen.insert(name.clone()));
         Self {
             config,
             stream: None,

@@ -1,6 +1,6 @@
 //! Records a change stream for `test --stream`.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -66,7 +66,6 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     let view = view.map_err(|error| failed(error.into()))?;
     let key = view.key_names();
     let cannot = |error| unwritable(options.out, &error);
-    let file = File::create(options.out).map_err(cannot)?;
     let columns = format!(
         "SELECT name, type, type_oid, type_mod, nullable FROM mz_catalog.mz_columns WHERE id = {} \
          ORDER BY position",
@@ -79,7 +78,7 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
         key: &key,
         server: source.version().unwrap_or_default().to_owned(),
         options: &options,
-        file: BufWriter::new(file),
+        file: BufWriter::new(File::create(options.out).map_err(cannot)?),
         names: Vec::new(),
         types: Vec::new(),
         rows: 0,
@@ -90,11 +89,17 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     config.cluster = options.cluster.map(String::from);
     source.memory_budget.get_or_insert_default();
     let side = source.unconnected();
-    let read = PresentRead::plan(&mut source, side, &found, &view, &config);
-    let read = read.await.map_err(failed)?;
     let is_done = |it: &Recording<'_>| it.until.is_some_and(|until| Instant::now() >= until);
-    let read = read.run(&mut source, &mut recording, is_done);
-    read.await.map_err(|RecordError(failure)| failure)?;
+    let result = match PresentRead::plan(&mut source, side, &found, &view, &config).await {
+        Ok(read) => read.run(&mut source, &mut recording, is_done).await,
+        Err(error) => Err(error.into()),
+    };
+    // A recording cannot be played without its whole snapshot. A device or a link is not removed.
+    let is_file = fs::symlink_metadata(options.out).is_ok_and(|metadata| metadata.is_file());
+    if recording.until.is_none() && is_file {
+        let _ = fs::remove_file(options.out);
+    }
+    result.map_err(|RecordError(failure)| failure)?;
     if recording.until.is_none() {
         let error = io::Error::other("a view of constants has no changes to record");
         return Err(cannot(error).advise("put its rows into a scenario"));

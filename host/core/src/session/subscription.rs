@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use super::connection::{Connection, SourceError, Step};
 use super::{Command, Now, SessionError, SourceCommand, SourceEvent};
-use crate::classify::{ErrorClass, Phase, classify};
+use crate::classify::{ErrorClass, Phase, classify, is_dropped_id};
 use crate::decode::Fields;
 use crate::fetch::Fetch;
 use crate::scan::{NarrowError, ProgressRow, Scan};
@@ -169,8 +169,10 @@ impl ViewReader {
             }
             Ok(_) => Ok(None),
             Err(SourceError::Server(phase, mut error)) => {
-                let class = classify(phase, error.code.as_deref(), &error.message);
-                if class == ErrorClass::Fatal {
+                let mut class = classify(phase, error.code.as_deref(), &error.message);
+                if is_dropped_id(&error) {
+                    class = ErrorClass::ObjectDropped;
+                } else if class == ErrorClass::Fatal {
                     self.scan.redact(&mut error);
                 }
                 Err(SessionError::Server { class, error }.in_relation(&self.scan.relation.name))

@@ -202,6 +202,14 @@ async fn a_query_is_shown_in_texts_and_keys_make_it_upserts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_key_column_counts_once() {
+    let world = World::start().await.unwrap();
+    let table = table(&world).await;
+    let mut tail = Tail::start(&world, &[&table.name, "--key", "k,K"]);
+    assert_eq!(tail.until("k", 2.into())[0]["op"], "put");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn it_begins_and_ends_when_it_is_told_to() {
     let world = World::start().await.unwrap();
     let table = table(&world).await;

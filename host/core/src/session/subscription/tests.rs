@@ -41,15 +41,19 @@ fn piece(reader: &mut ViewReader, rows: Vec<Row>) -> Vec<String> {
     times
 }
 
-fn refuse(reader: &mut ViewReader, message: &str) -> Result<(), SessionError> {
-    let error = ServerError {
+fn server_error(message: &str) -> ServerError {
+    ServerError {
         kind: ErrorKind::Server,
         code: Some("XX000".into()),
         message: message.into(),
         detail: None,
         hint: None,
-    };
-    (reader.handle(Now::ZERO, SourceEvent::Fetched(Err(error)))).map(drop)
+    }
+}
+
+fn refuse(reader: &mut ViewReader, message: &str) -> Result<(), SessionError> {
+    let refused = SourceEvent::Fetched(Err(server_error(message)));
+    reader.handle(Now::ZERO, refused).map(drop)
 }
 
 #[test]
@@ -93,4 +97,15 @@ fn a_bound_that_is_refused_for_constants_is_dropped_once() {
     refuse(&mut reader, &refusal).unwrap();
     assert!(statements(&mut reader)[2].ends_with("AS OF 10"));
     refuse(&mut reader, &refusal).unwrap_err();
+}
+
+#[test]
+fn an_object_that_vanishes_between_pieces_is_reported_as_dropped() {
+    let mut reader = ViewReader::new(scan(false, None));
+    reader.open_piece(Now::ZERO);
+    let begun = SourceEvent::Ran(Ok(Table::default()));
+    reader.handle(Now::ZERO, begun).unwrap();
+    let declared = SourceEvent::Ran(Err(server_error("invalid id u7")));
+    let error = reader.handle(Now::ZERO, declared).map(drop).unwrap_err();
+    assert_eq!(error.code(), "object-dropped");
 }

@@ -65,6 +65,20 @@ async fn a_recorded_stream_has_other_values_and_can_be_played() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recording_without_a_complete_snapshot_leaves_no_file() {
+    let (world, _) = World::controlled().await.unwrap();
+    let view = "CREATE MATERIALIZED VIEW one AS SELECT 1 AS id";
+    world.sql(&[view]).await.unwrap();
+    let file = world.file("one.jsonl");
+    let out = format!("--out={}", file.display());
+    let arguments = ["record", "one", "--key=id", &out, "--url", world.url()];
+    let host = Host::start_with(&arguments.map(AsRef::as_ref), file.parent().unwrap()).unwrap();
+    let ended = host.end(PATIENCE).await.unwrap();
+    ended.assert(1, &["no changes to record"]);
+    assert!(!file.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn sql_that_is_typed_reaches_the_target() {
     let kit = Kit::new("kv-rust", KV);
