@@ -333,6 +333,8 @@ async fn what_a_checkpoint_means_for_a_run_is_told() {
     let config = world.config(&table).unwrap();
     let mut host = world.host_with(&config).unwrap();
     world.caught_up(&table, &mut host).await.unwrap();
+    // Only a second commit proves that the snapshot has entered the ledger.
+    world.caught_up(&table, &mut host).await.unwrap();
     host.kill_9().unwrap();
     let other_key = edited(&config, "key = [\"k\"]", "key = [\"v\"]");
     has(

@@ -89,6 +89,8 @@ async fn a_restart_resumes_at_the_frontier_without_the_snapshot() {
     world.sql(&[&insert(1)]).await.unwrap();
     let mut host = world.host(&table).unwrap();
     world.caught_up(&table, &mut host).await.unwrap();
+    // Only a second commit proves that the snapshot has entered the ledger.
+    world.caught_up(&table, &mut host).await.unwrap();
     assert_eq!(subscriptions(&control).len(), 1);
     for restart in 1..4 {
         host.kill_9().unwrap();

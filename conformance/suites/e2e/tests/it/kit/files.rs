@@ -67,7 +67,7 @@ async fn a_recorded_stream_has_other_values_and_can_be_played() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recording_without_a_complete_snapshot_leaves_no_file() {
     let (world, _) = World::controlled().await.unwrap();
-    let view = "CREATE MATERIALIZED VIEW one AS SELECT 1 AS id";
+    let view = "CREATE VIEW one (id) AS VALUES (1)";
     world.sql(&[view]).await.unwrap();
     let file = world.file("one.jsonl");
     let out = format!("--out={}", file.display());
