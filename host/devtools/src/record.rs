@@ -1,7 +1,7 @@
 //! Records a change stream for `test --stream`.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::fs::File;
+use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -40,6 +40,15 @@ fn unwritable(out: &Path, error: &io::Error) -> Failure {
     Failure::failed("output", format!("{}: {error}", out.display()))
 }
 
+/// Creates an unnamed file for the snapshot, so that `out` is untouched if the snapshot fails.
+fn snapshot_file(out: &Path) -> io::Result<File> {
+    match tempfile::tempfile_in(out.with_file_name(".")) {
+        // An existing file, such as /dev/stdout, can be writable although its directory is not.
+        Err(_) if out.exists() => tempfile::tempfile(),
+        created => created,
+    }
+}
+
 /// Records an object, and returns the number of rows.
 ///
 /// # Errors
@@ -66,6 +75,7 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     let view = view.map_err(|error| failed(error.into()))?;
     let key = view.key_names();
     let cannot = |error| unwritable(options.out, &error);
+    let file = snapshot_file(options.out).map_err(cannot)?;
     let columns = format!(
         "SELECT name, type, type_oid, type_mod, nullable FROM mz_catalog.mz_columns WHERE id = {} \
          ORDER BY position",
@@ -78,7 +88,7 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
         key: &key,
         server: source.version().unwrap_or_default().to_owned(),
         options: &options,
-        file: BufWriter::new(File::create(options.out).map_err(cannot)?),
+        file: BufWriter::new(file),
         names: Vec::new(),
         types: Vec::new(),
         rows: 0,
@@ -89,17 +99,11 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     config.cluster = options.cluster.map(String::from);
     source.memory_budget.get_or_insert_default();
     let side = source.unconnected();
+    let read = PresentRead::plan(&mut source, side, &found, &view, &config);
+    let read = read.await.map_err(failed)?;
     let is_done = |it: &Recording<'_>| it.until.is_some_and(|until| Instant::now() >= until);
-    let result = match PresentRead::plan(&mut source, side, &found, &view, &config).await {
-        Ok(read) => read.run(&mut source, &mut recording, is_done).await,
-        Err(error) => Err(error.into()),
-    };
-    // A recording cannot be played without its whole snapshot. A device or a link is not removed.
-    let is_file = fs::symlink_metadata(options.out).is_ok_and(|metadata| metadata.is_file());
-    if recording.until.is_none() && is_file {
-        let _ = fs::remove_file(options.out);
-    }
-    result.map_err(|RecordError(failure)| failure)?;
+    let read = read.run(&mut source, &mut recording, is_done);
+    read.await.map_err(|RecordError(failure)| failure)?;
     if recording.until.is_none() {
         let error = io::Error::other("a view of constants has no changes to record");
         return Err(cannot(error).advise("put its rows into a scenario"));
@@ -162,6 +166,10 @@ impl Recording<'_> {
         }
         // The second progress closes the snapshot.
         if self.progress > 1 && self.until.is_none() {
+            let out = BufWriter::new(File::create(self.options.out)?);
+            let mut snapshot = std::mem::replace(&mut self.file, out).into_inner()?;
+            snapshot.rewind()?;
+            io::copy(&mut snapshot, &mut self.file)?;
             self.until = Some(Instant::now() + self.options.duration);
         }
         let values = self.types.iter().enumerate().map(|(at, ty)| {

@@ -65,17 +65,18 @@ async fn a_recorded_stream_has_other_values_and_can_be_played() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recording_without_a_complete_snapshot_leaves_no_file() {
+async fn a_recording_without_a_complete_snapshot_keeps_the_earlier_file() {
     let (world, _) = World::controlled().await.unwrap();
     let view = "CREATE VIEW one (id) AS VALUES (1)";
     world.sql(&[view]).await.unwrap();
     let file = world.file("one.jsonl");
+    std::fs::write(&file, "earlier").unwrap();
     let out = format!("--out={}", file.display());
     let arguments = ["record", "one", "--key=id", &out, "--url", world.url()];
     let host = Host::start_with(&arguments.map(AsRef::as_ref), file.parent().unwrap()).unwrap();
     let ended = host.end(PATIENCE).await.unwrap();
     ended.assert(1, &["no changes to record"]);
-    assert!(!file.exists());
+    assert_eq!(std::fs::read_to_string(file).unwrap(), "earlier");
 }
 
 #[tokio::test(flavor = "multi_thread")]
