@@ -67,22 +67,25 @@ impl<T: Target> Scenario<T> {
         }
         self.set_verifies(true).await?;
         // This also makes the worker forget the keys of earlier repairs.
-        self.await_match().await?;
+        self.await_match(0).await?;
+        let mut edits = 1;
         if self.target.traits().is_shared && random.below(3) == 0 {
             self.write_normalized_key().await?;
         } else if random.below(4) == 0 {
             self.restore_older(random).await?;
         } else {
-            for _ in 0..=random.below(2) {
+            edits += random.below(2);
+            for _ in 0..edits {
                 self.damage_row(random).await?;
             }
         }
-        self.await_match().await?;
+        self.await_match(edits).await?;
         self.set_verifies(false).await
     }
 
-    /// Follows the worker's advice until it says that the target matches, and that is true.
-    async fn await_match(&mut self) -> Result<()> {
+    /// Follows the worker's advice until it says that the target matches, and that is true. The
+    /// target was damaged in `edits` separate steps.
+    async fn await_match(&mut self, mut edits: u64) -> Result<()> {
         let started = Instant::now();
         loop {
             let last = self.next_verification().await?;
@@ -96,6 +99,11 @@ impl<T: Target> Scenario<T> {
             );
             if last["result"] == "differs" && !difference.is_right() {
                 let advice = last["text"].as_str().context("an alert has no text")?;
+                // A comparison between two edits leaves the second one to the worker's next round.
+                if edits > 1 && advice.contains("only since a repair") {
+                    edits -= 1;
+                    continue;
+                }
                 ensure!(
                     !advice.contains("did not correct"),
                     "the worker's repair has no effect\n{difference:?}"
