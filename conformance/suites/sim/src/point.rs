@@ -3,6 +3,8 @@
 use crate::ids::WorkerId;
 use crate::profile::{Blow, Fault};
 use crate::state::Shared;
+use crate::target::Commit;
+use crate::world::view_name;
 
 /// A point in a command. Here, a worker may be killed, or paused until it is woken.
 pub(crate) async fn point(sim: &Shared, id: WorkerId, at: &str) {
@@ -23,10 +25,7 @@ pub(crate) async fn point(sim: &Shared, id: WorkerId, at: &str) {
         )
     };
     if die {
-        sim.note(format_args!("worker {id} dies at: {at}"));
-        sim.state().count("death at a point");
-        sim.state().workers[id].kill();
-        return std::future::pending().await;
+        return crash(sim, id, at).await;
     }
     if stop {
         sim.note(format_args!("worker {id} stands still at: {at}"));
@@ -40,4 +39,43 @@ pub(crate) async fn point(sim: &Shared, id: WorkerId, at: &str) {
         }
         woken.await;
     }
+}
+
+/// The point at which a write's rows are in the target, but its checkpoint is not.
+///
+/// A worker that dies here during a snapshot or resync leaves rows that its successor does not expect:
+/// the successor may read at an earlier time, or find that the swap behind the resync was rolled back.
+pub(crate) async fn before_commit(sim: &Shared, id: WorkerId, commit: &Commit) {
+    const AT: &str = "rows written";
+    let has_whole_views = !commit.info.snapshot_of.is_empty() || !commit.resync_of.is_empty();
+    let is_interrupted = {
+        let mut state = sim.state();
+        has_whole_views
+            && state.profile.interrupts_snapshots
+            && state.may(Fault::Kill)
+            && state.dice.chance(700)
+    };
+    if !is_interrupted {
+        return point(sim, id, AT).await;
+    }
+    sim.state().count("an interrupted snapshot");
+    if let Some(view) = commit.resync_of.first()
+        && sim.state().may(Fault::Swap)
+    {
+        let view = view_name(*view as usize);
+        sim.note(format_args!("{view} is another object now"));
+        let state = &mut *sim.state();
+        state.count("a swap during a resync");
+        let alters = state.profile.swaps_columns;
+        state.world.swap(&view, alters, &mut state.dice);
+    }
+    crash(sim, id, AT).await;
+}
+
+/// Kills the calling worker, and never returns.
+async fn crash(sim: &Shared, id: WorkerId, at: &str) {
+    sim.note(format_args!("worker {id} dies at: {at}"));
+    sim.state().count("death at a point");
+    sim.state().workers[id].kill();
+    std::future::pending().await
 }

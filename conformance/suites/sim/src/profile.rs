@@ -63,6 +63,8 @@ pub(crate) struct Profile {
     pub(crate) keys: u64,
     /// Whether rows return to earlier values, which hides a change from a comparison of states.
     pub(crate) reverts: bool,
+    /// Whether workers often die between the rows of a snapshot or resync and its commit.
+    pub(crate) interrupts_snapshots: bool,
     /// The number of views that never change. These are the first ones.
     pub(crate) constant: usize,
     /// The steps at which the first view is swapped with another object, or back.
@@ -137,7 +139,21 @@ impl Profile {
         if profile.kind == Kind::Convergent && profile.ledgers.is_some() && dice.chance(400) {
             profile.lease(&mut dice);
         }
+        profile.draw_interruptions(&mut dice);
         profile
+    }
+
+    /// Random crashes too rarely leave a whole uncommitted snapshot in a target without transactions.
+    fn draw_interruptions(&mut self, dice: &mut Dice) {
+        let is_eligible = self.kind != Kind::Transactional && !self.keeps_holds && !self.reverts;
+        self.interrupts_snapshots = is_eligible && dice.chance(300);
+        if self.interrupts_snapshots {
+            self.faults = self.faults.with(Fault::Kill);
+            if self.envelope == Envelope::Diff && self.result_limit.is_none() {
+                // With few keys, a change often has the same key and position as a snapshot's row.
+                self.keys = 2;
+            }
+        }
     }
 
     /// Whether the sink has no compare-and-set, so that the host fences it with a lease.
@@ -205,6 +221,7 @@ impl Profile {
             fat_value: if fat { 60_000 } else { 0 },
             keys: if fat { 30 } else { dice.pick(&[2, 4, 12]) },
             reverts: false,
+            interrupts_snapshots: false,
             history,
             commit_interval: Duration::from_millis(dice.pick(&[0, 0, 300, 2_000])),
             idle_commit_interval: Duration::from_millis(dice.pick(&[200, 1_000, 5_000])),

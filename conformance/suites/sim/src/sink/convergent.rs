@@ -7,7 +7,7 @@ use mz_sink_protocol::batch::SinkError;
 use super::link::{Answer, Link, failure, replace};
 use super::pull::is_put;
 use crate::bug::ModelBug;
-use crate::point::point;
+use crate::point::{before_commit, point};
 use crate::target::{Change, Commit, Doc, Store};
 use crate::wire;
 use crate::world::Key;
@@ -52,7 +52,7 @@ impl Link {
             point(&self.sim, self.worker, "documents").await;
             self.upsert(request).await?;
         }
-        point(&self.sim, self.worker, "documents written").await;
+        before_commit(&self.sim, self.worker, &commit).await;
         if early {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use mz_sink_protocol::types::Envelope;
 
 use super::link::{Answer, Link, failure, replace};
 use crate::bug::ModelBug;
-use crate::point::point;
+use crate::point::{before_commit, point};
 use crate::profile::Fault;
 use crate::target::{Change, Commit, Effect, Store, Subject};
 use crate::wire;
@@ -20,12 +20,7 @@ impl Link {
         rows: &mut dyn BatchRows,
     ) -> Answer<()> {
         let stored = self.sim.state().profile.stored;
-        // These bugs show mostly in what a worker sends that lost its epoch.
-        let late = [
-            ModelBug::ClaimWithoutCompare,
-            ModelBug::SnapshotKeysAsChanges,
-        ];
-        if !stored && !late.into_iter().any(|bug| self.sim.has_bug(bug)) {
+        if !stored && !self.sim.has_bug(ModelBug::ClaimWithoutCompare) {
             let found = self.read().await?;
             if found != commit.expected {
                 return Err(SinkError::Conflict(found));
@@ -49,7 +44,7 @@ impl Link {
             let end = position + changes.len() as u64;
             rows.acknowledge(std::mem::replace(&mut position, end)..end);
         }
-        point(&self.sim, self.worker, "effects delivered").await;
+        before_commit(&self.sim, self.worker, &commit).await;
         let advances = commit.info.committed != Some(commit.info.upper);
         let may_defer = advances && commit.info.rows > 0 && self.sim.state().may(Fault::Retryable);
         if may_defer && !early && self.dice.chance(400) {

@@ -4,14 +4,14 @@ use mz_sink_protocol::batch::SinkError;
 
 use super::link::{Answer, Link, failure};
 use super::pull::is_put;
-use crate::point::point;
+use crate::point::{before_commit, point};
 use crate::target::{Change, Commit, Doc, Target};
 use crate::wire;
 
 impl Link {
     pub(super) async fn overwrite(&mut self, commit: Commit, changes: Vec<Change>) -> Answer<()> {
         let upper = commit.info.upper;
-        for view in commit.info.snapshot_of {
+        for &view in &commit.info.snapshot_of {
             if self.sim.state().profile.settings.schema.shares_target() {
                 self.sim.broken("a shared target is cleared".into());
             }
@@ -30,6 +30,7 @@ impl Link {
             })
             .await?;
         }
+        before_commit(&self.sim, self.worker, &commit).await;
         Ok(())
     }
 
