@@ -104,7 +104,7 @@ impl Director {
 
     /// Whether a worker is started in an empty slot now.
     fn starts(&self, index: usize) -> bool {
-        let mut state = self.sim.state();
+        let state = &mut *self.sim.state();
         match state.profile.strike {
             // During an outage, workers are rarely started.
             None if state.world.is_out(self.sim.millis()) => state.dice.chance(20),
@@ -114,7 +114,8 @@ impl Director {
                 1 => state.dice.chance(80),
                 _ => false,
             },
-            None => state.dice.chance(250),
+            None if self.places.iter().all(Option::is_none) => state.dice.chance(250),
+            None => state.dice.chance(state.profile.rival_rate),
             // The second worker takes over from one that is paused.
             Some(_) => index == 0 || state.workers.iter().any(Worker::is_paused),
         }

@@ -12,6 +12,7 @@ use mz_sink_driver::{
 use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::dead_letter::Refused;
+use mz_sink_protocol::ledger::GapCause;
 use mz_sink_protocol::release::SegmentId;
 use mz_sink_protocol::session::{Notice, OnKeyViolation, Outcome, ReadPlan, SessionConfig};
 use mz_sink_protocol::steer::{Operator, SteerError, ask_for_snapshot};
@@ -240,6 +241,9 @@ fn hear(sim: &Shared, id: WorkerId, target: TargetId, notice: &Notice) {
             Notice::ClaimLost { .. } => state.workers[id].claims_lost += 1,
             Notice::ViewFailed { .. } => state.count("waiting for a healthy view"),
             Notice::HoldingHistory { .. } => state.count("holding history"),
+            Notice::GapClosed(gap) if gap.resync && gap.cause == GapCause::Swap.name() => {
+                state.count("a resync after a swap");
+            }
             Notice::GapClosed(gap) if gap.resync => state.count("a resync"),
             Notice::SnapshotInstead { .. } => state.count("a snapshot instead of a resync"),
             Notice::ReadPlanned { plan, .. } => state.count(match plan {

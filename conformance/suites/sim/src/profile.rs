@@ -15,6 +15,7 @@ use crate::dice::Dice;
 mod faults;
 mod keys;
 mod ledger;
+mod pacing;
 
 pub(crate) use faults::{Blow, Fault, Faults, Strike};
 pub(crate) use keys::Duplicates;
@@ -54,6 +55,12 @@ pub(crate) struct Profile {
     /// Whether the host keeps the checkpoint. Only sinks for events and leased sinks need this.
     pub(crate) stored: bool,
     pub(crate) faults: Faults,
+    /// The probability that a step injects the fault that it has picked, in thousandths.
+    pub(crate) fault_rate: u64,
+    /// The probability that a step starts a worker beside another one, in thousandths.
+    pub(crate) rival_rate: u64,
+    /// The probability that the server chooses a past time for a subscription, in thousandths.
+    pub(crate) past_read_rate: u64,
     /// The probability that a command gets a fault, in thousandths.
     pub(crate) trouble: u64,
     /// The probability that a worker crashes at a point in a command, in thousandths.
@@ -140,20 +147,8 @@ impl Profile {
             profile.lease(&mut dice);
         }
         profile.draw_interruptions(&mut dice);
+        profile.draw_fault_rate(&mut dice);
         profile
-    }
-
-    /// Random crashes too rarely leave a whole uncommitted snapshot in a target without transactions.
-    fn draw_interruptions(&mut self, dice: &mut Dice) {
-        let is_eligible = self.kind != Kind::Transactional && !self.keeps_holds && !self.reverts;
-        self.interrupts_snapshots = is_eligible && dice.chance(300);
-        if self.interrupts_snapshots {
-            self.faults = self.faults.with(Fault::Kill);
-            if self.envelope == Envelope::Diff && self.result_limit.is_none() {
-                // With few keys, a change often has the same key and position as a snapshot's row.
-                self.keys = 2;
-            }
-        }
     }
 
     /// Whether the sink has no compare-and-set, so that the host fences it with a lease.
@@ -216,6 +211,9 @@ impl Profile {
             },
             netted: upsert && (kind == Kind::Convergent || dice.chance(500)),
             faults,
+            fault_rate: 600,
+            rival_rate: 250,
+            past_read_rate: 300,
             trouble: dice.pick(&[20, 60, 150]),
             deadly: dice.pick(&[1, 5, 20]),
             fat_value: if fat { 60_000 } else { 0 },

@@ -19,7 +19,7 @@ pub(crate) fn cause(sim: &Shared) {
         let state = &mut *state;
         let fault = state.dice.pick(state.profile.possible_faults());
         let mut dice = state.dice.fork();
-        if !state.may(fault) || !dice.chance(600) {
+        if !state.may(fault) || !dice.chance(state.profile.fault_rate) {
             return;
         }
         (fault, happen(state, fault, now, &mut dice), dice)

@@ -73,6 +73,7 @@ fn every_kind_of_trouble_does_happen() {
         "a snapshot lost during its write",
         "an interrupted snapshot",
         "a resync",
+        "a resync after a swap",
         "a swap during a resync",
         "a piece",
         "a takeover from a busy worker",

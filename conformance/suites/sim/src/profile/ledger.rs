@@ -21,7 +21,7 @@ const TAMPERING: [Fault; 4] = [
 ];
 
 /// The faults that the ledger's rules are about. Some runs have only these, so that they meet often.
-const FOCUSED: [Fault; 7] = [
+pub(super) const FOCUSED: [Fault; 7] = [
     Fault::Kill,
     Fault::Pause,
     Fault::Rivals,

@@ -59,7 +59,7 @@ impl Subscription {
         let as_of = match self.cursor.subscribe.as_of {
             Some(as_of) => as_of,
             // A read is never earlier than a hold that was opened before it.
-            None if world.holds.is_empty() && dice.chance(300) => {
+            None if world.holds.is_empty() && dice.chance(world.past_read_rate) => {
                 dice.within(since.min(world.clock)..=world.clock)
             }
             None => world.clock,

@@ -44,6 +44,7 @@ pub(crate) struct World {
     pub(super) next_value: u64,
     views: usize,
     pub(super) fat_value: usize,
+    pub(super) past_read_rate: u64,
     /// `max_result_size`, in rows.
     pub(super) result_limit: Option<u64>,
     /// Times in milliseconds since the start. Until then, connections fail, credentials are
@@ -80,6 +81,7 @@ impl World {
             next_value: 1,
             views: profile.views,
             fat_value: profile.fat_value,
+            past_read_rate: profile.past_read_rate,
             result_limit: profile.result_limit,
             down_until: 0,
             refused_until: 0,
