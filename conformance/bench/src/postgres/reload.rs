@@ -98,6 +98,7 @@ pub async fn measure(arguments: &Arguments) -> Result<()> {
 
 async fn reload(program: &Program, target: &Target, rows: u64) -> Result<Vec<Step>> {
     target.drop_tables().await?;
+    target.settle().await?;
     let server = Server::start(Options::default()).await?;
     let control = server.control();
     let mut time = create_table(&control, rows)?;
