@@ -50,10 +50,8 @@ pub(crate) async fn before_commit(sim: &Shared, id: WorkerId, commit: &Commit) {
     let has_whole_views = !commit.info.snapshot_of.is_empty() || !commit.resync_of.is_empty();
     let is_interrupted = {
         let mut state = sim.state();
-        has_whole_views
-            && state.profile.interrupts_snapshots
-            && state.may(Fault::Kill)
-            && state.dice.chance(700)
+        let rate = state.profile.interruption_rate.filter(|_| has_whole_views);
+        state.may(Fault::Kill) && rate.is_some_and(|rate| state.dice.chance(rate))
     };
     if !is_interrupted {
         return point(sim, id, AT).await;

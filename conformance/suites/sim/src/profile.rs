@@ -70,8 +70,8 @@ pub(crate) struct Profile {
     pub(crate) keys: u64,
     /// Whether rows return to earlier values, which hides a change from a comparison of states.
     pub(crate) reverts: bool,
-    /// Whether workers often die between the rows of a snapshot or resync and its commit.
-    pub(crate) interrupts_snapshots: bool,
+    /// The probability that a worker dies just before it commits a snapshot or resync, in thousandths.
+    pub(crate) interruption_rate: Option<u64>,
     /// The number of views that never change. These are the first ones.
     pub(crate) constant: usize,
     /// The steps at which the first view is swapped with another object, or back.
@@ -219,7 +219,7 @@ impl Profile {
             fat_value: if fat { 60_000 } else { 0 },
             keys: if fat { 30 } else { dice.pick(&[2, 4, 12]) },
             reverts: false,
-            interrupts_snapshots: false,
+            interruption_rate: None,
             history,
             commit_interval: Duration::from_millis(dice.pick(&[0, 0, 300, 2_000])),
             idle_commit_interval: Duration::from_millis(dice.pick(&[200, 1_000, 5_000])),

@@ -11,22 +11,32 @@ impl Profile {
     /// Aims crashes at snapshots and resyncs, because random ones rarely leave their rows in a target.
     pub(super) fn draw_interruptions(&mut self, dice: &mut Dice) {
         let is_eligible = self.kind != Kind::Transactional && !self.keeps_holds && !self.reverts;
-        self.interrupts_snapshots = is_eligible && dice.chance(400);
-        if !self.interrupts_snapshots {
+        if !is_eligible || !dice.chance(400) {
             return;
         }
+        self.interruption_rate = Some(700);
         // Lost history would cause another snapshot, which hides what the interrupted one has left.
         (self.history, self.settings.holds) = (3_600_000, Holds::Never);
-        self.past_read_rate = 900;
-        if self.ledgers.is_some() && (self.envelope == Envelope::Upsert || !self.adds_columns) {
-            let kept = FOCUSED.into_iter().filter(|fault| self.faults.has(*fault));
-            self.faults = kept.fold(Faults::default().with(Fault::Swap), Faults::with);
+        match (self.ledgers, self.envelope) {
+            (None, Envelope::Diff) => self.repeat_first_snapshot(),
+            (Some(_), envelope) if envelope == Envelope::Upsert || !self.adds_columns => {
+                let kept = FOCUSED.into_iter().filter(|fault| self.faults.has(*fault));
+                self.faults = kept.fold(Faults::default().with(Fault::Swap), Faults::with);
+            }
+            _ => {}
         }
         self.faults = self.faults.with(Fault::Kill);
-        if self.envelope == Envelope::Diff && self.result_limit.is_none() {
-            // With few keys, a change often has the same key and position as a snapshot's row.
-            self.keys = 2;
-        }
+    }
+
+    /// Makes an event sink deliver snapshots at many times, and then the changes of those times.
+    fn repeat_first_snapshot(&mut self) {
+        (self.interruption_rate, self.faults) = (Some(900), Faults::default());
+        // A successor reads at an earlier time only if the server chooses the time, which it does for a
+        // single view without slices.
+        (self.views, self.constant, self.past_read_rate) = (1, 0, 900);
+        (self.result_limit, self.settings.memory_budget) = (None, None);
+        // With few keys, a change often has the same key and position as a snapshot's row.
+        self.keys = 2;
     }
 
     /// Slows down most runs that have only the ledger's faults. Almost every pick is a fault there, so

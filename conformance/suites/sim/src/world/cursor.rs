@@ -60,7 +60,12 @@ impl Subscription {
             Some(as_of) => as_of,
             // A read is never earlier than a hold that was opened before it.
             None if world.holds.is_empty() && dice.chance(world.past_read_rate) => {
-                dice.within(since.min(world.clock)..=world.clock)
+                let since = since.min(world.clock);
+                let time = dice.within(since..=world.clock);
+                // Bugs are most likely when a snapshot has the same time as a change.
+                let mut earlier = world.shards[self.object.shard].history.range(since..=time);
+                let change = earlier.next_back().filter(|_| dice.chance(700));
+                change.map_or(time, |(time, _)| *time)
             }
             None => world.clock,
         };
