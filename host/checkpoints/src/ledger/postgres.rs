@@ -75,19 +75,11 @@ pub struct PostgresLedger {
 }
 
 impl PostgresLedger {
-    /// Uses the connection that the operator calls `name`. Does not connect yet.
+    /// Uses the connection that the operator calls `name`. Does not connect yet. The `keys` can
+    /// change.
     ///
     /// # Panics
     /// Outside of a Tokio runtime.
-    pub fn new(sink_id: String, name: String, connect: ConnectSource) -> Self {
-        let keys = LedgerKeys {
-            own: sink_id,
-            borrowed: None,
-        };
-        Self::following(Arc::new(Mutex::new(keys)), name, connect)
-    }
-
-    /// [`Self::new`] with keys that can change.
     pub fn following(keys: Arc<Mutex<LedgerKeys>>, name: String, connect: ConnectSource) -> Self {
         Self {
             keys,

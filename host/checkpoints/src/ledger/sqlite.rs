@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mz_sink_driver::ledger::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
-use mz_sink_protocol::ledger::Manifest;
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _, TransactionBehavior};
 
 use super::signed;
@@ -115,11 +114,6 @@ impl Database {
         Ok(manifest.optional()?)
     }
 
-    fn lists(&mut self, tag: &str) -> bool {
-        let stored = self.load().ok().flatten();
-        stored.is_some_and(|it| Manifest::parse(&it.json).is_ok_and(|it| it.belongs_to(Some(tag))))
-    }
-
     fn commit(&mut self, update: &Update) -> Result<bool, Error> {
         if update.expected.is_none() {
             self.create()?;
@@ -210,22 +204,14 @@ impl Database {
 #[derive(Clone, Debug)]
 pub struct FileLedger {
     database: Arc<Mutex<Database>>,
-    alternatives: Arc<[PathBuf]>,
 }
 
 impl FileLedger {
-    /// Uses `path`, unless one of `alternatives` turns out to belong to the checkpoint.
-    pub fn new(path: PathBuf, alternatives: Vec<PathBuf>) -> Self {
+    /// Uses the file at `path`, which the first commit creates.
+    pub fn new(path: PathBuf) -> Self {
         Self {
             database: Arc::new(Mutex::new(Database::new(path))),
-            alternatives: alternatives.into(),
         }
-    }
-
-    /// The file in use. Blocks during an operation.
-    pub fn path(&self) -> PathBuf {
-        let database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
-        database.path.clone()
     }
 
     /// Continues with another file. Blocks during an operation.
@@ -269,15 +255,8 @@ impl FileLedger {
 }
 
 impl LedgerStore for FileLedger {
-    fn load<'a>(&'a mut self, tag: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>> {
-        let (tag, alternatives) = (tag.map(str::to_owned), self.alternatives.clone());
-        self.run(move |database| {
-            if let Some(tag) = tag.filter(|tag| !alternatives.is_empty() && !database.lists(tag)) {
-                let mut others = alternatives.iter().cloned().map(Database::new);
-                if let Some(other) = others.find_map(|mut it| it.lists(&tag).then_some(it)) {
-                    *database = other;
-                }
-            }
+    fn load<'a>(&'a mut self, _: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>> {
+        self.run(|database| {
             let manifest = database.load()?;
             if manifest.is_none() {
                 // A folder that cannot be written is reported before any rows are read.

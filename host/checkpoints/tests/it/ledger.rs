@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
-use mz_sink_checkpoints::ledger::{FileLedger, PostgresLedger};
+use mz_sink_checkpoints::ledger::{FileLedger, LedgerKeys, PostgresLedger};
 use mz_sink_connect::{ConnectOptions, Names};
 use mz_sink_driver::ledger::{LedgerStore, MemoryLedger, StoreError, StoredManifest, Update};
 
@@ -94,7 +94,7 @@ async fn contract<S: LedgerStore>(open: impl Fn() -> S, mut other: S) {
 #[tokio::test]
 async fn a_file_keeps_the_contract() {
     let folder = tempfile::tempdir().unwrap();
-    let open = |name| FileLedger::new(folder.path().join("new").join(name), Vec::new());
+    let open = |name| FileLedger::new(folder.path().join("new").join(name));
     contract(|| open("a"), open("b")).await;
     let mode = fs::metadata(folder.path().join("new/b"))
         .unwrap()
@@ -112,7 +112,11 @@ async fn postgres_keeps_the_contract() {
         let connect = move || {
             ConnectOptions::parse(Names::materialize(), &url, None).map_err(|e| e.to_string())
         };
-        PostgresLedger::new(sink_id.into(), "state".into(), Arc::new(connect))
+        let keys = LedgerKeys {
+            own: sink_id.into(),
+            borrowed: None,
+        };
+        PostgresLedger::following(Arc::new(keys.into()), "state".into(), Arc::new(connect))
     };
     contract(|| open("a"), open("b")).await;
 }
@@ -128,7 +132,7 @@ async fn a_file_that_is_not_a_ledger_is_never_deleted() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notes");
     fs::write(&path, "notes ".repeat(100)).unwrap();
-    let mut ledger = FileLedger::new(path.clone(), Vec::new());
+    let mut ledger = FileLedger::new(path.clone());
     assert_eq!(ledger.load(None).await, Err(StoreError::Corrupt));
     ledger.remove().await.unwrap();
     assert_eq!(

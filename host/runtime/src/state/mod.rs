@@ -194,7 +194,7 @@ impl State {
                 borrowed: None,
             })),
             ledger_database: database.transpose()?,
-            ledger_file: FileLedger::new(path.unwrap_or_default(), Vec::new()),
+            ledger_file: FileLedger::new(path.unwrap_or_default()),
             selection: Arc::new(Mutex::new(selection)),
             has_warned: Arc::default(),
             may_move: Arc::default(),
