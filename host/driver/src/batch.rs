@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, Failure, PullError, SinkError};
 use mz_sink_protocol::chunk::Chunk;
@@ -17,6 +17,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
+use crate::ledger::Tee;
 use crate::piece_size::PieceSize;
 use crate::progress::Progress;
 use crate::spill::Spill;
@@ -81,6 +82,7 @@ impl Prepare {
             position: 0,
             resync_of: Vec::new(),
             resync_origin: None,
+            tee: None,
             pulls: Loaded::default(),
             rejects: Loaded::default(),
             views: self.sink_views(&write.views),
@@ -238,6 +240,8 @@ pub struct BatchReader {
     /// The checkpoint from which to read the origin (storage shard) of resynced rows. `None` means
     /// the checkpoint that this batch commits.
     pub(crate) resync_origin: Option<String>,
+    /// Records the rows of a snapshot in the ledger as they are pulled.
+    pub(crate) tee: Option<Tee>,
     pulls: Loaded,
     rejects: Loaded,
     views: Arc<[View]>,
@@ -376,17 +380,33 @@ impl BatchReader {
         Ok(Some(concat(&pieces)))
     }
 
+    /// Returns `Ready` once the rows for `access` have arrived from the source.
+    fn poll_rows(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
+        let max_bytes = match access {
+            Access::Next(max_bytes) => max_bytes,
+            Access::Reject(_) => 0,
+        };
+        if let Some((placed, row, loaded, prepare)) = self.locate(access)
+            && let Some(first) = placed.streamed_first
+        {
+            return loaded
+                .streamed
+                .poll(context, first + row, max_bytes, prepare);
+        }
+        Poll::Ready(())
+    }
+
     /// Blocks until the accessed row is available, for native sinks that do not call `poll_ready`.
     fn block_until_ready(&mut self, access: Access) {
         if self
-            .poll_ready(&mut Context::from_waker(Waker::noop()), access)
+            .poll_rows(&mut Context::from_waker(Waker::noop()), access)
             .is_pending()
             && let Ok(runtime) = Handle::try_current()
             && runtime.runtime_flavor() == RuntimeFlavor::MultiThread
         {
             blocking(|| {
                 runtime.block_on(std::future::poll_fn(|context| {
-                    self.poll_ready(context, access)
+                    self.poll_rows(context, access)
                 }))
             });
         }
@@ -409,18 +429,10 @@ impl BatchRows for BatchReader {
     }
 
     fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
-        let max_bytes = match access {
-            Access::Next(max_bytes) => max_bytes,
-            Access::Reject(_) => 0,
-        };
-        if let Some((placed, row, loaded, prepare)) = self.locate(access)
-            && let Some(first) = placed.streamed_first
-        {
-            return loaded
-                .streamed
-                .poll(context, first + row, max_bytes, prepare);
+        if let Some(tee) = &self.tee {
+            ready!(tee.poll_ready(context));
         }
-        Poll::Ready(())
+        self.poll_rows(context, access)
     }
 
     fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
@@ -430,6 +442,9 @@ impl BatchRows for BatchReader {
             return Ok(None);
         };
         self.end_pull(first, &chunk);
+        if let Some(tee) = &self.tee {
+            tee.record(first, &chunk);
+        }
         Ok(Some((first, chunk)))
     }
 

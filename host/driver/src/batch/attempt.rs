@@ -185,6 +185,7 @@ impl BatchReader {
             position: 0,
             resync_of: self.resync_of.clone(),
             resync_origin: None,
+            tee: None,
             pulls: Loaded::default(),
             rejects: Loaded::default(),
             views: self.views.clone(),

@@ -49,6 +49,7 @@ pub use memory::MemoryLedger;
 pub use options::{LedgerOptions, ReadDeadLetters};
 pub(crate) use spool::is_spooled;
 pub use store::{LedgerStore, StoreError, StoreFuture, StoredManifest, Update};
+pub(crate) use tee::Tee;
 pub(crate) use withhold::withhold_all_deletes;
 
 use crate::batch::Prepare;

@@ -5,11 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, PullError, SinkError};
+use mz_sink_protocol::batch::{Access, BatchRows, SinkError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::ledger::{Layout, PageWriter, RowCodec, Run, RunBuilder, Table};
 use mz_sink_protocol::release::CHUNK_BYTES;
@@ -29,7 +28,7 @@ impl Ledger {
     /// Passes `reader` to `consume`, and records the pending batch's snapshots as they are pulled.
     pub(super) async fn tee<F: Future<Output = Result<(), SinkError>>>(
         &mut self,
-        reader: BatchReader,
+        mut reader: BatchReader,
         write: &Write,
         consume: impl FnOnce(Box<dyn BatchRows>) -> F,
     ) -> Result<(), SinkError> {
@@ -42,7 +41,8 @@ impl Ledger {
         let teed = self.pending.iter().flat_map(|pending| &pending.teed);
         let tee = Tee::new(teed.map(codec).collect(), seed, sort_memory(self.memory));
         let rows = reader.info().rows;
-        let consuming = consume(tee.wrap(reader)).instrument(tracing::info_span!("write"));
+        reader.tee = Some(tee.clone());
+        let consuming = consume(Box::new(reader)).instrument(tracing::info_span!("write"));
         let consuming = async { (consuming.await, tee.finish()) };
         let ((consumed, pulled), staged) =
             tokio::join!(biased; consuming, tee.stage(&mut self.log));
@@ -82,6 +82,7 @@ pub(super) async fn drain(mut rows: Box<dyn BatchRows>) -> Result<(), SinkError>
     }
 }
 
+#[derive(Default)]
 struct State {
     codecs: BTreeMap<u32, RowCodec>,
     builder: RunBuilder,
@@ -129,22 +130,16 @@ impl State {
 
 /// Turns the rows that a sink pulls into ledger runs. Clones share the same state.
 #[derive(Clone)]
-struct Tee(Arc<Mutex<State>>);
+pub(crate) struct Tee(Arc<Mutex<State>>);
 
 impl Tee {
     /// Creates a tee that records only the views in `codecs`.
     fn new(codecs: BTreeMap<u32, RowCodec>, seed: u64, max_bytes: usize) -> Self {
         Self(Arc::new(Mutex::new(State {
             codecs,
-            builder: RunBuilder::default(),
-            view: 0,
             seed,
             max_bytes,
-            position: 0,
-            backlog: VecDeque::new(),
-            is_finished: false,
-            puller: None,
-            stager: None,
+            ..State::default()
         })))
     }
 
@@ -152,11 +147,19 @@ impl Tee {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wrap(&self, reader: BatchReader) -> Box<dyn BatchRows> {
-        Box::new(Teed {
-            reader,
-            tee: self.clone(),
-        })
+    /// Returns `Ready` once the backlog has room, so that the sink may pull more rows.
+    pub(crate) fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {
+        let mut state = self.state();
+        if state.backlog.len() >= MAX_BACKLOG {
+            state.puller = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(())
+    }
+
+    /// Records a pulled chunk, whose first row is at the batch position `first`.
+    pub(crate) fn record(&self, first: u64, chunk: &Chunk) {
+        self.state().record(first, chunk);
     }
 
     /// Ends the recording. Returns how many rows of the batch were pulled.
@@ -192,65 +195,5 @@ impl Tee {
             return Poll::Pending;
         }
         Poll::Ready(next)
-    }
-}
-
-struct Teed {
-    reader: BatchReader,
-    tee: Tee,
-}
-
-impl BatchRows for Teed {
-    fn info(&self) -> &BatchInfo {
-        self.reader.info()
-    }
-
-    fn resync_of(&self) -> &[u32] {
-        self.reader.resync_of()
-    }
-
-    fn origin_checkpoint(&self, view: u32) -> Option<&str> {
-        self.reader.origin_checkpoint(view)
-    }
-
-    fn poll_ready(&mut self, context: &mut Context<'_>, access: Access) -> Poll<()> {
-        let mut state = self.tee.state();
-        if state.backlog.len() >= MAX_BACKLOG {
-            state.puller = Some(context.waker().clone());
-            return Poll::Pending;
-        }
-        drop(state);
-        self.reader.poll_ready(context, access)
-    }
-
-    fn next(&mut self, max_bytes: usize) -> Result<Option<(u64, Arc<Chunk>)>, PullError> {
-        let next = self.reader.next(max_bytes)?;
-        if let Some((first, chunk)) = &next {
-            self.tee.state().record(*first, chunk);
-        }
-        Ok(next)
-    }
-
-    fn acknowledge(&mut self, rows: Range<u64>) {
-        self.reader.acknowledge(rows);
-    }
-
-    fn rewind(&mut self) {
-        self.reader.rewind();
-    }
-
-    fn reject(&mut self, row: u64, category: &str, message: &str) -> Result<u64, PullError> {
-        self.reject_with_server_message(row, category, message, None)
-    }
-
-    fn reject_with_server_message(
-        &mut self,
-        row: u64,
-        category: &str,
-        message: &str,
-        server_message: Option<&str>,
-    ) -> Result<u64, PullError> {
-        self.reader
-            .reject_with_server_message(row, category, message, server_message)
     }
 }
