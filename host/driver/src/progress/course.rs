@@ -97,11 +97,11 @@ pub(super) struct ProgressState {
     margins: BTreeMap<String, Margin>,
 }
 
-impl ProgressState {
-    pub(super) fn new(now: Instant) -> Self {
+impl Default for ProgressState {
+    fn default() -> Self {
         Self {
             activity: Activity::Starting,
-            since: now,
+            since: Instant::now(),
             epoch: None,
             queued_reads: 0,
             queued_since: None,
@@ -124,7 +124,9 @@ impl ProgressState {
             margins: BTreeMap::new(),
         }
     }
+}
 
+impl ProgressState {
     pub(super) fn set_activity(&mut self, activity: Activity, now: Instant) {
         if self.activity != activity {
             self.activity = activity;
@@ -277,7 +279,7 @@ mod tests {
     #[test]
     fn the_history_shrinks_while_nothing_is_committed() {
         let now = Instant::now();
-        let mut state = ProgressState::new(now);
+        let mut state = ProgressState::default();
         assert_eq!(state.margin(1000, now), (None, false));
         state.handle_notice(&margin("a", 10_000, false), 1000, now);
         state.handle_notice(&margin("b", 60_000, false), 1000, now);
@@ -294,7 +296,7 @@ mod tests {
     #[test]
     fn notices_determine_the_activity() {
         let now = Instant::now();
-        let mut state = ProgressState::new(now);
+        let mut state = ProgressState::default();
         let subscribing = |start| Notice::Subscribing {
             object: "a".into(),
             start,

@@ -43,9 +43,9 @@ use verification::VerificationState;
 const CATEGORIES: usize = 64;
 
 /// The live metrics and status of a sink, which its successive workers update.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Progress {
-    began: Instant,
+    began: CreationTime,
     rows_read: AtomicU64,
     rows_committed: AtomicU64,
     batches: AtomicU64,
@@ -75,6 +75,15 @@ pub struct Progress {
     delivery: Mutex<Option<Delivery>>,
     retries: Mutex<BTreeMap<&'static str, u64>>,
     dead_letters: Mutex<BTreeMap<String, u64>>,
+}
+
+#[derive(Debug)]
+struct CreationTime(Instant);
+
+impl Default for CreationTime {
+    fn default() -> Self {
+        Self(Instant::now())
+    }
 }
 
 /// A point-in-time copy of a sink's metrics. Counters accumulate over all of its workers.
@@ -115,38 +124,6 @@ pub struct Snapshot {
     /// The inputs of the health check. `seen.activity` is the activity of the worker, not of its
     /// supervisor.
     pub seen: Observation,
-}
-
-impl Default for Progress {
-    fn default() -> Self {
-        let now = Instant::now();
-        Self {
-            began: now,
-            rows_read: AtomicU64::new(0),
-            rows_committed: AtomicU64::new(0),
-            batches: AtomicU64::new(0),
-            bytes_committed: AtomicU64::new(0),
-            committed: AtomicU64::new(0),
-            read: AtomicU64::new(0),
-            drained: AtomicU64::new(0),
-            memory: AtomicU64::new(0),
-            spilled: AtomicU64::new(0),
-            connects: AtomicU64::new(0),
-            commits: Histogram::default(),
-            last_commit: AtomicU64::new(0),
-            last_news: AtomicU64::new(0),
-            restart: RestartGuard::default(),
-            verification: VerificationState::default(),
-            unwritten_since: AtomicU64::new(0),
-            hold_opened: AtomicU64::new(0),
-            state: Mutex::new(ProgressState::new(now)),
-            events: Mutex::default(),
-            loading: Mutex::default(),
-            delivery: Mutex::default(),
-            retries: Mutex::default(),
-            dead_letters: Mutex::default(),
-        }
-    }
 }
 
 impl Progress {
@@ -197,7 +174,9 @@ impl Progress {
                     .max(state.names_unchecked_since.map(since)),
                 silent: match self.committed.load(Relaxed) {
                     CLOSED => Duration::ZERO,
-                    _ => self.ago(&self.last_news, now).unwrap_or(since(self.began)),
+                    _ => self
+                        .ago(&self.last_news, now)
+                        .unwrap_or(since(self.began.0)),
                 },
                 unwritten: self
                     .ago(&self.unwritten_since, now)
@@ -462,14 +441,14 @@ impl Progress {
     }
 
     fn note(&self, moment: &AtomicU64, now: Instant) {
-        let millis = now.saturating_duration_since(self.began).as_millis() as u64;
+        let millis = now.saturating_duration_since(self.began.0).as_millis() as u64;
         moment.store(millis + 1, Relaxed);
     }
 
     /// Returns the time since the instant stored in `moment`, or `None` if it is unset.
     fn ago(&self, moment: &AtomicU64, now: Instant) -> Option<Duration> {
         let millis = moment.load(Relaxed).checked_sub(1)?;
-        let elapsed = now.saturating_duration_since(self.began);
+        let elapsed = now.saturating_duration_since(self.began.0);
         Some(elapsed.saturating_sub(Duration::from_millis(millis)))
     }
 }
