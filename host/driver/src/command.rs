@@ -93,7 +93,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 /// The checkpoint with which a command keeps a worker waiting.
 pub(crate) struct Claim<'a> {
     pub(crate) stored: String,
-    writes: &'a Writes,
+    pub(crate) writes: &'a Writes,
     renewals: usize,
 }
 

@@ -7,6 +7,7 @@ mod read;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
 
+use futures::future::BoxFuture;
 use mz_sink_message::Message;
 use mz_sink_protocol::batch::SinkError;
 use mz_sink_protocol::dead_letter::Entry;
@@ -28,7 +29,7 @@ use crate::source::Source;
 use crate::writer::Writer;
 use prefetch::Prefetch;
 use prepare::prepare;
-use read::{PageReader, read_all};
+use read::read_all;
 
 /// Why a replay failed. Nothing was written unless the error says so.
 #[derive(Debug, thiserror::Error)]
@@ -106,30 +107,16 @@ pub async fn replay(
     entries: Vec<Entry>,
     is_rehearsal: bool,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
-    struct NoPages;
-    impl<S: Sink> PageReader<S> for NoPages {
-        async fn page(
-            _: &mut Writer<'_, S>,
-            _: u32,
-            _: Option<Vec<u8>>,
-        ) -> Result<Option<Page>, SinkError> {
-            Ok(None)
-        }
-    }
     let options = ReplayOptions {
         is_rehearsal,
         ..ReplayOptions::default()
     };
-    let outcome = attempt::<_, _, NoPages>(
-        source,
-        sink,
+    let job = Job {
         config,
-        seed,
-        entries,
         options,
-        RepairHooks::default(),
-    )
-    .await;
+        read_page: |_, _, _| Box::pin(async { Ok(None) }),
+    };
+    let outcome = attempt(source, sink, &job, seed, entries, RepairHooks::default()).await;
     sink.close().await;
     source.disconnect().await;
     outcome
@@ -141,9 +128,9 @@ pub async fn replay(
 /// # Errors
 /// Returns the same errors as [`replay`].
 #[doc(hidden)]
-pub async fn rewrite<C: Source>(
+pub async fn rewrite<C: Source, S: ReadBack>(
     source: &mut C,
-    sink: &mut impl ReadBack,
+    sink: &mut S,
     config: &SessionConfig,
     seed: u64,
     entries: Vec<Entry>,
@@ -151,52 +138,51 @@ pub async fn rewrite<C: Source>(
     hooks: RepairHooks<'_, C>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     const PAGE_ROWS: u32 = 1000;
-    struct Pages;
-    impl<S: ReadBack> PageReader<S> for Pages {
-        async fn page(
-            sink: &mut Writer<'_, S>,
-            view: u32,
-            after: Option<Vec<u8>>,
-        ) -> Result<Option<Page>, SinkError> {
-            sink.rows(view, after, PAGE_ROWS).await
-        }
-    }
-    let outcome = attempt::<_, _, Pages>(source, sink, config, seed, entries, options, hooks).await;
+    let job = Job::<S> {
+        config,
+        options,
+        read_page: |writer, view, after| Box::pin(writer.rows(view, after, PAGE_ROWS)),
+    };
+    let outcome = attempt(source, sink, &job, seed, entries, hooks).await;
     sink.close().await;
     source.disconnect().await;
     outcome
 }
 
-async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
+/// The settings of one replay or repair.
+struct Job<'a, S> {
+    config: &'a SessionConfig,
+    options: ReplayOptions,
+    /// Reads a page of a view's rows back from the target.
+    read_page: for<'w> fn(&'w mut Writer<'_, S>, u32, Option<Vec<u8>>) -> PageFuture<'w>,
+}
+
+/// Resolves to `None` if the sink cannot read its target back.
+type PageFuture<'a> = BoxFuture<'a, Result<Option<Page>, SinkError>>;
+
+async fn attempt<C: Source, S: Sink>(
     source: &mut C,
     sink: &mut S,
-    config: &SessionConfig,
+    job: &Job<'_, S>,
     seed: u64,
     mut entries: Vec<Entry>,
-    options: ReplayOptions,
-    hooks: RepairHooks<'_, C>,
+    mut hooks: RepairHooks<'_, C>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
-    let RepairHooks {
-        dead_letters,
-        pause,
-        mut prefetch_sources,
-        budget,
-    } = hooks;
-    let share = budget.as_ref();
+    let (config, options, share) = (job.config, job.options, hooks.budget.as_ref());
     if options.prepares_rows && !options.is_rehearsal {
-        prepare::<S, R>(source, sink, config, entries.clone(), options, share).await?;
+        prepare(source, sink, job, entries.clone(), share).await?;
     }
     let mut shared = Mutex::new(Writer::for_command(sink, config, seed));
     let writer = shared.get_mut();
     if options.is_rehearsal {
         let opened = open(source, writer, config).await?;
         let opened = opened.ok_or(ReplayError::NothingCommitted)?;
-        return read_all::<S, R>(source, &shared, config, &opened, entries, options, share).await;
+        return read_all(source, &shared, job, &opened, entries, share).await;
     }
     let inspection = inspect_any_environment(source, writer, config).await?;
     let prefetches =
-        Prefetch::start_all(&mut prefetch_sources, &inspection, config, &entries).await;
-    let owner_epoch = match pause {
+        Prefetch::start_all(&mut hooks.prefetch_sources, &inspection, config, &entries).await;
+    let owner_epoch = match hooks.pause {
         Some(pause) => Some(pause.await.ok_or(CommandFailure::Overtaken)?),
         None => None,
     };
@@ -208,8 +194,7 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
             for prefetch in prefetches {
                 replayed.extend(prefetch.finish(&opened, &mut entries).await);
             }
-            let remaining =
-                read_all::<S, R>(source, &shared, config, &opened, entries, options, share);
+            let remaining = read_all(source, &shared, job, &opened, entries, share);
             replayed.extend(remaining.await?);
             Ok::<_, ReplayFailure>(replayed)
         };
@@ -221,16 +206,7 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
         let (events, current) = replayed.split_at_mut(events);
         for run in events.chunks_mut(1) {
             let next = claim.next()?;
-            write_rows(
-                writer,
-                config,
-                &opened,
-                &writes,
-                run,
-                (options, None),
-                (&claim.stored, &next),
-            )
-            .await?;
+            write_rows(writer, job, &opened, &claim, run, None, &next).await?;
             claim.stored = next;
             // Reopen the sink, so that it does not mistake the next write for a retry of the
             // previous write.
@@ -238,17 +214,8 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
             reopened.map_err(|error| SessionError::of_sink("open", error))?;
         }
         let next = writes.next_for(current)?;
-        let texts = (claim.stored.as_str(), next.as_str());
-        write_rows(
-            writer,
-            config,
-            &opened,
-            &writes,
-            current,
-            (options, dead_letters),
-            texts,
-        )
-        .await?;
+        let dead_letters = hooks.dead_letters;
+        write_rows(writer, job, &opened, &claim, current, dead_letters, &next).await?;
         Ok(replayed)
     }
     .await;
@@ -259,14 +226,14 @@ async fn attempt<C: Source, S: Sink, R: PageReader<S>>(
 }
 
 /// Writes the rows of `replayed` as one batch, and records which of them the sink rejects.
-async fn write_rows(
-    writer: &mut Writer<'_, impl Sink>,
-    config: &SessionConfig,
+async fn write_rows<S: Sink>(
+    writer: &mut Writer<'_, S>,
+    job: &Job<'_, S>,
     opened: &Opened,
-    writes: &Writes,
+    claim: &Claim<'_>,
     replayed: &mut [Replayed],
-    (options, dead_letters): (ReplayOptions, Option<Arc<dyn DeadLetters>>),
-    (expected, next): (&str, &str),
+    dead_letters: Option<Arc<dyn DeadLetters>>,
+    next: &str,
 ) -> Result<(), CommandFailure> {
     let chunks: Vec<_> = replayed
         .iter()
@@ -282,34 +249,27 @@ async fn write_rows(
         // These are the view's current rows, not original events, so their kind of change is
         // unknown. This happens, for example, if the dead letters predate the sink's use of
         // previous rows.
-        None if options.pairs_rows => chunks
+        None if job.options.pairs_rows => chunks
             .iter()
             .map(|chunk| pairing::of_unknown_kind(chunk).into())
             .collect(),
         _ => chunks,
     };
-    let rows = Rows::new(
-        &opened.admission,
-        writes.info(&chunks),
-        chunks,
-        &for_current_rows(
-            config,
-            options,
-            replayed.iter().flat_map(|group| &group.entries),
-        ),
-        &views,
-    );
+    let entries = replayed.iter().flat_map(|group| &group.entries);
+    let config = for_current_rows(job.config, job.options, entries);
+    let info = claim.writes.info(&chunks);
+    let rows = Rows::new(&opened.admission, info, chunks, &config, &views);
     let rows = match form.map(|form| form.kind) {
         // Send snapshot rows as plain changes. Otherwise this sink might treat them as a complete
         // snapshot, and replace all rows at its receiver.
-        Some(EventKind::Snapshot) if !options.replays_snapshots => {
+        Some(EventKind::Snapshot) if !job.options.replays_snapshots => {
             rows.into_events(EventKind::Change)
         }
         Some(kind) => rows.into_events(kind),
         None => rows.with_dead_letters(dead_letters),
     };
     let refused = rows.refused();
-    write(writer, rows, Some(expected), next).await?;
+    write(writer, rows, Some(&claim.stored), next).await?;
     let refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
     for refusal in refused.values() {
         replayed.iter_mut().for_each(|group| group.refuse(refusal));

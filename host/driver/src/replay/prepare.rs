@@ -2,13 +2,12 @@
 //! worker is paused. `wit/README.md` describes this under `mz:prepares-repairs`.
 
 use mz_sink_protocol::dead_letter::Entry;
-use mz_sink_protocol::session::SessionConfig;
 use mz_sink_protocol::types::Op;
 use mz_sink_replay::Writes;
 use tokio::sync::Mutex;
 
-use super::read::{PageReader, read_all};
-use super::{ReplayFailure, ReplayOptions};
+use super::read::read_all;
+use super::{Job, ReplayFailure};
 use crate::budget::BudgetShare;
 use crate::command::{CommandFailure, write};
 use crate::command_rows::Rows;
@@ -23,20 +22,19 @@ use crate::writer::Writer;
 ///
 /// The ledger is not involved: a convergent sink can store these rows as it would those of a late
 /// request, and another sink stores none.
-pub(super) async fn prepare<S: Sink, R: PageReader<S>>(
+pub(super) async fn prepare<S: Sink>(
     source: &mut impl Source,
     sink: &mut S,
-    config: &SessionConfig,
+    job: &Job<'_, S>,
     entries: Vec<Entry>,
-    options: ReplayOptions,
     share: Option<&BudgetShare>,
 ) -> Result<(), ReplayFailure> {
+    let config = job.config;
     let mut writer = Mutex::new(Writer::new(sink, None).with_intent(Intent::Repair));
     let Some(opened) = open(source, writer.get_mut(), config).await? else {
         return Ok(());
     };
-    let replayed =
-        read_all::<S, R>(source, &writer, config, &opened, entries, options, share).await;
+    let replayed = read_all(source, &writer, job, &opened, entries, share).await;
     // The connection would be idle for as long as the sink takes.
     source.disconnect().await;
     // A running worker can let this frontier leave the history. The read after the claim reports

@@ -1,47 +1,34 @@
 //! Executes the reads that determine the rows of a replay.
 
-use mz_sink_protocol::batch::SinkError;
 use mz_sink_protocol::classify::ErrorClass;
 use mz_sink_protocol::dead_letter::Entry;
 use mz_sink_protocol::decode::Fields;
 use mz_sink_protocol::scan::Scan;
-use mz_sink_protocol::session::{SessionConfig, SessionError};
+use mz_sink_protocol::session::SessionError;
 use mz_sink_protocol::types::Timestamp;
 use mz_sink_replay::Replayed;
 use mz_sink_replay::plan::plan;
-use mz_sink_replay::read::{ReplayOptions, Step, ViewRead};
+use mz_sink_replay::read::{Step, ViewRead};
 use tokio::sync::Mutex;
 
-use super::ReplayFailure;
+use super::{Job, ReplayFailure};
 use crate::budget::BudgetShare;
 use crate::cursor::{Consumer, Cursor, ReadPlan, SnapshotCost, hold_present};
 use crate::look_up::run;
 use crate::open::Opened;
-use crate::sink::Page;
 use crate::source::Source;
 use crate::writer::Writer;
 
-/// Reads pages of rows back from the target. `page` returns `None` if the sink does not support
-/// that.
-pub(super) trait PageReader<S> {
-    fn page(
-        sink: &mut Writer<'_, S>,
-        view: u32,
-        after: Option<Vec<u8>>,
-    ) -> impl Future<Output = Result<Option<Page>, SinkError>> + Send;
-}
-
-pub(super) async fn read_all<S, R: PageReader<S>>(
+pub(super) async fn read_all<S>(
     source: &mut impl Source,
     sink: &Mutex<Writer<'_, S>>,
-    config: &SessionConfig,
+    job: &Job<'_, S>,
     opened: &Opened,
     entries: Vec<Entry>,
-    options: ReplayOptions,
     share: Option<&BudgetShare>,
 ) -> Result<Vec<Replayed>, ReplayFailure> {
     let (mut replayed, reads) =
-        plan::<ReplayFailure>(opened.committed(), config, entries, options)?;
+        plan::<ReplayFailure>(opened.committed(), job.config, entries, job.options)?;
     for mut read in reads {
         let (found, view) = (&opened.objects[read.index], &opened.views[read.index]);
         let mut measured: Option<ReadPlan<'_>> = None;
@@ -58,7 +45,8 @@ pub(super) async fn read_all<S, R: PageReader<S>>(
                     read.start()?
                 }
                 Step::Page(after) => {
-                    let page = R::page(&mut *sink.lock().await, read.index as u32, after).await;
+                    let page =
+                        (job.read_page)(&mut *sink.lock().await, read.index as u32, after).await;
                     let page = page.map_err(|error| SessionError::of_sink("read-back", error))?;
                     read.handle_page(page.map(|page| (page.rows, page.next)))?
                 }
