@@ -9,7 +9,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use mz_sink_protocol::budget::{Demand, MemoryBudget};
 use mz_sink_scheduler::{FairSemaphore, Permit, Quota, Share};
 use tokio::time::Instant;
 
+use crate::mutex::lock;
 use crate::progress::Progress;
 
 /// How long a wait for the memory budget must last before it is logged and shown as queued.
@@ -224,9 +225,4 @@ impl Reservations {
 
 fn permits(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
-}
-
-/// Locks a mutex and ignores poisoning, because no critical section here can leave partial changes.
-fn lock<T>(content: &Mutex<T>) -> MutexGuard<'_, T> {
-    content.lock().unwrap_or_else(PoisonError::into_inner)
 }

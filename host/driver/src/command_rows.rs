@@ -1,7 +1,7 @@
 //! The in-memory batch that an operator's command, such as a replay or a repair, writes to a sink.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_message::Message;
 use mz_sink_protocol::admission::Admission;
@@ -16,6 +16,7 @@ use mz_sink_replay::events::EventKind;
 use crate::batch::filtered;
 use crate::dead_letter::DeadLetters;
 use crate::disk::blocking;
+use crate::mutex::lock;
 
 /// The rows that the sink has rejected, keyed by their position in the batch.
 pub(crate) type Refused = Arc<Mutex<BTreeMap<u64, Refusal>>>;
@@ -186,7 +187,7 @@ impl BatchRows for Rows {
                     tracing::warn!(message = message.logged(), view = %view.name, category);
                     0
                 };
-                let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut refused = lock(&self.refused);
                 refused.insert(row, refusal);
                 return Ok(bytes);
             }

@@ -7,7 +7,7 @@ mod summary;
 
 use std::io::{self};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_message::Message;
 use mz_sink_protocol::dead_letter::Refused;
@@ -19,6 +19,7 @@ pub use file::{LetterFile, LetterFileError};
 #[doc(hidden)]
 pub use summary::RejectionLog;
 
+use crate::mutex::lock;
 use crate::progress::Progress;
 
 /// A store for rejected rows. Every method may block.
@@ -156,7 +157,7 @@ impl DeadLetters for FileDeadLetters {
         server_message: Option<&str>,
     ) -> io::Result<u64> {
         let line = refused.line_with_server_message(&self.rejections.log.sink_id, server_message);
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = lock(&self.file);
         file.append(&line, self.max_bytes)?;
         self.rejections.stored(refused)?;
         Ok(line.len() as u64)
@@ -166,7 +167,7 @@ impl DeadLetters for FileDeadLetters {
         let lines = violations
             .iter()
             .flat_map(|refused| refused.line(&self.rejections.log.sink_id));
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = lock(&self.file);
         file.append(&lines.collect::<Vec<_>>(), self.max_bytes)?;
         self.rejections.log.keep_violations(violations)
     }
@@ -176,7 +177,7 @@ impl DeadLetters for FileDeadLetters {
     }
 
     fn clear_violations(&self, resolved: &ResolvedViolations) -> io::Result<()> {
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = lock(&self.file);
         file.clear_violations(resolved)
     }
 }

@@ -27,6 +27,7 @@ mod lease;
 pub mod ledger;
 mod live;
 pub mod look_up;
+mod mutex;
 mod names;
 mod open;
 #[doc(hidden)]

@@ -5,7 +5,7 @@ mod prepare;
 mod read;
 
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use mz_sink_message::Message;
@@ -23,6 +23,7 @@ use crate::budget::BudgetShare;
 use crate::command::{Claim, CommandFailure, MAX_ATTEMPTS, release, write};
 use crate::command_rows::Rows;
 use crate::dead_letter::DeadLetters;
+use crate::mutex::lock;
 use crate::open::{Inspection, Opened, admit, inspect_any_environment, open};
 use crate::sink::{Page, ReadBack, Sink};
 use crate::source::Source;
@@ -270,7 +271,7 @@ async fn write_rows<S: Sink>(
     };
     let refused = rows.refused();
     write(writer, rows, Some(&claim.stored), next).await?;
-    let refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
+    let refused = lock(&refused);
     for refusal in refused.values() {
         replayed.iter_mut().for_each(|group| group.refuse(refusal));
     }

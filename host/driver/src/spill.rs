@@ -8,12 +8,13 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::release::SegmentId;
 
 use crate::disk::blocking;
+use crate::mutex::lock;
 use crate::spill_total::{Charge, SpillTotal};
 
 /// A file is full when it is this large, in bytes.
@@ -97,11 +98,6 @@ impl SpillFiles {
             charge: self.total.charge(),
         }))
     }
-}
-
-/// Locks a mutex and ignores poisoning, because no critical section here can leave partial changes.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl SpillStore for SpillFiles {

@@ -2,12 +2,13 @@
 //! error gets only the target's origin and the command that shows them.
 
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_protocol::batch::SinkError;
 use wasmtime::WasmBacktrace;
 
 use crate::host::{Responses, TargetResponse};
+use crate::mutex::lock;
 use crate::text::clean;
 
 const MAX_TRACE_BYTES: usize = 16 << 10;
@@ -44,17 +45,13 @@ pub trait FailureRecorder: Send + Sync {
 pub(crate) struct GuestTrace(Arc<Mutex<Option<String>>>);
 
 impl GuestTrace {
-    fn slot(&self) -> MutexGuard<'_, Option<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn set(&self, trace: &str) {
         let end = trace.floor_char_boundary(MAX_TRACE_BYTES);
-        *self.slot() = Some(trace[..end].to_owned());
+        *lock(&self.0) = Some(trace[..end].to_owned());
     }
 
     pub(crate) fn take(&self) -> Option<String> {
-        self.slot().take()
+        lock(&self.0).take()
     }
 }
 

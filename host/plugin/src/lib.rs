@@ -34,6 +34,7 @@ mod json_size;
 mod limits;
 mod loaded;
 mod log;
+mod mutex;
 mod registry;
 mod runtime;
 mod script;

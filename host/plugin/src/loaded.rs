@@ -1,11 +1,12 @@
 //! Shares the machine code and linked imports of a component between the sinks that run it.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, Weak};
 
 use wasmtime::component::InstancePre;
 
 use crate::error::LoadError;
+use crate::mutex::lock;
 use crate::registry::CapabilityRegistry;
 use crate::state::State;
 
@@ -28,22 +29,18 @@ impl LoadedComponents {
         link: impl FnOnce() -> Result<Linked, LoadError>,
     ) -> Result<Arc<Linked>, LoadError> {
         let key = (digest.to_owned(), offered.as_ptr().addr(), offered.len());
-        if let Some(linked) = self.lock().get(&key).and_then(Weak::upgrade) {
+        if let Some(linked) = lock(&self.0).get(&key).and_then(Weak::upgrade) {
             return Ok(linked);
         }
         // Link without the lock, because compiling one component must not delay the others.
         let linked = Arc::new(link()?);
-        let mut entries = self.lock();
+        let mut entries = lock(&self.0);
         entries.retain(|_, entry| entry.strong_count() > 0);
         if let Some(first) = entries.get(&key).and_then(Weak::upgrade) {
             return Ok(first);
         }
         entries.insert(key, Arc::downgrade(&linked));
         Ok(linked)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Weak<Linked>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -60,7 +57,7 @@ pub(crate) struct Compilation<'a>(&'a Compilations, &'a str);
 impl Compilations {
     /// Blocks while another thread compiles the same code.
     pub(crate) fn begin<'a>(&'a self, digest: &'a str) -> Compilation<'a> {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = lock(&self.running);
         let is_taken = |running: &mut HashSet<String>| !running.insert(digest.to_owned());
         drop(self.ended.wait_while(running, is_taken));
         Compilation(self, digest)
@@ -70,7 +67,7 @@ impl Compilations {
 impl Drop for Compilation<'_> {
     fn drop(&mut self) {
         let Self(all, digest) = self;
-        let mut running = all.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = lock(&all.running);
         running.remove(*digest);
         all.ended.notify_all();
     }

@@ -1,9 +1,11 @@
 //! Records a sink's pauses after a 429 or for a rate limit, for its status, metrics and timeouts.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use crate::mutex::lock;
 
 /// A sink counts as throttled for this long after a pause. Most quotas are renewed each minute.
 const LINGER: Duration = Duration::from_secs(60);
@@ -27,13 +29,9 @@ impl State {
 }
 
 impl Throttling {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a pause that begins now. Overlapping pauses count once.
     pub(crate) fn record_pause(&self, pause: Duration) {
-        let (now, mut state) = (Instant::now(), self.state());
+        let (now, mut state) = (Instant::now(), lock(&self.0));
         let added = pause.saturating_sub(state.remaining(now));
         state.total = state.total.saturating_add(added);
         state.resumes_at = state.resumes_at.max(now.checked_add(pause));
@@ -41,27 +39,27 @@ impl Throttling {
 
     /// Returns [`Self::total`] without the rest of the current pause.
     pub(crate) fn elapsed(&self) -> Duration {
-        let state = self.state();
+        let state = lock(&self.0);
         state.total.saturating_sub(state.remaining(Instant::now()))
     }
 
     /// Records that the sink has acknowledged a new row, or finished a write.
     pub(crate) fn record_progress(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         state.progressed_at = state.resumes_at.map(|_| Instant::now());
     }
 
     pub(crate) fn total(&self) -> Duration {
-        self.state().total
+        lock(&self.0).total
     }
 
     pub(crate) fn is_throttled(&self) -> bool {
-        let resumes_at = self.state().resumes_at;
+        let resumes_at = lock(&self.0).resumes_at;
         resumes_at.is_some_and(|resumes_at| resumes_at.elapsed() < LINGER)
     }
 
     pub(crate) fn since_progress(&self) -> Option<Duration> {
-        let progressed_at = self.state().progressed_at?;
+        let progressed_at = lock(&self.0).progressed_at?;
         self.is_throttled().then(|| progressed_at.elapsed())
     }
 }

@@ -5,12 +5,14 @@
 //! the sink, whose positions then count only the other rows.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_protocol::release::{Segment, SegmentId};
 use mz_sink_protocol::session::Write;
 use mz_sink_protocol::types::{Guarantee, Timestamp};
 use rangemap::RangeSet;
+
+use crate::mutex::lock;
 
 /// The most separate ranges of rows that a sink can settle. Further ones are sent again in a retry.
 const MAX_RANGES: usize = 1 << 16;
@@ -113,14 +115,10 @@ impl Acknowledged {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts an attempt at a batch of `rows` rows. A retry of the same batch, which may have grown,
     /// keeps the rows that are already settled.
     pub(super) fn begin(&self, batch: &BatchKey, rows: u64) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.batch.as_ref() == Some(batch) {
             return;
         }
@@ -153,7 +151,7 @@ impl Acknowledged {
     /// Ends a failed attempt, and returns whether the sink has settled any rows in it. If `pins` is
     /// true, the sink expects the same rows in the next attempt.
     pub(crate) fn end_attempt(&self, pins: bool) -> bool {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         // An attempt that did not reach the sink leaves the sink's expectation as it was.
         if std::mem::take(&mut state.was_pulled) {
             state.is_pinned = pins;
@@ -163,24 +161,24 @@ impl Acknowledged {
 
     /// Records that the sink has a new instance, which remembers no earlier attempt.
     pub(crate) fn unpin(&self) {
-        self.state().is_pinned = false;
+        lock(&self.state).is_pinned = false;
     }
 
     /// Forgets the batch, because it has committed or its rows are about to change.
     pub(crate) fn reset(&self) {
-        *self.state() = State::default();
+        *lock(&self.state) = State::default();
     }
 
     pub(super) fn set_pulled(&self) {
-        self.state().was_pulled = true;
+        lock(&self.state).was_pulled = true;
     }
 
     pub(crate) fn has_cleared(&self) -> bool {
-        self.state().has_cleared
+        lock(&self.state).has_cleared
     }
 
     pub(crate) fn set_cleared(&self) {
-        self.state().has_cleared = true;
+        lock(&self.state).has_cleared = true;
     }
 
     /// Records rows that the sink reports as delivered.
@@ -192,7 +190,7 @@ impl Acknowledged {
 
     /// Records rows that the sink has settled.
     pub(super) fn insert(&self, rows: Range<u64>) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let is_adjacent = state.settled.contains(&rows.start.saturating_sub(1));
         if state.batch.is_some() && (is_adjacent || state.settled.len() < MAX_RANGES) {
             state.has_advanced |= state.settle(rows);
@@ -201,12 +199,12 @@ impl Acknowledged {
 
     /// Returns the rows that have never been passed to [`Self::withhold`] for a decision.
     pub(crate) fn unchecked(&self) -> RangeSet<u64> {
-        self.state().unchecked.clone()
+        lock(&self.state).unchecked.clone()
     }
 
     /// Decides about all [unchecked](Self::unchecked) rows: the sink never gets the `withheld` ones.
     pub(crate) fn withhold(&self, withheld: RangeSet<u64>) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.unchecked.clear();
         for rows in withheld {
             state.hidden.insert(rows.clone());
@@ -216,7 +214,7 @@ impl Acknowledged {
 
     /// Hides the settled rows, unless the sink expects to see them again. Returns the hidden rows.
     pub(super) fn hide_settled(&self) -> RangeSet<u64> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if !state.is_pinned {
             state.hidden = state.settled.clone();
         }
@@ -224,12 +222,12 @@ impl Acknowledged {
     }
 
     pub(super) fn settled_rows(&self) -> u64 {
-        self.state().settled_rows
+        lock(&self.state).settled_rows
     }
 
     /// Returns the sink's position of its first row that is not settled.
     pub(crate) fn first_unsettled(&self) -> u64 {
-        let state = self.state();
+        let state = lock(&self.state);
         let end = state.settled.get(&0).map_or(0, |rows| rows.end);
         let hidden = state.hidden.iter().take_while(|rows| rows.start < end);
         end - hidden.map(|rows| rows.end - rows.start).sum::<u64>()
@@ -237,7 +235,7 @@ impl Acknowledged {
 
     /// Returns the settled rows of `segments`, which are none unless they are the current batch.
     pub(super) fn of(&self, segments: &[Segment]) -> RangeSet<u64> {
-        let state = self.state();
+        let state = lock(&self.state);
         let is_current =
             |batch: &BatchKey| batch.follows_segments && batch.segments == identify(segments);
         if state.batch.as_ref().is_some_and(is_current) {

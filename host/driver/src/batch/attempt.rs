@@ -4,13 +4,14 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use mz_sink_protocol::batch::{Access, BatchInfo, BatchRows, PullError};
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::release::CHUNK_BYTES;
 
 use super::{Acknowledged, BatchReader, Loaded, Part, Placed, Prepare};
+use crate::mutex::lock;
 use crate::piece_size::PieceSize;
 
 /// The chunks that an event sink has pulled, each with its position, until the ledger has confirmed
@@ -135,7 +136,7 @@ impl BatchReader {
         let Some(pulled) = &self.attempt.pulled else {
             return;
         };
-        let mut pulled = pulled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pulled = lock(pulled);
         let Some(chunks) = &mut *pulled else {
             return;
         };
@@ -198,7 +199,6 @@ impl BatchReader {
 
 impl Prepare {
     pub(crate) fn piece_size(&self) -> MutexGuard<'_, PieceSize> {
-        let size = self.piece_size.lock();
-        size.unwrap_or_else(PoisonError::into_inner)
+        lock(&self.piece_size)
     }
 }

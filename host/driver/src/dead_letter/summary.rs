@@ -1,7 +1,7 @@
 //! Limits the log lines about stored dead letters.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use mz_sink_message::plural::counted;
@@ -10,6 +10,7 @@ use mz_sink_protocol::dead_letter::Refused;
 use tokio::time::Instant;
 
 use super::{DeadLetters as _, LogDeadLetters};
+use crate::mutex::lock;
 
 /// The number of rejected rows that get a line of their own in each [`WINDOW`].
 const MAX_LINES: u64 = 10;
@@ -39,13 +40,9 @@ impl RejectionLog {
         Self { log, window }
     }
 
-    fn window(&self) -> MutexGuard<'_, Window> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Logs or counts a row that was stored as a dead letter.
     pub fn stored(&self, refused: &Refused<'_>) -> io::Result<()> {
-        let mut window = self.window();
+        let mut window = lock(&self.window);
         if window.start.is_none_or(|start| start.elapsed() >= WINDOW) {
             (window.start, window.lines) = (Some(Instant::now()), 0);
         }
@@ -59,7 +56,7 @@ impl RejectionLog {
 
     /// Logs how many rows were only counted, at most once a minute.
     pub fn summarize(&self) {
-        let mut window = self.window();
+        let mut window = lock(&self.window);
         if window.unlogged == 0 || window.summarized_at.is_some_and(|at| at.elapsed() < WINDOW) {
             return;
         }
@@ -74,7 +71,7 @@ impl RejectionLog {
 
 impl Drop for RejectionLog {
     fn drop(&mut self) {
-        self.window().summarized_at = None;
+        lock(&self.window).summarized_at = None;
         self.summarize();
     }
 }

@@ -7,7 +7,7 @@ mod transaction;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use mz_sink_protocol::hold::{HoldTarget, ResumePoint};
@@ -16,6 +16,7 @@ use mz_sink_protocol::types::Timestamp;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
+use crate::mutex::lock;
 use crate::progress::Progress;
 use crate::source::Source;
 
@@ -57,7 +58,7 @@ struct LeaseState {
 
 impl Registry {
     fn leases(&self) -> MutexGuard<'_, BTreeMap<u64, LeaseState>> {
-        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.leases)
     }
 }
 

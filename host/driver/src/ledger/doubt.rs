@@ -4,7 +4,7 @@
 //! doubt* (the ledger does not know what the target holds) until they change again or a resync
 //! resends them. A leased sink's entries need no timestamp, so its rows are recorded like a piece.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use mz_sink_protocol::chunk::Chunk;
 use mz_sink_protocol::ledger::{self, Layout, RowCodec, State, Version};
@@ -17,6 +17,7 @@ use super::log::Sorter;
 use super::{Error, Ledger};
 use crate::batch::filtered;
 use crate::command_rows::{Refused, Rows};
+use crate::mutex::lock;
 use crate::sink::Sink;
 use crate::writer::{NO_LEDGER, WriteError};
 
@@ -66,7 +67,7 @@ impl Ledger {
         chunks: &[Arc<Chunk>],
         refused: &Refused,
     ) -> RejectedKeys {
-        let refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = lock(refused);
         let (mut rejected, mut positions) = (RejectedKeys::new(), 0..);
         for chunk in chunks {
             let view = &views[chunk.view as usize];

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::store::{LedgerStore, StoreFuture, StoredManifest, Update};
+use crate::mutex::lock;
 
 #[derive(Clone, Debug, Default)]
 struct Content {
@@ -17,25 +18,21 @@ struct Content {
 pub struct MemoryLedger(Arc<Mutex<Content>>);
 
 impl MemoryLedger {
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns an independent copy of the ledger.
     #[must_use]
     pub fn backup(&self) -> Self {
-        Self(Arc::new(Mutex::new(self.content().clone())))
+        Self(Arc::new(Mutex::new(lock(&self.0).clone())))
     }
 
     /// Replaces the ledger's content with a copy of `backup`.
     pub fn restore(&self, backup: &Self) {
-        let content = backup.content().clone();
-        *self.content() = content;
+        let content = lock(&backup.0).clone();
+        *lock(&self.0) = content;
     }
 
     /// Returns the stored manifest, if there is one.
     pub fn manifest(&self) -> Option<StoredManifest> {
-        self.content().manifest.clone()
+        lock(&self.0).manifest.clone()
     }
 }
 
@@ -45,11 +42,11 @@ impl LedgerStore for MemoryLedger {
     }
 
     fn page(&mut self, id: u64) -> StoreFuture<'_, Option<Vec<u8>>> {
-        Box::pin(ready(Ok(self.content().pages.get(&id).cloned())))
+        Box::pin(ready(Ok(lock(&self.0).pages.get(&id).cloned())))
     }
 
     fn commit(&mut self, update: Update) -> StoreFuture<'_, bool> {
-        let mut content = self.content();
+        let mut content = lock(&self.0);
         let applies =
             content.manifest.as_ref().map(|stored| &stored.version) == update.expected.as_ref();
         if applies {
@@ -62,7 +59,7 @@ impl LedgerStore for MemoryLedger {
     }
 
     fn remove(&mut self) -> StoreFuture<'_, ()> {
-        *self.content() = Content::default();
+        *lock(&self.0) = Content::default();
         Box::pin(ready(Ok(())))
     }
 }

@@ -4,7 +4,6 @@
 //! it has acknowledged get confirmed entries, which outrank their marks.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use mz_sink_protocol::batch::SinkError;
@@ -16,6 +15,7 @@ use tracing::Instrument as _;
 
 use super::{Error, Ledger};
 use crate::batch::{BatchReader, Prepare, PulledChunks};
+use crate::mutex::lock;
 use crate::sink::Sink;
 
 /// How often acknowledged rows are confirmed. A faster write commits before the first time.
@@ -135,7 +135,7 @@ impl Ledger {
         mut rows: std::ops::Range<u64>,
     ) -> Result<u64, Error> {
         let chunks = {
-            let mut pulled = pulled.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut pulled = lock(pulled);
             let Some(pulled) = pulled.as_mut().filter(|_| !rows.is_empty()) else {
                 return Ok(rows.start);
             };

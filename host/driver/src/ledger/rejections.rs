@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_protocol::dead_letter::{IN_RESYNC, Refused};
 use mz_sink_protocol::ledger::{Layout, RowCodec};
 use mz_sink_protocol::types::{Envelope, Timestamp};
 
 use crate::dead_letter::DeadLetters;
+use crate::mutex::lock;
 
 /// A dead-letter log that also collects the rejected keys of one batch. The keys accumulate across
 /// attempts, because a sink may reject each row only once.
@@ -40,13 +41,13 @@ impl Rejections {
 
     /// Whether the sink has rejected the change of `key` at `time`.
     pub(super) fn contains(&self, view: &str, key: &[u8], time: Timestamp) -> bool {
-        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = lock(&self.keys);
         !keys.is_empty() && keys.contains(&(view.into(), key.into(), time))
     }
 
     /// Removes and returns the rejected keys of `view`, each with the timestamp of its change.
     pub(super) fn take(&self, view: &str) -> Vec<(Vec<u8>, Timestamp)> {
-        let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = lock(&self.keys);
         let of_view = keys.extract_if(.., |(name, ..)| name == view);
         of_view.map(|(_, key, time)| (key, time)).collect()
     }
@@ -67,7 +68,7 @@ impl DeadLetters for Rejections {
         } = *refused;
         let mut key = Vec::new();
         RowCodec::new(view, &Layout::of(view, Envelope::Upsert), 0).key(chunk, row, &mut key);
-        let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = lock(&self.keys);
         keys.insert((view.name.clone(), key, chunk.timestamps[row]));
         drop(keys);
         if !self.resync_of.contains(&chunk.view) {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use mz_sink_protocol::batch::{Access, BatchRows, SinkError};
@@ -19,6 +19,7 @@ use super::compare::sort_memory;
 use super::log::Log;
 use super::{Error, Ledger};
 use crate::batch::{BatchReader, lost};
+use crate::mutex::lock;
 
 /// The maximum number of sorted runs that are queued for the ledger store. At this limit, the sink
 /// waits for its next rows (backpressure).
@@ -143,13 +144,9 @@ impl Tee {
         })))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns `Ready` once the backlog has room, so that the sink may pull more rows.
     pub(crate) fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         if state.backlog.len() >= MAX_BACKLOG {
             state.puller = Some(context.waker().clone());
             return Poll::Pending;
@@ -159,12 +156,12 @@ impl Tee {
 
     /// Records a pulled chunk, whose first row is at the batch position `first`.
     pub(crate) fn record(&self, first: u64, chunk: &Chunk) {
-        self.state().record(first, chunk);
+        lock(&self.0).record(first, chunk);
     }
 
     /// Ends the recording. Returns how many rows of the batch were pulled.
     fn finish(&self) -> u64 {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         state.is_finished = true;
         state.seal();
         state.position
@@ -187,7 +184,7 @@ impl Tee {
     }
 
     fn poll_backlog(&self, context: &Context<'_>) -> Poll<Option<(u32, PageWriter)>> {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         let next = state.backlog.pop_front();
         state.puller.take().into_iter().for_each(Waker::wake);
         if next.is_none() && !state.is_finished {

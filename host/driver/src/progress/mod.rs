@@ -12,8 +12,8 @@ mod times;
 mod verification;
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use mz_sink_health::{Activity, Observation};
@@ -38,6 +38,8 @@ use events::EventLog;
 use loading::Delivery;
 use times::Histogram;
 use verification::VerificationState;
+
+use crate::mutex::lock;
 
 /// How many categories of rejected rows are counted separately.
 const CATEGORIES: usize = 64;
@@ -451,11 +453,6 @@ impl Progress {
         let elapsed = now.saturating_duration_since(self.began.0);
         Some(elapsed.saturating_sub(Duration::from_millis(millis)))
     }
-}
-
-/// Locks a mutex and ignores poisoning, because no critical section here can leave partial changes.
-fn lock<T>(content: &Mutex<T>) -> MutexGuard<'_, T> {
-    content.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

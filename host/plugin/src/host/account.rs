@@ -2,7 +2,7 @@
 //! not reset it. [`Counts`] also outlive a worker.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::time::Instant;
 
@@ -14,6 +14,7 @@ use crate::failed_call::GuestTrace;
 use crate::interpose::Interposed;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::log::{GuestLog, TEXT};
+use crate::mutex::lock;
 use crate::text::clean;
 use mz_sink_message::foreign;
 use mz_sink_scheduler::Share;
@@ -92,10 +93,7 @@ impl Account {
 
     /// Locks the sink's log. Ignores poisoning, because no operation leaves the log inconsistent.
     pub(crate) fn log(&self) -> MutexGuard<'_, GuestLog> {
-        self.counts
-            .log
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.counts.log)
     }
 
     /// Logs a line of the guest. Passages copied from the call's `responses` are quoted, so that

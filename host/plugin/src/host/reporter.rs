@@ -1,12 +1,13 @@
 //! Tells the operator why a request of the guest failed.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_protocol::batch::SinkError;
 use tokio::time::Instant;
 
 use super::requests::{Hazard, OpenRequest, Requests};
 use super::{Account, Responses};
+use crate::mutex::lock;
 
 /// Collects the reasons for failed requests in a [`Report`], which the host adds to the error of
 /// the running call. Clones share the report, and the guest never sees it.
@@ -55,13 +56,13 @@ impl Reporter {
 
     /// Keeps the reason for a failure of which the guest gets only a code.
     pub fn explain(&self, message: String) {
-        self.report().reason = Some(message);
+        lock(&self.report).reason = Some(message);
     }
 
     /// If `code` is set, makes a retryable or unknown error of the running call permanent, with
     /// that code. This is for guests that cannot distinguish a denial from a network failure.
     pub fn set_permanent(&self, code: Option<&'static str>) {
-        self.report().permanent = code;
+        lock(&self.report).permanent = code;
     }
 
     /// Logs a warning about the sink, at most once a minute for each hazard. Internal.
@@ -73,25 +74,21 @@ impl Reporter {
     /// Starts to track a request of the running call. Internal.
     #[doc(hidden)]
     pub fn open_request(&self) -> OpenRequest {
-        self.report().requests.open()
+        lock(&self.report).requests.open()
     }
 
     /// The error responses of the running call. Internal.
     #[doc(hidden)]
     pub fn responses(&self) -> Responses {
-        self.report().requests.responses()
+        lock(&self.report).requests.responses()
     }
 
     /// The requests of the running call.
     pub(crate) fn requests(&self) -> Requests {
-        self.report().requests.clone()
+        lock(&self.report).requests.clone()
     }
 
     pub(crate) fn take(&self) -> Report {
-        std::mem::take(&mut self.report())
-    }
-
-    fn report(&self) -> MutexGuard<'_, Report> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut lock(&self.report))
     }
 }

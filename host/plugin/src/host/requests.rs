@@ -15,11 +15,12 @@
 //!
 //! A failed `GET` or `HEAD` can explain an error, but does not make a commit suspect.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_protocol::batch::{Failure, SinkError};
 
 use super::Responses;
+use crate::mutex::lock;
 
 /// The most failures that are tracked. One is enough for a warning.
 const MAX_FAILURES: usize = 1024;
@@ -167,12 +168,8 @@ impl Audit {
 pub(crate) struct Requests(Arc<Mutex<Audit>>);
 
 impl Requests {
-    fn audit(&self) -> MutexGuard<'_, Audit> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn open(&self) -> OpenRequest {
-        let mut audit = self.audit();
+        let mut audit = lock(&self.0);
         audit.started += 1;
         audit.open += 1;
         OpenRequest {
@@ -185,7 +182,7 @@ impl Requests {
     /// Records that the sink sleeps, perhaps before a retry. Returns whether the last failed
     /// request got a 429.
     pub(crate) fn back_off(&self) -> bool {
-        let failures = &mut self.audit().failures;
+        let failures = &mut lock(&self.0).failures;
         for failed in failures.iter_mut() {
             failed.has_backoff = true;
         }
@@ -196,19 +193,19 @@ impl Requests {
 
     /// Presumes that the sink has handled the responses so far.
     pub(crate) fn resolve_all(&self) {
-        let mut audit = self.audit();
+        let mut audit = lock(&self.0);
         audit.failures.clear();
         audit.client_error = None;
         audit.responses.set_handled();
     }
 
     pub(crate) fn responses(&self) -> Responses {
-        self.audit().responses.clone()
+        lock(&self.0).responses.clone()
     }
 
     /// Why a commit at this point may lose rows, with the warning for the operator.
     pub(crate) fn hazard(&self) -> Option<(Hazard, String)> {
-        let audit = self.audit();
+        let audit = lock(&self.0);
         let cause = match audit.open {
             0 => audit.failures.iter().rfind(|it| !it.id.is_read)?.cause,
             _ => Cause::Dropped,
@@ -241,7 +238,7 @@ impl Requests {
 
     /// The longest delay of the unresolved failures, if the last of them was throttled.
     fn retry_after_ms(&self) -> Option<u32> {
-        let audit = self.audit();
+        let audit = lock(&self.0);
         let causes = audit.failures.iter().rev().map(|failed| failed.cause);
         let causes = causes.filter(|cause| !matches!(cause, Cause::Dropped));
         let mut delays = causes.map(Cause::retry_after_ms);
@@ -259,7 +256,7 @@ impl Requests {
         if !UNCLASSIFIED.contains(&failure.code.as_str()) {
             return error;
         }
-        let audit = self.audit();
+        let audit = lock(&self.0);
         // An exception drops the other requests in flight, so those are not its cause.
         let mut causes = audit.failures.iter().rev().map(|failed| failed.cause);
         let cause = causes.find(|cause| !matches!(cause, Cause::Dropped));
@@ -314,14 +311,14 @@ impl OpenRequest {
     /// Records that a rate limit has refused the request, for this many milliseconds.
     pub fn rate_limited(mut self, wait_ms: u32) {
         if let Some(id) = self.id.take() {
-            self.requests.audit().fail(id, Cause::RateLimited(wait_ms));
+            lock(&self.requests.0).fail(id, Cause::RateLimited(wait_ms));
         }
     }
 
     /// Records the response, or that there is none.
     pub fn finish(mut self, response: Option<ResponseHead>) {
         let Some(id) = self.id.take() else { return };
-        let mut audit = self.requests.audit();
+        let mut audit = lock(&self.requests.0);
         match response {
             Some(head) => audit.respond(id, self.number, head),
             None => audit.fail(id, Cause::NoResponse),
@@ -331,7 +328,7 @@ impl OpenRequest {
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        let mut audit = self.requests.audit();
+        let mut audit = lock(&self.requests.0);
         audit.open -= 1;
         if let Some(id) = self.id {
             audit.fail(id, Cause::Dropped);

@@ -2,11 +2,12 @@
 //!
 //! Successful responses are never kept, because they can hold tokens that the sink has fetched.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use mz_sink_protocol::batch::Failure;
 
 use super::copied_passages::quote_responses;
+use crate::mutex::lock;
 use crate::text::clean;
 
 /// The most bytes that are kept of a response.
@@ -110,20 +111,16 @@ struct Log {
 pub struct Responses(Arc<Mutex<Log>>);
 
 impl Responses {
-    fn log(&self) -> MutexGuard<'_, Log> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the number of a request that starts now.
     pub fn start(&self) -> u64 {
-        let mut log = self.log();
+        let mut log = lock(&self.0);
         log.started += 1;
         log.started
     }
 
     /// Records an error response.
     pub fn failed(&self, key: Option<u64>, response: TargetResponse) {
-        let mut log = self.log();
+        let mut log = lock(&self.0);
         log.entries.retain(|it| key.is_none() || it.key != key);
         if log.entries.len() == MAX_RESPONSES {
             log.entries.remove(0);
@@ -140,7 +137,7 @@ impl Responses {
 
     /// Records that the request with this number has succeeded.
     pub fn succeeded(&self, number: u64, key: Option<u64>) {
-        let mut log = self.log();
+        let mut log = lock(&self.0);
         log.entries.retain(|it| key.is_none() || it.key != key);
         for entry in &mut log.entries {
             entry.is_handled |= number > entry.started;
@@ -149,14 +146,14 @@ impl Responses {
 
     /// Presumes that the responses so far will not be the cause of an error.
     pub fn set_handled(&self) {
-        for entry in &mut self.log().entries {
+        for entry in &mut lock(&self.0).entries {
             entry.is_handled = true;
         }
     }
 
     /// Marks what a guest's message repeats from these responses, so that it cannot become advice.
     pub(crate) fn quote_in(&self, message: &str) -> String {
-        let log = self.log();
+        let log = lock(&self.0);
         if log.entries.is_empty() {
             return message.into();
         }
@@ -169,7 +166,7 @@ impl Responses {
 
     /// The last response that the error names, or else the last one that the sink has not handled.
     pub(crate) fn cause_of(&self, failure: &Failure, trace: &str) -> Option<TargetResponse> {
-        let log = self.log();
+        let log = lock(&self.0);
         let latest = || log.entries.iter().rev();
         let named = || latest().filter(|it| it.response.is_named_by(failure, trace));
         let found = (named().find(|it| !it.is_handled))
@@ -249,7 +246,7 @@ mod tests {
         for _ in 0..100 {
             responses.failed(None, TargetResponse::new("o".into(), None, &[b'x'; 9000]));
         }
-        let log = responses.log();
+        let log = lock(&responses.0);
         assert_eq!(log.entries.len(), MAX_RESPONSES);
         let kept = &log.entries[0].response;
         assert_eq!((kept.body.len(), kept.is_truncated), (MAX_BODY, true));

@@ -1,6 +1,6 @@
 //! Standard output and error as lines of the sink's log.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use tokio::io::AsyncWrite;
@@ -10,6 +10,7 @@ use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError, StreamResult};
 use crate::bindings::materialize::sink::log::Level;
 use crate::host::Account;
 use crate::log::TEXT;
+use crate::mutex::lock;
 
 /// The maximum size of one write, in bytes. A host call is not interrupted, so this bounds the time
 /// between two checks of the clocks.
@@ -36,11 +37,7 @@ impl LogStream {
     }
 
     pub(super) fn end_line(&self) {
-        self.line().end();
-    }
-
-    fn line(&self) -> MutexGuard<'_, Line> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).end();
     }
 }
 
@@ -101,7 +98,7 @@ impl OutputStream for LogStream {
                 "a write exceeds what `check-write` allows",
             ));
         }
-        self.line().append(&bytes);
+        lock(&self.0).append(&bytes);
         Ok(())
     }
 
