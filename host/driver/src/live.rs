@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::cursor::{PresentRead, release_hold};
 use crate::disk::Disk;
+use crate::run::sleep_until;
 use crate::source::{self, RowBlock, Source, SourceResponse};
 use crate::spill::{Spill, SpillStore};
 
@@ -221,13 +222,6 @@ fn lines(
         first += chunk.rows() as u64;
     }
     Ok(())
-}
-
-async fn sleep_until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => pending().await,
-    }
 }
 
 async fn shutdown_requested(shutdown: &mut watch::Receiver<bool>) {

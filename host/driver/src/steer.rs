@@ -84,13 +84,7 @@ pub async fn standing_with_cause(
     sink: &mut impl Sink,
     config: &SessionConfig,
 ) -> Result<(Standing, Option<catalog::CatalogError>), SessionError> {
-    let inspection = inspect(source, &mut Writer::new(sink, None), config).await;
-    let standing = match inspection {
-        Ok(inspection) => position_of(source, &inspection, config)
-            .await
-            .map(|standing| (standing, inspection.missing)),
-        Err(error) => Err(error),
-    };
+    let standing = position_of(source, sink, config).await;
     sink.close().await;
     source.disconnect().await;
     standing
@@ -98,9 +92,10 @@ pub async fn standing_with_cause(
 
 async fn position_of(
     source: &mut impl Source,
-    inspection: &Inspection,
+    sink: &mut impl Sink,
     config: &SessionConfig,
-) -> Result<Standing, SessionError> {
+) -> Result<(Standing, Option<catalog::CatalogError>), SessionError> {
+    let inspection = inspect(source, &mut Writer::new(sink, None), config).await?;
     let ids = inspection
         .objects
         .iter()
@@ -113,11 +108,12 @@ async fn position_of(
         let shape = catalog::CatalogError::Shape("mz_frontiers");
         resolved.frontiers_in(&found).ok_or(shape)
     });
-    Ok(Standing {
+    let standing = Standing {
         stored: inspection.stored.clone(),
         frontiers: frontiers.collect::<Result<_, _>>()?,
-        objects: identities(inspection, config),
-    })
+        objects: identities(&inspection, config),
+    };
+    Ok((standing, inspection.missing))
 }
 
 pub(crate) fn identities(inspection: &Inspection, config: &SessionConfig) -> Vec<ViewIdentity> {

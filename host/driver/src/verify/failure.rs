@@ -1,6 +1,6 @@
 //! The error of a comparison.
 
-use std::{fmt, io};
+use std::io;
 
 use mz_sink_compare::PageError;
 use mz_sink_message::{Message, setting};
@@ -11,6 +11,7 @@ use mz_sink_protocol::types::Frontier;
 /// Why a target could not be compared with its views. Never contains row values.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[error("{}", self.message())]
 pub enum VerifyFailure {
     /// The connection to Materialize, the object lookup or a call to the sink failed.
     Session(#[from] SessionError),
@@ -72,11 +73,5 @@ impl VerifyFailure {
                     .advise_with("check {}", [setting("buffer.dir")])
             }
         }
-    }
-}
-
-impl fmt::Display for VerifyFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.message())
     }
 }
