@@ -147,14 +147,6 @@ impl Form {
         })
     }
 
-    /// Records [`Notes::has_older_rows`] after a comparison.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_older_rows(mut self, has_older_rows: bool) -> Self {
-        self.notes.has_older_rows = has_older_rows;
-        self
-    }
-
     /// Returns the names of the columns that are not compared, because the target does not return
     /// them.
     pub fn left_out(&self) -> &[String] {

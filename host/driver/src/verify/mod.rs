@@ -449,6 +449,7 @@ async fn compare_view<S: Source>(
             "ignoring missing rows that may have expired in the target"
         );
     }
+    form.notes.has_older_rows = rejected.has_older_rows();
     form.notes.other_rows = other_rows.into_inner();
     form.notes.awaits_refresh =
         found.awaits_refresh_at(frontier) && !options.is_transactional && !limits.is_leased;
@@ -457,7 +458,7 @@ async fn compare_view<S: Source>(
         frontier,
         counts,
         differences,
-        form: form.with_older_rows(rejected.has_older_rows()),
+        form,
     };
     let pass = Pass {
         verified,
