@@ -91,12 +91,7 @@ impl ViewRows<'_> {
         marks.runs = self.record().await?;
         if !table.runs.is_empty() {
             let mut ordinal = marks.runs.iter().map(|run| run.entries as u32).sum();
-            let deleted = Deletes {
-                table,
-                time,
-                is_kept: &|_, _| false,
-            };
-            self.delete(deleted, &mut marks, &mut ordinal, spool)
+            self.delete(table, time, |_, _| false, &mut marks, &mut ordinal, spool)
                 .await?;
         }
         marks.finish(self.log).await
@@ -176,12 +171,7 @@ impl ViewRows<'_> {
                 State::Present(digest) => !missing.contains(Fingerprints::of(key, digest)),
                 _ => false,
             };
-            let deleted = Deletes {
-                table,
-                time,
-                is_kept: &is_kept,
-            };
-            self.delete(deleted, &mut marks, &mut ordinal, spool)
+            self.delete(table, time, is_kept, &mut marks, &mut ordinal, spool)
                 .await?;
         }
         let all = match all {
@@ -234,12 +224,14 @@ impl ViewRows<'_> {
         Ok(Fingerprints::new(fingerprints))
     }
 
-    /// Spools a delete for each key of `deletes.table` that may still be in the target, and records
+    /// Spools a delete for each key of `table` that may still be in the target, and records
     /// the delete in `marks`. Skips keys that already have an entry in `marks`, and keys for which
-    /// `deletes.is_kept` is true.
+    /// `is_kept` is true.
     async fn delete(
         &mut self,
-        deletes: Deletes<'_>,
+        table: &Table,
+        time: Timestamp,
+        is_kept: impl Fn(&[u8], State) -> bool,
         marks: &mut Sorter,
         ordinal: &mut u32,
         spool: &mut Spool,
@@ -247,14 +239,14 @@ impl ViewRows<'_> {
         marks.flush(self.log).await?;
         let mut marked = Scan::open(self.log, &marks.runs, None).await?;
         let mut has_mark = marked.advance(self.log).await?;
-        let mut scan = Scan::open(self.log, &deletes.table.runs, None).await?;
+        let mut scan = Scan::open(self.log, &table.runs, None).await?;
         let (codec, mut open) = (self.codec(), self.empty_chunk());
         while scan.advance(self.log).await? {
             let state = scan
                 .versions
                 .first()
                 .map_or(State::Deleted, |version| version.state);
-            if state == State::Deleted || (deletes.is_kept)(&scan.key, state) {
+            if state == State::Deleted || is_kept(&scan.key, state) {
                 continue;
             }
             while has_mark && marked.key < scan.key {
@@ -264,7 +256,7 @@ impl ViewRows<'_> {
                 continue;
             }
             if codec
-                .push_row(&scan.key, (deletes.time, *ordinal, -1), &mut open)
+                .push_row(&scan.key, (time, *ordinal, -1), &mut open)
                 .is_err()
             {
                 // An operator has accepted a narrower column type, and this key does not fit it.
@@ -272,7 +264,7 @@ impl ViewRows<'_> {
                 continue;
             }
             *ordinal = ordinal.saturating_add(1);
-            let version = Version::new(deletes.time, State::Deleted);
+            let version = Version::new(time, State::Deleted);
             marks.push(self.log, &scan.key, version).await?;
             spool.take_if_full(&mut open)?;
         }
@@ -362,14 +354,6 @@ pub(super) fn undelivered(
         rows = candidates.into_iter().map(|(row, _)| row).collect();
     }
     rows
-}
-
-/// Selects the keys of `table` that get a delete at `time`: those for which `is_kept` is false.
-#[derive(Clone, Copy)]
-struct Deletes<'a> {
-    table: &'a Table,
-    time: Timestamp,
-    is_kept: &'a (dyn Fn(&[u8], State) -> bool + Sync),
 }
 
 /// Returns the memory limit for sorting ledger entries, given the `buffer.memory` setting.

@@ -304,13 +304,13 @@ impl Ledger {
         let rejections = self.rejections.insert(rejections.unwrap_or_else(|| {
             // Dead letters of a resync replace earlier ones only with the upsert envelope. With the
             // diff envelope, each one is a separate change.
-            let is_keyed = self.envelope == Envelope::Upsert;
-            Arc::new(Rejections::new(
-                plan.tag.clone(),
-                plan.resync_of.clone(),
-                is_keyed,
-                prepare.dead_letters.clone(),
-            ))
+            Arc::new(Rejections {
+                tag: plan.tag.clone(),
+                resync_of: plan.resync_of.clone(),
+                are_repeated: self.envelope == Envelope::Upsert,
+                log: prepare.dead_letters.clone(),
+                keys: Default::default(),
+            })
         }));
         let prepare = Prepare {
             dead_letters: rejections.clone(),

@@ -15,30 +15,15 @@ use crate::mutex::lock;
 /// attempts, because a sink may reject each row only once.
 pub(super) struct Rejections {
     pub(super) tag: String,
-    resync_of: Vec<u32>,
+    pub(super) resync_of: Vec<u32>,
     /// Whether every resync resends the rejected rows. If so, a row's new dead letter replaces its
     /// previous one, as in snapshots.
-    are_repeated: bool,
-    log: Arc<dyn DeadLetters>,
-    keys: Mutex<BTreeSet<(String, Vec<u8>, Timestamp)>>,
+    pub(super) are_repeated: bool,
+    pub(super) log: Arc<dyn DeadLetters>,
+    pub(super) keys: Mutex<BTreeSet<(String, Vec<u8>, Timestamp)>>,
 }
 
 impl Rejections {
-    pub(super) fn new(
-        tag: String,
-        resync_of: Vec<u32>,
-        are_repeated: bool,
-        log: Arc<dyn DeadLetters>,
-    ) -> Self {
-        Self {
-            tag,
-            resync_of,
-            are_repeated,
-            log,
-            keys: Mutex::default(),
-        }
-    }
-
     /// Whether the sink has rejected the change of `key` at `time`.
     pub(super) fn contains(&self, view: &str, key: &[u8], time: Timestamp) -> bool {
         let keys = lock(&self.keys);
