@@ -134,10 +134,11 @@ pub fn shell_word(word: &str) -> String {
 }
 
 /// An error or a warning: the problem and, if one is known, the remedy.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Message {
     /// Describes the failed call into the sink, if the message comes from one. A [`Layout`] shows
     /// this as a detail, because the sink's own error text makes a better summary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     call: Option<String>,
     /// The description of the problem. If there is a remedy, this ends with the separator that
     /// precedes the remedy, such as `; `.

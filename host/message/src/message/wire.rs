@@ -1,4 +1,4 @@
-//! The JSON form of a [`Message`], in the admin API and in state files.
+//! The JSON form of a [`Message`](super::Message), in the admin API and in state files.
 //!
 //! ```json
 //! {"problem": ["the table is gone; "], "remedy": ["run ", {"command": "resnapshot", "arguments": ["--view", "a b"]}]}
@@ -9,15 +9,7 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::commands::{COMMANDS, shell_words};
-use super::{Message, Part, command_with, quotation};
-
-#[derive(Serialize, Deserialize)]
-struct WireMessage {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    call: Option<String>,
-    problem: Vec<WirePart>,
-    remedy: Vec<WirePart>,
-}
+use super::{Part, command_with, quotation};
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
@@ -63,24 +55,14 @@ impl From<WirePart> for Part {
     }
 }
 
-impl Serialize for Message {
+impl Serialize for Part {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let wire = WireMessage {
-            call: self.call.clone(),
-            problem: self.problem.iter().map(WirePart::from).collect(),
-            remedy: self.remedy.iter().map(WirePart::from).collect(),
-        };
-        wire.serialize(serializer)
+        WirePart::from(self).serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Message {
+impl<'de> Deserialize<'de> for Part {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let wire = WireMessage::deserialize(deserializer)?;
-        Ok(Self {
-            call: wire.call,
-            problem: wire.problem.into_iter().map(Part::from).collect(),
-            remedy: wire.remedy.into_iter().map(Part::from).collect(),
-        })
+        WirePart::deserialize(deserializer).map(Self::from)
     }
 }
