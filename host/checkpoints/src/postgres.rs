@@ -69,22 +69,6 @@ impl PostgresCheckpoint {
         }
     }
 
-    async fn stored(&mut self) -> Result<Option<String>, SinkError> {
-        match self.query(Statement::Read).await {
-            Ok(rows) if rows.count == u64::from(rows.checkpoint.is_some()) => Ok(rows.checkpoint),
-            Ok(_) => Err(SinkError::Store(format!(
-                "the checkpoint table does not have exactly one string for the sink {}; delete the sink's \
-                 rows to start again with a snapshot, or use another table",
-                self.sink_id
-            ))),
-            Err(StatementError::Refused(error)) if self.connection.table.is_missing(&error) => {
-                Ok(None)
-            }
-            Err(StatementError::Lost(text)) => Err(SinkError::Retryable(failure(text))),
-            Err(error) => Err(self.explain(error)),
-        }
-    }
-
     async fn change(&mut self, expected: Option<&str>, next: &str) -> Result<Rows, StatementError> {
         let checkpoint = Checkpoint::parse(next, &self.sink_id);
         let frontier = checkpoint.map(|checkpoint| checkpoint.frontier.map(|f| f.to_string()));
@@ -144,11 +128,23 @@ impl PostgresCheckpoint {
 
 impl CheckpointStore for PostgresCheckpoint {
     async fn read(&mut self) -> Result<Option<String>, SinkError> {
-        self.stored().await
+        match self.query(Statement::Read).await {
+            Ok(rows) if rows.count == u64::from(rows.checkpoint.is_some()) => Ok(rows.checkpoint),
+            Ok(_) => Err(SinkError::Store(format!(
+                "the checkpoint table does not have exactly one string for the sink {}; delete the sink's \
+                 rows to start again with a snapshot, or use another table",
+                self.sink_id
+            ))),
+            Err(StatementError::Refused(error)) if self.connection.table.is_missing(&error) => {
+                Ok(None)
+            }
+            Err(StatementError::Lost(text)) => Err(SinkError::Retryable(failure(text))),
+            Err(error) => Err(self.explain(error)),
+        }
     }
 
     async fn prepare(&mut self, expected: Option<&str>, _: &str) -> Result<(), SinkError> {
-        let found = self.stored().await?;
+        let found = self.read().await?;
         match found.as_deref() == expected {
             true => Ok(()),
             false => Err(SinkError::Conflict(found)),
@@ -169,7 +165,7 @@ impl CheckpointStore for PostgresCheckpoint {
         }
         match changed {
             Ok(rows) if rows.count > 0 => Ok(()),
-            Ok(_) => Err(SinkError::Conflict(self.stored().await?)),
+            Ok(_) => Err(SinkError::Conflict(self.read().await?)),
             Err(error) => Err(self.explain(error)),
         }
     }
@@ -177,7 +173,7 @@ impl CheckpointStore for PostgresCheckpoint {
     async fn remove(&mut self, expected: &str) -> Result<(), SinkError> {
         match self.query(Statement::Remove { expected }).await {
             Ok(rows) if rows.count > 0 => Ok(()),
-            Ok(_) => Err(SinkError::Conflict(self.stored().await?)),
+            Ok(_) => Err(SinkError::Conflict(self.read().await?)),
             Err(error) => Err(self.explain(error)),
         }
     }

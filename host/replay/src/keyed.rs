@@ -244,7 +244,12 @@ impl ViewReplay {
                 continue;
             };
             let at = self.rows.rows();
-            if let Err(stays) = self.push(entry, self.last, "delete") {
+            let (rows, view) = (&mut self.rows, &self.view);
+            let pushed = match &entry.text {
+                Some(text) => kept::push(rows, view, self.envelope, text, self.last, "delete"),
+                None => Err(Stays::NoValues),
+            };
+            if let Err(stays) = pushed {
                 self.stays.insert(key, stays);
             } else if keys::correlation_key(&self.sink_id, &self.view, &self.rows, at) != key {
                 // The view's key columns have changed since the dead letter was stored. Drop the
@@ -268,18 +273,5 @@ impl ViewReplay {
                 self.stays.insert(entry.id.clone(), stays);
             }
         }
-    }
-
-    /// Appends a row that is built from a dead letter's stored values.
-    fn push(&mut self, entry: &Entry, time: Timestamp, state_or_diff: &str) -> Result<(), Stays> {
-        let text = entry.text.as_ref().ok_or(Stays::NoValues)?;
-        kept::push(
-            &mut self.rows,
-            &self.view,
-            self.envelope,
-            text,
-            time,
-            state_or_diff,
-        )
     }
 }

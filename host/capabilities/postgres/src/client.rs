@@ -58,7 +58,7 @@ impl PostgresClient {
     /// Begins a transaction.
     pub(crate) async fn begin(&self, name: &str) -> Result<Transaction, PostgresError> {
         let pool = self.pool(name)?;
-        let (connection, slot) = pool.begin().await?;
+        let (connection, slot) = pool.connection(|session| pool.begin_sql(session)).await?;
         Ok(Transaction::new(pool.clone(), connection, slot))
     }
 

@@ -53,11 +53,6 @@ impl Pool {
         }
     }
 
-    /// A connection with a new transaction, which may be used until the permit is dropped.
-    pub(super) async fn begin(&self) -> Result<(Connection, OwnedSemaphorePermit), PostgresError> {
-        self.connection(|session| self.begin_sql(session)).await
-    }
-
     /// The statements that begin a transaction.
     pub(super) fn begin_sql(&self, session: &SessionInfo) -> String {
         format!("{}; {}", session.begin(), self.limits)
