@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_driver::{LetterFile, RepairHooks, ReplayFailure};
-use mz_sink_message::{Message, command};
+use mz_sink_message::{Message, command, plural};
 use mz_sink_protocol::classify::ErrorClass;
 use mz_sink_protocol::dead_letter::{Entry, Selection};
 use mz_sink_protocol::session::SessionError;
@@ -107,10 +107,7 @@ pub fn entries(letters: &dyn LetterStore, selection: &Selection) -> Result<Vec<E
 
 /// Formats a count as `1 dead letter` or `2 dead letters`.
 pub fn counted(count: usize) -> String {
-    match count {
-        1 => "1 dead letter".into(),
-        _ => format!("{count} dead letters"),
-    }
+    plural::counted(count, "dead letter", "dead letters")
 }
 
 /// Returns this sink's dead letters with the given `ids`, or all of them if `ids` is empty. Entries
@@ -247,10 +244,8 @@ pub fn replayed_entries(replayed: &[Replayed]) -> impl Iterator<Item = (&Replaye
 }
 
 fn report(replayed: &[Replayed], done: usize, is_dry_run: bool) -> (String, bool) {
-    let rows = match replayed.iter().map(Replayed::rows_written).sum() {
-        1 => "1 row".to_string(),
-        rows => format!("{rows} rows"),
-    };
+    let rows: usize = replayed.iter().map(Replayed::rows_written).sum();
+    let rows = plural::counted(rows, "row", "rows");
     let verb = if is_dry_run {
         "would be replayed"
     } else {

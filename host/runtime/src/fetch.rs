@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mz_sink_config::{ComponentPlace, Config, Image, Registry, input};
+use mz_sink_config::{ComponentPlace, Config, Image, input};
 use mz_sink_http::AddressRules;
 use mz_sink_message::{Message, setting};
 use mz_sink_registry::{FetchError, Login, Options, PublicKey};
@@ -88,32 +88,17 @@ fn options(image: &Image, config: Option<&Config>) -> Result<Options, Failure> {
         login: None,
         public_key: None,
         certificates: None,
-        may_reach: Arc::new(|_| false),
+        may_reach: may_reach(AddressRules::default()),
         folder,
         folder_size: component.cache_size,
         component_size: limits.size,
         timeout: limits.fetch_timeout,
     };
-    let registry = match config {
-        Some(config) => config.registry(image).map(|found| Some((config, found?))),
-        None => Ok(None),
+    let registry = config.map(|config| config.registry(image)).transpose()?;
+    let Some((config, (name, registry))) = config.zip(registry.flatten()) else {
+        return Ok(options);
     };
-    match registry? {
-        Some((config, (name, registry))) => with_registry(options, config, name, registry),
-        None => Ok(Options {
-            may_reach: may_reach(AddressRules::default()),
-            ..options
-        }),
-    }
-}
-
-/// Adds the registry's configured login, public key, certificates and address rules to `options`.
-fn with_registry(
-    options: Options,
-    config: &Config,
-    name: &str,
-    registry: &Registry,
-) -> Result<Options, Failure> {
+    // Add the registry's configured login, public key, certificates and address rules.
     let wrong = |field: &str, message: String| {
         let field = format!("registries.{name}.{field}");
         Failure::from(config.wrong(&field, message))
