@@ -25,7 +25,7 @@ use crate::loaded::Linked;
 use crate::script;
 use crate::state::State;
 use crate::structure::Structure;
-use crate::text::{clean, shown};
+use crate::text::clean;
 
 /// The longest name and version in a description, in bytes.
 const NAME: usize = 256;
@@ -330,7 +330,7 @@ fn not_described(error: wasmtime::Error, cpu_timeout: Duration) -> LoadError {
         }
         Some(Limit::Cpu) => format!("it uses more than {cpu_timeout:?} of CPU time"),
         Some(Limit::Idle | Limit::Call) => format!("it takes more than {DESCRIBE_TIME:?}"),
-        _ => match shown(error.root_cause(), 1024) {
+        _ => match clean(error.root_cause(), 1024) {
             // The runtime has no error type for this.
             text if text.starts_with("too much data is being copied") => {
                 format!("its description exceeds {} KiB", DESCRIPTION >> 10)

@@ -11,7 +11,7 @@ use mz_sink_protocol::types::{self, Envelope, Guarantee, View};
 use crate::bindings::exports::materialize::sink::sink as exported;
 use crate::bindings::materialize::sink::{changes, types as wit};
 use crate::host::Report;
-use crate::text::{clean, shown};
+use crate::text::clean;
 
 /// The longest code of a failure, in bytes.
 const CODE: usize = 64;
@@ -223,7 +223,7 @@ fn failure(failure: wit::Failure) -> Failure {
 pub(crate) fn host_failure(code: &str, message: &impl std::fmt::Display) -> Failure {
     Failure {
         code: code.to_owned(),
-        message: shown(message, MESSAGE),
+        message: clean(message, MESSAGE),
         retry_after_ms: None,
     }
 }

@@ -23,7 +23,7 @@ use crate::host::{Account, Counts};
 use crate::interpose::Interposer;
 use crate::limits::{Exceeded, Limit, Limits, Usage};
 use crate::state::{RequiredColumns, State, Stop};
-use crate::text::shown;
+use crate::text::clean;
 use mz_sink_scheduler::Share;
 use page_size::PageSize;
 
@@ -312,7 +312,7 @@ impl PluginSink {
         let responses = instance.store.data().host.reporter.responses();
         let warnings = self.end_call("diagnose", instance, result)?;
         let warnings = warnings.iter().take(MAX_WARNINGS);
-        let warnings = warnings.map(|text| responses.quote_in(&shown(text, WARNING)));
+        let warnings = warnings.map(|text| responses.quote_in(&clean(text, WARNING)));
         Ok(warnings
             .map(|text| Message::from_guest(&text).to_string())
             .collect())
@@ -415,7 +415,7 @@ impl std::fmt::Debug for PluginSink {
 
 /// Converts the error that stopped an instance, such as a trap or a limit, into a `SinkError`.
 fn stopped(error: wasmtime::Error) -> SinkError {
-    let account = shown(&format_args!("{error:?}"), TRAP);
+    let account = clean(&format_args!("{error:?}"), TRAP);
     tracing::debug!(target: "sink", error = account, "the instance was dropped");
     if let Some(exceeded) = error.downcast_ref::<Exceeded>() {
         let failure = host_failure(&exceeded.limit.code(), exceeded);
@@ -440,7 +440,7 @@ fn stopped(error: wasmtime::Error) -> SinkError {
 /// Converts an error with which wasmtime stopped an instance. wasmtime's own limits have no error
 /// type, so they are recognised by their messages.
 fn of_engine(cause: &(dyn std::error::Error + 'static)) -> SinkError {
-    let text = shown(cause, TRAP);
+    let text = clean(cause, TRAP);
     if text.starts_with("too much data is being copied") {
         return SinkError::Limit(host_failure(
             &Limit::HttpRequest.code(),

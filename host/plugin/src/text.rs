@@ -2,16 +2,11 @@
 
 use std::fmt::{self, Write};
 
-/// Returns `text` without control characters, truncated to at most `max` bytes at a character
+/// Formats `value` without control characters, truncated to at most `max` bytes at a character
 /// boundary. Bidirectional formatting characters are removed too, because they can make a log line
-/// read differently from what it says.
-pub(crate) fn clean(text: &str, max: usize) -> String {
-    shown(&text, max)
-}
-
-/// Formats `value` and sanitises it as `clean` does. Formatting stops at `max` bytes, because a
-/// trap can quote names of any length.
-pub(crate) fn shown(value: &(impl fmt::Display + ?Sized), max: usize) -> String {
+/// read differently from what it says. Formatting stops at `max` bytes, because a trap can quote
+/// names of any length.
+pub(crate) fn clean(value: &(impl fmt::Display + ?Sized), max: usize) -> String {
     let mut out = Clean {
         text: String::new(),
         max,
@@ -71,6 +66,6 @@ mod tests {
                 }
             }
         }
-        assert_eq!(shown(&Endless, 4), "abca");
+        assert_eq!(clean(&Endless, 4), "abca");
     }
 }
