@@ -3,6 +3,7 @@
 //!
 //! Any text in `--set` can be a credential, so a value is hidden unless it is known to be harmless.
 
+use mz_sink_config::{RequestQuota, deserialize_size, parse_duration};
 use mz_sink_message::redact::{HIDDEN, without_tokens};
 use reqwest::Url;
 
@@ -12,7 +13,7 @@ pub const VALUE: &str = "VALUE";
 /// Which values of `--set` are repeated. Tables, headers and bodies never are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Disclosure {
-    /// For the log: booleans, and the numbers and durations of the host's settings.
+    /// For the log: booleans, and the quantities in the host's settings.
     NoText,
     /// Also the other values of the host's settings. The component's settings are unknown.
     HostSettings,
@@ -59,13 +60,22 @@ fn is_repeated(key: &str, value: &str, disclosure: Disclosure) -> bool {
         return false;
     }
     let is_of_host = !has(&["sink"]);
-    let is_quantity = value.parse::<u32>().is_ok() || humantime::parse_duration(value).is_ok();
     value.parse::<bool>().is_ok()
         || match disclosure {
-            Disclosure::NoText => is_of_host && is_quantity,
+            Disclosure::NoText => is_of_host && is_quantity(value),
             Disclosure::HostSettings => is_of_host,
             Disclosure::BuiltinSettings => true,
         }
+}
+
+/// Whether `value` is a small number, or a duration, size or quota as the configuration writes it.
+fn is_quantity(value: &str) -> bool {
+    let text = value.trim_matches(['"', '\'']);
+    let is_quota = |quota: &str| quota.parse::<RequestQuota>().is_ok();
+    value.parse::<u32>().is_ok()
+        || parse_duration(text).is_ok()
+        || deserialize_size(serde_json::Value::from(text)).is_ok()
+        || text.split(',').all(is_quota)
 }
 
 fn url_without_secrets(text: String) -> String {
@@ -127,6 +137,13 @@ mod tests {
             ("sink.pin=1234", [false, false, true]),
             ("checkpoint.store=file:a", [false, true, true]),
             ("retry.attempts=3", [true; 3]),
+            ("materialize.memory_budget=64MiB", [true; 3]),
+            ("buffer.spill=\"1.5 GB\"", [true; 3]),
+            ("verify.interval='1H 30min'", [true; 3]),
+            ("limits.http_rate=60/min, 15000/day", [true; 3]),
+            ("sink.pin=64MiB", [false, false, true]),
+            ("grants.proxy.username=123456789012", [false, true, true]),
+            ("grants.proxy.username=64MiBx", [false, true, true]),
             ("sink.a=true", [true; 3]),
         ] {
             for (disclosure, is_shown) in [NoText, HostSettings, BuiltinSettings]
