@@ -1,6 +1,6 @@
 //! Records a change stream for `test --stream`.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -40,6 +40,18 @@ fn unwritable(out: &Path, error: &io::Error) -> Failure {
     Failure::failed("output", format!("{}: {error}", out.display()))
 }
 
+/// Checks that `out` can be written, and leaves it as it was. Keep the result open, because closing
+/// a named pipe would end its reader.
+fn probe_output(out: &Path) -> io::Result<File> {
+    let is_new = !out.try_exists()?;
+    let file = File::options().append(true).create(true).open(out)?;
+    if is_new {
+        // If `out` is a link, the new file is its target.
+        fs::remove_file(out.canonicalize()?)?;
+    }
+    Ok(file)
+}
+
 /// Creates an unnamed file for the snapshot, so that `out` is untouched if the snapshot fails.
 fn snapshot_file(out: &Path) -> io::Result<File> {
     match tempfile::tempfile_in(out.with_file_name(".")) {
@@ -75,6 +87,7 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     let view = view.map_err(|error| failed(error.into()))?;
     let key = view.key_names();
     let cannot = |error| unwritable(options.out, &error);
+    let _probe = probe_output(options.out).map_err(cannot)?;
     let file = snapshot_file(options.out).map_err(cannot)?;
     let columns = format!(
         "SELECT name, type, type_oid, type_mod, nullable FROM mz_catalog.mz_columns WHERE id = {} \

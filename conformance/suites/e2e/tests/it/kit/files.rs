@@ -80,6 +80,26 @@ async fn a_recording_without_a_complete_snapshot_keeps_the_earlier_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recording_checks_its_output_before_the_snapshot() {
+    let (world, _) = World::controlled().await.unwrap();
+    // The snapshot of this view never completes, so only an earlier check can find the directory.
+    let view = "CREATE VIEW one (id) AS VALUES (1)";
+    world.sql(&[view]).await.unwrap();
+    let (directory, new) = (world.file("directory"), world.file("new.jsonl"));
+    std::fs::create_dir(&directory).unwrap();
+    for (path, error) in [
+        (&directory, "Is a directory"),
+        (&new, "no changes to record"),
+    ] {
+        let out = format!("--out={}", path.display());
+        let arguments = ["record", "one", "--key=id", &out, "--url", world.url()];
+        let host = Host::start_with(&arguments.map(AsRef::as_ref), &directory).unwrap();
+        host.end(PATIENCE).await.unwrap().assert(1, &[error]);
+    }
+    assert!(!new.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the test components"]
 async fn sql_that_is_typed_reaches_the_target() {
     let kit = Kit::new("kv-rust", KV);
