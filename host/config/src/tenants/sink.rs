@@ -30,7 +30,7 @@ use crate::target::TargetSection;
 use crate::{ComponentPlace, Config, HttpRate, Image, VerifySettings, parse, registry};
 
 /// A setting that tenants may not make. It is named here so that the error says who may.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct OfOperator;
 
 impl<'de> Deserialize<'de> for OfOperator {
@@ -45,6 +45,7 @@ impl<'de> Deserialize<'de> for OfOperator {
 /// A sink's configuration file.
 #[derive(Debug, serde::Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a table")]
+#[expect(dead_code, reason = "the fields of type `OfOperator` are only refused")]
 pub(super) struct SinkFile {
     /// With 2, the sink by default watches an unproved key, follows schema changes and waits for a
     /// failing view. Default: 1.
@@ -69,57 +70,40 @@ pub(super) struct SinkFile {
     #[serde(default)]
     #[schemars(with = "AnyTable")]
     sink: toml::Table,
-    #[serde(default, rename = "sink_id")]
     #[schemars(skip)]
-    _sink_id: OfOperator,
-    #[serde(default, rename = "materialize")]
+    sink_id: Option<OfOperator>,
     #[schemars(skip)]
-    _materialize: OfOperator,
-    #[serde(default, rename = "grants")]
+    materialize: Option<OfOperator>,
     #[schemars(skip)]
-    _grants: OfOperator,
-    #[serde(default, rename = "capabilities")]
+    grants: Option<OfOperator>,
     #[schemars(skip)]
-    _capabilities: OfOperator,
-    #[serde(default, rename = "secrets")]
+    capabilities: Option<OfOperator>,
     #[schemars(skip)]
-    _secrets: OfOperator,
-    #[serde(default, rename = "signing")]
+    secrets: Option<OfOperator>,
     #[schemars(skip)]
-    _signing: OfOperator,
-    #[serde(default, rename = "postgres")]
+    signing: Option<OfOperator>,
     #[schemars(skip)]
-    _postgres: OfOperator,
-    #[serde(default, rename = "registries")]
+    postgres: Option<OfOperator>,
     #[schemars(skip)]
-    _registries: OfOperator,
-    #[serde(default, rename = "checkpoint")]
+    registries: Option<OfOperator>,
     #[schemars(skip)]
-    _checkpoint: OfOperator,
-    #[serde(default, rename = "buffer")]
+    checkpoint: Option<OfOperator>,
     #[schemars(skip)]
-    _buffer: OfOperator,
-    #[serde(default, rename = "dead_letter")]
+    buffer: Option<OfOperator>,
     #[schemars(skip)]
-    _dead_letter: OfOperator,
-    #[serde(default, rename = "ledger")]
+    dead_letter: Option<OfOperator>,
     #[schemars(skip)]
-    _ledger: OfOperator,
-    #[serde(default, rename = "limits")]
+    ledger: Option<OfOperator>,
     #[schemars(skip)]
-    _limits: OfOperator,
-    #[serde(default, rename = "admin")]
+    limits: Option<OfOperator>,
     #[schemars(skip)]
-    _admin: OfOperator,
-    #[serde(default, rename = "status_token")]
+    admin: Option<OfOperator>,
     #[schemars(skip)]
-    _status_token: OfOperator,
-    #[serde(default, rename = "deploy_token")]
+    status_token: Option<OfOperator>,
     #[schemars(skip)]
-    _deploy_token: OfOperator,
-    #[serde(default, rename = "recovery_token")]
+    deploy_token: Option<OfOperator>,
     #[schemars(skip)]
-    _recovery_token: OfOperator,
+    recovery_token: Option<OfOperator>,
 }
 
 fn yes() -> bool {
