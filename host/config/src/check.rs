@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use url::Url;
 
-use super::file::{Commit, File, MOST_ATTEMPTS};
+use super::file::{Commit, MOST_ATTEMPTS};
 use super::signing::SigningScheme;
 use super::source::{MOST_VIEWS, Source, SourceView};
-use super::{registry, secrets};
+use super::{Config, registry, secrets};
 
 /// Longest `sink_id`, in characters.
 const SINK_ID_LENGTH: usize = 128;
@@ -24,93 +24,88 @@ fn wrong(field: &str, message: impl Into<String>) -> Result<(), Wrong> {
 }
 
 /// Checks everything, in the order of the file.
-pub(super) fn check(file: &File) -> Result<(), Wrong> {
+pub(super) fn check(config: &Config) -> Result<(), Wrong> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-    if !(1..=SINK_ID_LENGTH).contains(&file.sink_id.len()) || !file.sink_id.chars().all(allowed) {
+    if !(1..=SINK_ID_LENGTH).contains(&config.sink_id.len()) || !config.sink_id.chars().all(allowed)
+    {
         return wrong(
             "sink_id",
             "must be 1 to 128 characters from A-Z a-z 0-9 _ . -",
         );
     }
-    if file.materialize.url.is_empty() {
+    if config.materialize.url.is_empty() {
         return wrong(
             "materialize.url",
             "is missing; add it or set MATERIALIZE_URL",
         );
     }
-    if file.materialize.password_env.is_some() && file.materialize.password_file.is_some() {
+    if config.materialize.password_env.is_some() && config.materialize.password_file.is_some() {
         let message = "conflicts with password_env; keep one of them";
         return wrong("materialize.password_file", message);
     }
-    file.source.check_query()?;
-    check_source(&file.source.clone().into())?;
-    check_amounts(file)?;
-    file.limits.check()?;
-    check_commit(file)?;
-    check_digest(file)?;
-    for (name, connection) in &file.postgres {
-        let checked = connection.check(&file.secrets);
+    config.source_section.check_query()?;
+    check_source(&config.source)?;
+    check_amounts(config)?;
+    config.limits.check()?;
+    check_commit(config)?;
+    check_digest(config)?;
+    for (name, connection) in &config.postgres {
+        let checked = connection.check(&config.secret_sources);
         checked.map_err(|(field, message)| (format!("postgres.{name}.{field}"), message))?;
     }
     let check_store = |field: &str, connection: Option<&String>| match connection {
-        Some(name) if !file.postgres.contains_key(name) => {
+        Some(name) if !config.postgres.contains_key(name) => {
             let message = format!("names a connection that does not exist; add [postgres.{name}]");
             wrong(field, message)
         }
         _ => Ok(()),
     };
-    check_store("checkpoint.store", file.checkpoint.connection())?;
-    check_store("ledger.store", file.ledger.connection())?;
-    if let Some(store) = &file.dead_letter.store {
-        if file.dead_letter.path.is_some() {
+    check_store("checkpoint.store", config.checkpoint.connection())?;
+    check_store("ledger.store", config.ledger.connection())?;
+    if let Some(store) = &config.dead_letter_store {
+        if config.dead_letter.path.is_some() {
             let message = "conflicts with dead_letter.path; keep one of them";
             return wrong("dead_letter.store", message);
         }
         check_store("dead_letter.store", Some(&store.connection))?;
     }
-    for (name, registry) in &file.registries {
-        let checked = registry.check(&file.secrets);
+    for (name, registry) in &config.registries {
+        let checked = registry.check(&config.secret_sources);
         checked.map_err(|(field, message)| (format!("registries.{name}.{field}"), message))?;
     }
-    check_secrets(file)
+    check_secrets(config)
 }
 
 /// Checks who uses the secrets, and where they may go.
-fn check_secrets(file: &File) -> Result<(), Wrong> {
-    for (name, rule) in &file.signing.keys {
+fn check_secrets(config: &Config) -> Result<(), Wrong> {
+    for (name, rule) in &config.signing {
         for (field, secret) in rule.secrets() {
-            secrets::check_of_host(secret, &file.secrets)
+            secrets::check_of_host(secret, &config.secret_sources)
                 .map_err(|message| (format!("signing.{name}.{field}"), message))?;
         }
-        check_hosts(&format!("signing.{name}.hosts"), &rule.hosts, file)?;
+        check_hosts(&format!("signing.{name}.hosts"), &rule.hosts, config)?;
     }
-    for (name, rule) in &file.signing.identities {
+    for (name, rule) in &config.identity_rules {
         if let Some(secret) = rule.secret() {
-            secrets::check_of_host(secret, &file.secrets)
+            secrets::check_of_host(secret, &config.secret_sources)
                 .map_err(|message| (format!("signing.{name}.identity.secret"), message))?;
         }
-        check_hosts(&format!("signing.{name}.hosts"), &rule.hosts, file)?;
+        check_hosts(&format!("signing.{name}.hosts"), &rule.hosts, config)?;
     }
-    for (field, secret) in file.capabilities.secrets() {
-        secrets::check_of_host(secret, &file.secrets).map_err(|message| (field, message))?;
+    for (field, secret) in config.capabilities.secrets() {
+        secrets::check_of_host(secret, &config.secret_sources)
+            .map_err(|message| (field, message))?;
     }
-    check_shared_keys(file)?;
-    file.grants.check(&file.secrets)?;
-    let of_host = crate::host_secrets::of_host(
-        &file.postgres,
-        &file.signing.keys,
-        &file.signing.identities,
-        &file.registries,
-        &file.grants,
-        &file.capabilities,
-    );
-    for (name, secret) in &file.secrets {
+    check_shared_keys(config)?;
+    config.grants.check(&config.secret_sources)?;
+    let of_host = config.host_secrets();
+    for (name, secret) in &config.secret_sources {
         secret
             .check()
             .map_err(|message| (format!("secrets.{name}"), message))?;
         if !of_host.contains(name) {
             let hosts = secret.hosts.as_deref().unwrap_or_default();
-            check_hosts(&format!("secrets.{name}.hosts"), hosts, file)?;
+            check_hosts(&format!("secrets.{name}.hosts"), hosts, config)?;
         }
     }
     Ok(())
@@ -118,9 +113,9 @@ fn check_secrets(file: &File) -> Result<(), Wrong> {
 
 /// Two rules with one key could sign the same message: a signature that one of them makes would
 /// then pass as one of the other. Those of AWS name their region and service.
-fn check_shared_keys(file: &File) -> Result<(), Wrong> {
+fn check_shared_keys(config: &Config) -> Result<(), Wrong> {
     let mut keys = BTreeMap::new();
-    for (name, rule) in &file.signing.keys {
+    for (name, rule) in &config.signing {
         let is_aws = matches!(rule.scheme, SigningScheme::AwsV4 { .. });
         match keys.insert(&rule.secret, (name, is_aws)) {
             Some((other, is_other_aws)) if !(is_aws && is_other_aws) => {
@@ -134,10 +129,10 @@ fn check_shared_keys(file: &File) -> Result<(), Wrong> {
 }
 
 /// Checks which hosts may get a secret or a signature.
-fn check_hosts(field: &str, hosts: &[String], file: &File) -> Result<(), Wrong> {
+fn check_hosts(field: &str, hosts: &[String], config: &Config) -> Result<(), Wrong> {
     if hosts.is_empty() {
         // An origin has no user, whose password could be in the URL.
-        let granted = file
+        let granted = config
             .grants
             .http
             .iter()
@@ -150,7 +145,7 @@ fn check_hosts(field: &str, hosts: &[String], file: &File) -> Result<(), Wrong> 
         let message = format!("is missing; add the hosts that may receive it: hosts = [{granted}]");
         return wrong(field, message);
     }
-    if let Some(at) = hosts.iter().position(|host| !is_granted(host, file)) {
+    if let Some(at) = hosts.iter().position(|host| !is_granted(host, config)) {
         let message = "is not covered by grants.http, so the sink cannot reach it; add it there, \
                        or remove it here";
         return wrong(&format!("{field}[{at}]"), message);
@@ -204,32 +199,32 @@ fn check_view(place: &str, view: &SourceView) -> Result<(), Wrong> {
     }
 }
 
-fn check_amounts(file: &File) -> Result<(), Wrong> {
+fn check_amounts(config: &Config) -> Result<(), Wrong> {
     for (field, value) in [
-        ("commit.max_bytes", file.commit.max_bytes),
-        ("buffer.memory", file.buffer.memory),
+        ("commit.max_bytes", config.commit.max_bytes),
+        ("buffer.memory", config.buffer.memory),
     ] {
         if value == 0 {
             return wrong(field, "must be greater than 0");
         }
     }
     for (field, value) in [
-        ("commit.idle_interval", file.commit.idle_interval),
-        ("retry.min_backoff", file.retry.min_backoff),
-        ("retry.reset_after", file.retry.reset_after),
+        ("commit.idle_interval", config.commit.idle_interval),
+        ("retry.min_backoff", config.retry.min_backoff),
+        ("retry.reset_after", config.retry.reset_after),
     ] {
         if value == Duration::ZERO {
             return wrong(field, "must be greater than 0s");
         }
     }
     // Calls without a pause would leave no time for commits.
-    if file.commit.maintenance_interval < LEAST_MAINTENANCE_INTERVAL {
+    if config.commit.maintenance_interval < LEAST_MAINTENANCE_INTERVAL {
         return wrong("commit.maintenance_interval", "must be at least 1s");
     }
-    if !(1..=MOST_ATTEMPTS).contains(&file.retry.attempts) {
+    if !(1..=MOST_ATTEMPTS).contains(&config.retry.attempts) {
         return wrong("retry.attempts", format!("must be 1 to {MOST_ATTEMPTS}"));
     }
-    if file.retry.max_backoff < file.retry.min_backoff {
+    if config.retry.max_backoff < config.retry.min_backoff {
         return wrong(
             "retry.max_backoff",
             "must not be less than retry.min_backoff",
@@ -239,9 +234,9 @@ fn check_amounts(file: &File) -> Result<(), Wrong> {
 }
 
 /// A commit of several timestamps is held in the buffer until it is written.
-fn check_commit(file: &File) -> Result<(), Wrong> {
-    let Commit { max_bytes, .. } = file.commit;
-    if max_bytes > file.buffer.memory.saturating_add(file.buffer.spill) {
+fn check_commit(config: &Config) -> Result<(), Wrong> {
+    let Commit { max_bytes, .. } = config.commit;
+    if max_bytes > config.buffer.memory.saturating_add(config.buffer.spill) {
         let message =
             "exceeds buffer.memory and buffer.spill combined; lower it or raise one of them";
         return wrong("commit.max_bytes", message);
@@ -249,8 +244,8 @@ fn check_commit(file: &File) -> Result<(), Wrong> {
     Ok(())
 }
 
-fn check_digest(file: &File) -> Result<(), Wrong> {
-    let Some(digest) = &file.component.digest else {
+fn check_digest(config: &Config) -> Result<(), Wrong> {
+    let Some(digest) = &config.component.digest else {
         return Ok(());
     };
     if !registry::is_digest(digest) {
@@ -263,10 +258,10 @@ fn check_digest(file: &File) -> Result<(), Wrong> {
 
 /// Whether `grants.http` grants requests to this host. An entry that is not a URL passes here: the
 /// HTTP policy refuses it later and says why.
-fn is_granted(host: &str, file: &File) -> bool {
+fn is_granted(host: &str, config: &Config) -> bool {
     let Ok(host) = Url::parse(host) else {
         return true;
     };
-    let mut grants = file.grants.http.iter();
+    let mut grants = config.grants.http.iter();
     grants.any(|grant| Url::parse(&grant.url).map_or(true, |grant| grant.origin() == host.origin()))
 }

@@ -1,10 +1,10 @@
 //! Reads the secrets and passwords that a [`Config`] names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Config, ConfigError, FileVersion, IdentityRule, Materialize, PostgresConnection, Registry,
-    SecretValue, host_secrets, postgres, secrets,
+    SecretValue, SigningRule, postgres, secrets,
 };
 
 impl Config {
@@ -58,19 +58,26 @@ impl Config {
         &self,
         mut read: impl FnMut(&str) -> Result<String, ConfigError>,
     ) -> Result<Vec<SecretValue>, ConfigError> {
-        let of_host = host_secrets::of_host(
-            &self.postgres,
-            &self.signing,
-            &self.identity_rules,
-            &self.registries,
-            &self.grants,
-            &self.capabilities,
-        );
+        let of_host = self.host_secrets();
         let sources = self.secret_sources.iter();
         sources
             .filter(|(name, _)| !of_host.contains(name))
             .map(|(name, source)| Ok(source.bound(name, read(name)?)))
             .collect()
+    }
+
+    /// The secrets that the host uses itself. A sink cannot send them over HTTP.
+    pub(crate) fn host_secrets(&self) -> BTreeSet<&String> {
+        let postgres = self.postgres.values().flat_map(PostgresConnection::secrets);
+        let signing = self.signing.values().flat_map(SigningRule::secrets);
+        let mut names: BTreeSet<_> = postgres.chain(signing).map(|(_, name)| name).collect();
+        let (identities, capabilities) =
+            (self.identity_rules.values(), self.capabilities.secrets());
+        names.extend(identities.filter_map(IdentityRule::secret));
+        names.extend(capabilities.into_iter().map(|(_, name)| name));
+        names.extend(self.registries.values().flat_map(|it| &it.password_secret));
+        names.extend(self.grants.proxy.iter().flat_map(|it| &it.password_secret));
+        names
     }
 
     /// The versions of all files with secrets. If they are others than before, some may have changed.

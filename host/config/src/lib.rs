@@ -19,7 +19,6 @@ mod error;
 mod expand;
 mod file;
 mod grants;
-mod host_secrets;
 mod identity;
 #[doc(hidden)]
 pub mod input;
@@ -51,7 +50,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use mz_sink_protocol::other_rows::OtherRows;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 pub use admin::{Admin, ServerTls, TokenSource};
 pub use checkpoint::{Checkpoint, CheckpointStore};
@@ -274,12 +273,7 @@ impl Config {
         url_from_environment: bool,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let wrong = |field: String, message: String| ConfigError::at(path, None, &field, message);
-        check::check(&file).map_err(|(field, message)| wrong(field, message))?;
-        let sink = values::object("sink", &file.sink).map_err(|field| {
-            let message = "nan and inf cannot be passed to a sink; use a finite number or a string";
-            wrong(field, message.into())
-        })?;
+        let component = file.component.place(path);
         let named = file
             .secrets
             .values()
@@ -288,7 +282,7 @@ impl Config {
             .chain(&file.materialize.password_env)
             .filter_map(|name| Some((name.clone(), env(name)?)))
             .collect();
-        Ok(Self {
+        let mut config = Self {
             sink_id: file.sink_id,
             version: file.version.unwrap_or(1),
             memory_budget: file.materialize.memory_budget,
@@ -318,12 +312,9 @@ impl Config {
             target: file.target,
             limits: file.limits,
             admin: file.admin,
-            named_component: file
-                .component
-                .place(path)
-                .map_err(|message| wrong("component.image".into(), message))?,
+            named_component: None,
             component: file.component.into(),
-            sink: Value::Object(sink),
+            sink: Value::Null,
             test_section: file.test.clone(),
             test: file.test.into(),
             provenance: provenance::Provenance::default(),
@@ -334,7 +325,17 @@ impl Config {
             deprecations: Vec::new(),
             notes: expand::Notes::default(),
             edited_settings: None,
-        })
+        };
+        check::check(&config).map_err(|(field, message)| config.wrong(&field, message))?;
+        config.sink = config.json("sink", &file.sink)?.into();
+        config.named_component = component.map_err(|why| config.wrong("component.image", why))?;
+        Ok(config)
+    }
+
+    /// Converts the table `section` to the JSON that a sink gets.
+    fn json(&self, section: &str, table: &toml::Table) -> Result<Map<String, Value>, ConfigError> {
+        let message = "nan and inf cannot be passed to a sink; use a finite number or a string";
+        values::object(section, table).map_err(|field| self.wrong(&field, message))
     }
 
     /// The configuration for a test: with the settings of `[test.sink]` in place of those in `[sink]`.
@@ -342,10 +343,7 @@ impl Config {
     /// # Errors
     /// When one of them cannot be given to a sink.
     pub fn for_test(mut self) -> Result<Self, ConfigError> {
-        let settings = values::object("test.sink", &self.test.sink).map_err(|field| {
-            let message = "nan and inf cannot be passed to a sink; use a finite number or a string";
-            self.wrong(&field, message)
-        })?;
+        let settings = self.json("test.sink", &self.test.sink)?;
         if let Value::Object(sink) = &mut self.sink {
             sink.extend(settings);
         }
