@@ -3,15 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytesize::{GIB, MIB};
 use mz_sink_builtins::Builtin;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::registry::{ComponentPlace, Image};
 use super::values::{bytes, duration};
-
-const MIB: u64 = 1 << 20;
-const GIB: u64 = 1 << 30;
 
 /// With less memory than this, the compiler itself cannot run.
 const LEAST_COMPILE_MEMORY: u64 = 64 * MIB;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytesize::{GIB, MIB};
 use mz_sink_protocol::retry::RetryPolicy;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -29,9 +30,6 @@ use super::verify::VerifySettings;
 
 /// Most retries in a row.
 pub(crate) const MOST_ATTEMPTS: u32 = 1000;
-
-const MIB: u64 = 1 << 20;
-const GIB: u64 = 1 << 30;
 
 /// The whole file, as it is written.
 #[derive(Debug, Deserialize)]

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
+use bytesize::{GIB, MIB};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::component::ComponentLimits;
 use super::rate::HttpRate;
 use super::values::{bytes, duration};
-
-const MIB: u64 = 1 << 20;
-const GIB: u64 = 1 << 30;
 
 /// Most HTTP exchanges at one time.
 const MOST_IN_FLIGHT: usize = 1000;

@@ -5,6 +5,7 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytesize::{GIB, MIB};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -29,9 +30,6 @@ use crate::registry::Registry;
 use crate::secrets::SecretSource;
 use crate::signing::{SigningRule, SigningSection};
 use crate::values::{bytes, duration_or_never};
-
-const MIB: u64 = 1 << 20;
-const GIB: u64 = 1 << 30;
 
 /// `serve.toml`: the process.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
