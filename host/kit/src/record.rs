@@ -46,7 +46,7 @@ pub(crate) struct Log {
     pub(crate) struck: Vec<Point>,
     /// Points whose fault does not apply to their call.
     pub(crate) impossible: HashSet<Point>,
-    lines: Vec<String>,
+    pub(crate) lines: Vec<String>,
     /// The last lines of the sink's own log.
     pub(crate) said: VecDeque<String>,
     pub(crate) deliveries: Vec<Delivery>,
@@ -63,19 +63,19 @@ pub(crate) struct Log {
     /// The last exception, unless a write has succeeded since.
     pub(crate) traceback: Vec<String>,
     /// All checkpoints that the host has given to the sink.
-    checkpoints: HashSet<String>,
+    pub(crate) checkpoints: HashSet<String>,
     /// The checkpoints that the sink has returned.
-    returned: HashSet<String>,
+    pub(crate) returned: HashSet<String>,
     /// The checkpoints whose `write` has failed.
-    failed: HashSet<String>,
+    pub(crate) failed: HashSet<String>,
     /// Whether the sink has returned a checkpoint that the host never gave it.
-    has_other_checkpoint: bool,
+    pub(crate) has_other_checkpoint: bool,
     /// Whether the sink changed the target while it was opened only for verification.
     pub(crate) has_changed_in_look: bool,
     /// Whether some view was read back without any row.
-    has_read_nothing: bool,
+    pub(crate) has_read_nothing: bool,
     /// Whether the last page of some view had all the rows that were asked for.
-    has_full_last_page: bool,
+    pub(crate) has_full_last_page: bool,
 }
 
 /// What all workers of a run have in common.
@@ -125,15 +125,6 @@ impl Record {
         self.log().note(line.into());
     }
 
-    pub(crate) fn trace(&self) -> Vec<String> {
-        self.log().lines.clone()
-    }
-
-    /// Records that the host gave this checkpoint to the sink.
-    pub(crate) fn gives(&self, checkpoint: &str) {
-        self.log().checkpoints.insert(checkpoint.into());
-    }
-
     /// Records that the sink returned this checkpoint.
     pub(crate) fn gets(&self, checkpoint: Option<&str>) {
         let mut log = self.log();
@@ -142,35 +133,11 @@ impl Record {
         log.returned.extend(checkpoint.map(str::to_owned));
     }
 
-    /// Records that the sink reported this checkpoint in a conflict.
-    pub(crate) fn finds(&self, checkpoint: &str) {
-        self.log().returned.insert(checkpoint.into());
-    }
-
     /// Records that the last page of a view had `rows` rows, of at most `most`.
     pub(crate) fn reads_last_page(&self, rows: u64, most: u32) {
         let mut log = self.log();
         log.has_read_nothing |= rows == 0;
         log.has_full_last_page |= rows == u64::from(most);
-    }
-
-    pub(crate) fn has_read_nothing(&self) -> bool {
-        self.log().has_read_nothing
-    }
-
-    pub(crate) fn has_full_last_page(&self) -> bool {
-        self.log().has_full_last_page
-    }
-
-    /// Records that the `write` with this checkpoint has failed.
-    pub(crate) fn fails(&self, checkpoint: String) {
-        self.log().failed.insert(checkpoint);
-    }
-
-    /// Whether a checkpoint was stored although its `write` has failed.
-    pub(crate) fn has_early_checkpoint(&self) -> bool {
-        let log = self.log();
-        !log.returned.is_disjoint(&log.failed)
     }
 
     /// Keeps the first warning about `hazard`, and returns whether this is it.
@@ -202,48 +169,10 @@ impl Record {
         log.points.iter().find(is_missed).copied()
     }
 
-    /// Points whose fault does not apply to their call.
-    pub(crate) fn impossible(&self) -> HashSet<Point> {
-        self.log().impossible.clone()
-    }
-
-    /// The last lines of the sink's own log.
-    pub(crate) fn said(&self) -> Vec<String> {
-        self.log().said.iter().cloned().collect()
-    }
-
     /// The first failed call, if the target has never responded.
     pub(crate) fn outage(&self) -> Option<String> {
         let log = self.log();
         log.outage.clone().filter(|_| !log.has_answer)
-    }
-
-    /// What the host has denied to the sink, and how an operator allows it.
-    pub(crate) fn denial(&self) -> Option<String> {
-        self.log().denial.clone()
-    }
-
-    /// Whether all checkpoints that the sink has returned were those of the host.
-    pub(crate) fn has_kept_checkpoints(&self) -> bool {
-        !self.log().has_other_checkpoint
-    }
-
-    /// Whether the sink changed the target while it was opened only for verification.
-    pub(crate) fn has_changed_in_look(&self) -> bool {
-        self.log().has_changed_in_look
-    }
-
-    pub(crate) fn calls(&self) -> u64 {
-        self.log().calls
-    }
-
-    pub(crate) fn deliveries(&self) -> Vec<Delivery> {
-        self.log().deliveries.clone()
-    }
-
-    /// How many deliveries there are.
-    pub(crate) fn delivered(&self) -> usize {
-        self.log().deliveries.len()
     }
 }
 

@@ -127,7 +127,7 @@ impl<S: Sink> Sink for Watched<S> {
             batch(rows.info(), &self.views),
             self.shown(expected.as_deref())
         ));
-        self.tap.record.gives(&next);
+        self.tap.record.log().checkpoints.insert(next.clone());
         let (next_shown, given) = (self.shown(Some(&next)), next.clone());
         let rows = Box::new(Pulled {
             rows,
@@ -137,9 +137,11 @@ impl<S: Sink> Sink for Watched<S> {
         match &written {
             Ok(()) => self.tap.record.log().traceback.clear(),
             Err(SinkError::Conflict(None)) => {}
-            Err(SinkError::Conflict(Some(found))) => self.tap.record.finds(found),
+            Err(SinkError::Conflict(Some(found))) => {
+                self.tap.record.log().returned.insert(found.clone());
+            }
             Err(error) => {
-                self.tap.record.fails(given);
+                self.tap.record.log().failed.insert(given);
                 // An SDK's guard has failed the write, where the host would only have warned.
                 if let SinkError::Retryable(failure) | SinkError::Permanent(failure) = error {
                     let mut hazards = [Hazard::RequestOpen, Hazard::RequestFailed].into_iter();

@@ -48,7 +48,7 @@ impl<T: Target> Run<'_, T> {
             return reason;
         }
         // After a fault, the sink is to blame, because the scenario has already passed without one.
-        if self.has_no_faults && is_of_scenario(&error) && self.record.has_kept_checkpoints() {
+        if self.has_no_faults && is_of_scenario(&error) && !self.record.log().has_other_checkpoint {
             let name = &self.scenario.name;
             return Problem::Unusable(format!("the scenario {name} cannot be run: {error}"));
         }
@@ -62,7 +62,7 @@ impl<T: Target> Run<'_, T> {
     pub(super) fn crashed(&self, failure: Failure) -> Problem {
         Problem::Crashed {
             failure,
-            said: self.record.said(),
+            said: self.record.log().said.clone().into(),
         }
     }
 
@@ -73,7 +73,8 @@ impl<T: Target> Run<'_, T> {
             let beginning: String = denial.chars().take(BEGINNING).collect();
             error.is_some_and(|error| error.contains(&beginning))
         };
-        if let Some(denial) = self.record.denial().filter(is_told) {
+        let denial = self.record.log().denial.clone();
+        if let Some(denial) = denial.filter(is_told) {
             let advice = match self.target.is_new(&self.place) {
                 true => ". Without `--target`, also add it to [test.emulate]",
                 false => "",

@@ -16,7 +16,7 @@ use super::worker::PATIENCE;
 use super::{Problem, Run, Target, When};
 use crate::events;
 use crate::materialize::Move;
-use crate::record::Record;
+use crate::record::Log;
 use crate::watched::told;
 
 /// Differences that are shown of each view.
@@ -75,12 +75,12 @@ impl<T: Target> Run<'_, T> {
                 view.frontier
             )));
         }
-        rows(&verified, when, &self.record)?;
+        rows(&verified, when, &self.record.log())?;
         if when == When::AtEnd && !self.target.declared_tables().is_empty() {
             self.notes
                 .extend(verified.iter().filter_map(uncompared_columns));
         }
-        if !self.record.has_kept_checkpoints() {
+        if self.record.log().has_other_checkpoint {
             let text =
                 "the sink returned a checkpoint that is not identical to any that the host wrote";
             return Err(Problem::Checkpoint(text.into()));
@@ -98,7 +98,7 @@ impl<T: Target> Run<'_, T> {
         for batch in &mut batches {
             batch.moves.retain(|it| !self.is_rejected(it));
         }
-        let mut deliveries = self.record.deliveries();
+        let mut deliveries = self.record.log().deliveries.clone();
         deliveries.truncate(self.delivered);
         let envelope = self.target.facts().envelope;
         let note = events::judge(self.scenario, envelope, &batches, &deliveries)?;
@@ -311,7 +311,7 @@ fn uncompared_columns(verified: &Verified) -> Option<String> {
     })
 }
 
-fn rows(verified: &[Verified], when: When, record: &Record) -> Result<(), Problem> {
+fn rows(verified: &[Verified], when: When, log: &Log) -> Result<(), Problem> {
     let mut lines = Vec::new();
     let (mut missing, mut extra, mut different) = (0, 0, 0);
     for view in verified {
@@ -324,12 +324,12 @@ fn rows(verified: &[Verified], when: When, record: &Record) -> Result<(), Proble
     if missing + extra + different == 0 {
         return Ok(());
     }
-    if missing > 0 && record.has_full_last_page() {
+    if missing > 0 && log.has_full_last_page {
         let text = "rows are missing, and the last page that was read back is full, so another page should follow";
         return Err(Problem::Unreadable(text.into()));
     }
     lines.truncate(SHOWN);
-    if missing > 0 && record.has_read_nothing() {
+    if missing > 0 && log.has_read_nothing {
         let text = "if the target has these rows, the error is in how they are read back";
         lines.push(text.into());
     }
@@ -338,8 +338,8 @@ fn rows(verified: &[Verified], when: When, record: &Record) -> Result<(), Proble
         missing,
         extra,
         different,
-        is_changed_in_look: record.has_changed_in_look(),
-        is_early: record.has_early_checkpoint(),
+        is_changed_in_look: log.has_changed_in_look,
+        is_early: !log.returned.is_disjoint(&log.failed),
         lines,
     })
 }

@@ -169,7 +169,7 @@ impl<'a, T: Target> Run<'a, T> {
             self.step(step).await?;
         }
         self.stop().await?;
-        self.delivered = self.record.delivered();
+        self.delivered = self.record.log().deliveries.len();
         self.resume_stale().await?;
         self.land_late().await?;
         while let Ok(strike) = self.strikes.try_recv() {
@@ -182,7 +182,8 @@ impl<'a, T: Target> Run<'a, T> {
     async fn step(&mut self, step: &Step) -> Result<(), Problem> {
         match step {
             Step::Batch(times) => {
-                let (before, from) = (self.world.frontier() - 1, self.record.delivered());
+                let before = self.world.frontier() - 1;
+                let from = self.record.log().deliveries.len();
                 self.world.advance(times);
                 // A snapshot need not be sent as events.
                 if self.workers > 0 {
@@ -342,7 +343,7 @@ impl<'a, T: Target> Run<'a, T> {
     async fn caught_up(&mut self) -> Result<(), Problem> {
         let deadline = Instant::now() + SLOWEST_BATCH;
         loop {
-            let calls = self.record.calls();
+            let calls = self.record.log().calls;
             if self.worker.is_none() {
                 self.start()?;
             }
@@ -366,7 +367,7 @@ impl<'a, T: Target> Run<'a, T> {
                 }
                 Ok(_) = is_committed => return Ok(()),
                 () = tokio::time::sleep(PATIENCE) => {
-                    if self.record.calls() == calls || Instant::now() > deadline {
+                    if self.record.log().calls == calls || Instant::now() > deadline {
                         return Err(Problem::Stuck);
                     }
                 }

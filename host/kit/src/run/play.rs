@@ -97,13 +97,15 @@ pub(crate) async fn play<T: Target>(
     };
     let ignores_failure = problem.is_ok() && record.warning(Hazard::RequestFailed).is_some();
     let caveats = Vec::from_iter(ignores_failure.then_some(IGNORES_FAILURE));
+    let missed = record.missed();
+    let log = record.log();
     Played {
         problem: problem.err(),
         notes,
-        calls: record.calls(),
-        missed: record.missed(),
-        impossible: record.impossible(),
-        trace: record.trace(),
+        calls: log.calls,
+        missed,
+        impossible: log.impossible.clone(),
+        trace: log.lines.clone(),
         took: started.elapsed(),
         leftover,
         caveats,
