@@ -162,23 +162,14 @@ fn in_order(marks: &[Mark<'_>]) -> Result<(), Problem> {
 
 /// The words of all rows of a scenario.
 fn words(scenario: &Scenario) -> Result<Words<'_>, BuildError> {
-    let steps = scenario.steps.iter();
-    let times = steps.filter_map(|step| match step {
-        Step::Batch(times) => Some(times),
-        _ => None,
-    });
     let (mut rows, mut keys, mut texts) = (HashMap::new(), HashMap::new(), Vec::new());
-    for Change { view, row, .. } in times.flatten().flatten() {
+    for Change { view, row, .. } in scenario.all_changes() {
         let Some(spec) = scenario.views.iter().find(|it| it.name == *view) else {
             continue;
         };
-        let is_whole = row.len() == spec.columns.len();
-        let place = |(at, column): (usize, &usize)| if is_whole { *column } else { at };
-        let key = spec.key.iter().enumerate().map(place);
-        let key: Vec<_> = key.map(|at| &row[at]).collect();
         let next = (rows.len(), keys.len());
         let row_number = *rows.entry((view, row)).or_insert(next.0);
-        let key_number = *keys.entry((view, key)).or_insert(next.1);
+        let key_number = *keys.entry((view, spec.key_of(row))).or_insert(next.1);
         let of_row = row.iter().flatten();
         texts.extend(of_row.map(|text| (text.as_str(), row_number, key_number)));
     }

@@ -35,10 +35,10 @@ pub(crate) async fn shrink<T: Target>(
         }
     }
     // Then changes are left out: first many at once, and in the end one by one.
-    let mut part = changes(&small).div_ceil(2);
+    let mut part = small.all_changes().count().div_ceil(2);
     while part > 0 && Instant::now() < until {
         let mut at = 0;
-        while at < changes(&small) {
+        while at < small.all_changes().count() {
             let smaller = without(&small, at, part);
             match again(arena, &smaller, points, &shown, until).await {
                 Some(found) => (small, shown) = (smaller, found),
@@ -68,14 +68,6 @@ async fn again<T: Target>(
     (found.rule == diagnosis.rule).then_some((found, played.trace))
 }
 
-fn changes(scenario: &Scenario) -> usize {
-    let batches = scenario.steps.iter().map(|step| match step {
-        Step::Batch(times) => times.iter().map(Vec::len).sum(),
-        _ => 0,
-    });
-    batches.sum()
-}
-
 /// The scenario without `count` changes from `from` on.
 fn without(scenario: &Scenario, from: usize, count: usize) -> Scenario {
     let mut smaller = scenario.clone();
@@ -102,9 +94,9 @@ mod tests {
         let text =
             "view v (id bigint) key (id)\nbatch\n+ v [{n}] for 1..3\nbatch\n+ v [4]\nthen\n+ v [5]";
         let scenario = Scenario::parse("s", text).expect("a scenario");
-        assert_eq!(changes(&scenario), 5);
+        assert_eq!(scenario.all_changes().count(), 5);
         let smaller = without(&scenario, 2, 2);
-        assert_eq!(changes(&smaller), 3);
+        assert_eq!(smaller.all_changes().count(), 3);
         assert!(
             smaller
                 .to_string()

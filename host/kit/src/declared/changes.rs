@@ -55,11 +55,7 @@ impl<'a> Generator<'a> {
             original,
         } = substitute;
         let is_whole = change.row.len() == original.columns.len();
-        let key = if is_whole {
-            original.key_of(&change.row)
-        } else {
-            change.row.to_vec()
-        };
+        let key = original.key_of(&change.row);
         let key_number = number(&mut self.keys, (&table.name, key));
         let row_number = number(&mut self.rows, (&table.name, change.row.clone()));
         let mut row = table.row(spec, key_number, row_number);

@@ -39,12 +39,7 @@ fn keys(scenario: &Scenario, view: &ViewSpec, never_deletes: bool) -> BTreeSet<K
                     .flatten()
                     .filter(|change| change.view == view.name)
                 {
-                    let is_whole = change.row.len() == view.columns.len();
-                    let key = if is_whole {
-                        view.key_of(&change.row)
-                    } else {
-                        change.row.to_vec()
-                    };
+                    let key = view.key_of(&change.row);
                     if change.op == Op::Delete && !never_deletes {
                         keys.remove(&key);
                     } else if change.op != Op::Delete && (at == 0 || never_deletes) {

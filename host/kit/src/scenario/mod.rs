@@ -26,8 +26,11 @@ pub(crate) struct ViewSpec {
 }
 
 impl ViewSpec {
-    /// The key of a whole row.
+    /// The key of a change's row, which has either all columns or only those of the key.
     pub(crate) fn key_of(&self, row: &[Option<String>]) -> Key {
+        if row.len() != self.columns.len() {
+            return row.to_vec();
+        }
         self.key.iter().map(|at| row[*at].clone()).collect()
     }
 
@@ -112,13 +115,18 @@ impl Scenario {
         builtin::all()
     }
 
-    /// The same views with only the first row, which the sink must accept even with `may_reject`.
-    pub(crate) fn with_first_row(&self) -> Self {
+    /// The changes of all batches, in their order.
+    pub(crate) fn all_changes(&self) -> impl Iterator<Item = &Change> {
         let times = self.steps.iter().filter_map(|step| match step {
             Step::Batch(times) => Some(times),
             _ => None,
         });
-        let first = times.flatten().flatten().take(1).cloned().collect();
+        times.flatten().flatten()
+    }
+
+    /// The same views with only the first row, which the sink must accept even with `may_reject`.
+    pub(crate) fn with_first_row(&self) -> Self {
+        let first = self.all_changes().take(1).cloned().collect();
         Self {
             steps: vec![Step::Batch(vec![first])],
             ..self.clone()
