@@ -378,10 +378,11 @@ impl<'a, T: Target> Run<'a, T> {
     /// Handles the part of a fault that affects the worker, and not just its call.
     async fn struck(&mut self, (number, strike): (usize, Strike)) -> Result<(), Problem> {
         // The strike may come from another call of a worker that is already frozen.
-        if let Some(at) = self.stale.iter().position(|it| it.number() == number) {
+        let is_struck = |stale: &Stale| stale.worker.tap.worker == number;
+        if let Some(at) = self.stale.iter().position(is_struck) {
             match strike {
                 Strike::Crash => drop(self.stale.remove(at)),
-                Strike::Stale(resume) => self.stale[at].stands_still_at(resume),
+                Strike::Stale(resume) => self.stale[at].resume.push(resume),
                 // Ignored, because a frozen worker is expected to time out.
                 Strike::Trap(_) | Strike::Stop => {}
             }
@@ -399,7 +400,8 @@ impl<'a, T: Target> Run<'a, T> {
             }
             Strike::Stale(resume) => {
                 if let Some(worker) = self.worker.take() {
-                    self.stale.push(Stale::new(worker, resume));
+                    let resume = vec![resume];
+                    self.stale.push(Stale { worker, resume });
                 }
                 Ok(())
             }

@@ -8,25 +8,9 @@ use super::{Problem, Run, Strike, Target};
 
 /// A frozen worker.
 pub(super) struct Stale {
-    worker: Worker,
+    pub(super) worker: Worker,
     /// The senders that resume the frozen calls, one for each call.
-    resume: Vec<oneshot::Sender<()>>,
-}
-
-impl Stale {
-    pub(super) fn new(worker: Worker, resume: oneshot::Sender<()>) -> Self {
-        let resume = vec![resume];
-        Self { worker, resume }
-    }
-
-    pub(super) fn number(&self) -> usize {
-        self.worker.tap.worker
-    }
-
-    /// Adds another frozen call.
-    pub(super) fn stands_still_at(&mut self, resume: oneshot::Sender<()>) {
-        self.resume.push(resume);
-    }
+    pub(super) resume: Vec<oneshot::Sender<()>>,
 }
 
 impl<T: Target> Run<'_, T> {
