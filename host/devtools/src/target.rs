@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mz_sink_config::{ComponentPlace, Config, Emulator};
-use mz_sink_kit::{DeclaredTable, Facts, Target};
+use mz_sink_kit::{DeclaredTable, Facts, Features, Target};
 use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::types::View;
 use mz_sink_runtime::deployment::load_component;
@@ -38,12 +38,10 @@ pub struct SinkUnderTest {
     name: String,
     facts: Facts,
     is_leased: bool,
-    never_deletes: bool,
-    seeds: bool,
+    features: Features,
     can_retire: bool,
     schema_policy: SchemaPolicy,
     config_schema: String,
-    pairs_rows: bool,
     tables: Vec<DeclaredTable>,
     emulation: Emulation,
     scenarios: Option<PathBuf>,
@@ -88,13 +86,17 @@ impl SinkUnderTest {
             let message = "needs a leased sink with `target.other_rows = \"keep\"`";
             return Err(config.wrong("test.seed", message).into());
         }
+        let schema = serde_json::from_str::<serde_json::Value>(&inspection.config_schema);
         Ok(Self {
-            seeds,
-            never_deletes: checkpoints::never_deletes(&inspection),
+            features: Features {
+                never_deletes: checkpoints::never_deletes(&inspection),
+                removes_target: schema.is_ok_and(|schema| schema["mz:removes-target"] == true),
+                seeds,
+                pairs_rows: pairs_rows(&config, &inspection),
+            },
             tables: declared::tables(&config, &inspection)?,
             name: format!("{} {}", inspection.name, inspection.version),
             is_leased: checkpoints::is_leased(&inspection),
-            pairs_rows: pairs_rows(&config, &inspection),
             can_retire: component.has_retirement(),
             schema_policy,
             facts: Facts {
@@ -145,25 +147,12 @@ impl Target for SinkUnderTest {
         &self.tables
     }
 
-    fn pairs_rows(&self) -> bool {
-        self.pairs_rows
-    }
-
     fn is_leased(&self) -> bool {
         self.is_leased
     }
 
-    fn never_deletes(&self) -> bool {
-        self.never_deletes
-    }
-
-    fn removes_target(&self) -> bool {
-        let schema = serde_json::from_str::<serde_json::Value>(&self.config_schema);
-        schema.is_ok_and(|schema| schema["mz:removes-target"] == true)
-    }
-
-    fn seeds(&self) -> bool {
-        self.seeds
+    fn features(&self) -> Features {
+        self.features
     }
 
     async fn seed(
@@ -244,7 +233,7 @@ impl Target for SinkUnderTest {
                 config_json: load::sink_settings(config, &self.config_schema),
             },
         );
-        sink.set_pairs_rows(self.pairs_rows);
+        sink.set_pairs_rows(self.features.pairs_rows);
         let is_typed = self.schema_policy.value_form().is_typed();
         sink.set_typed_values(is_typed);
         if let Some(declaration) = &self.schema_policy.columns {

@@ -315,11 +315,11 @@ impl<T: Target> Arena<T> {
         if scenario.quota.is_some() && !resumes {
             return Some("leased sinks and sinks that send events");
         }
-        if scenario.changes_schema() && self.target.seeds() {
+        if scenario.changes_schema() && self.target.features().seeds {
             return Some("configurations without `test.seed`");
         }
         // The host removes the row of a duplicated key until the key is unique again.
-        if scenario.name == "key-violation" && self.target.never_deletes() {
+        if scenario.name == "key-violation" && self.target.features().never_deletes {
             return Some("sinks that delete");
         }
         let other_rows = self.target.schema_policy().other_rows;

@@ -24,6 +24,20 @@ pub struct Facts {
     pub digest: String,
 }
 
+/// Further properties of the sink under test. [`Facts`] is released, and cannot gain a field.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Features {
+    /// Whether the sink leaves a record in the target when its row leaves the view.
+    pub never_deletes: bool,
+    /// Whether retiring a leased sink drops its tables, instead of only emptying them.
+    pub removes_target: bool,
+    /// Whether [`Target::seed`] creates records.
+    pub seeds: bool,
+    /// Whether the sink gets each change with its previous row.
+    pub pairs_rows: bool,
+}
+
 /// A sink with a target that may be written to.
 pub trait Target: Send + Sync + 'static {
     /// One instance of the sink.
@@ -40,22 +54,10 @@ pub trait Target: Send + Sync + 'static {
         false
     }
 
-    /// Whether the sink leaves a record in the target when its row leaves the view. Internal.
+    /// The properties that [`Facts`] lacks. Internal.
     #[doc(hidden)]
-    fn never_deletes(&self) -> bool {
-        false
-    }
-
-    /// Whether retiring a leased sink drops its tables, instead of only emptying them. Internal.
-    #[doc(hidden)]
-    fn removes_target(&self) -> bool {
-        false
-    }
-
-    /// Whether [`Self::seed`] creates records. Internal.
-    #[doc(hidden)]
-    fn seeds(&self) -> bool {
-        false
+    fn features(&self) -> Features {
+        Features::default()
     }
 
     /// Creates the records of another writer. Each view comes with a JSON array of them. Internal.
@@ -71,12 +73,6 @@ pub trait Target: Send + Sync + 'static {
     /// Whether the sink exports `retirement`.
     fn can_retire(&self) -> bool {
         true
-    }
-
-    /// Whether the sink gets each change with its previous row. Internal.
-    #[doc(hidden)]
-    fn pairs_rows(&self) -> bool {
-        false
     }
 
     /// The configured views, if the sink declares its columns. Scenarios then use these. Internal.

@@ -32,7 +32,7 @@ impl<T: Target> Run<'_, T> {
         if is_retired
             && !is_cleaned
             && self.target.is_leased()
-            && !self.target.removes_target()
+            && !self.target.features().removes_target
             && let Some(view) = views.first()
         {
             let prefix = view.name.split_inclusive('x').next().unwrap_or(&view.name);

@@ -159,8 +159,8 @@ impl<T: Target> Run<'_, T> {
         let progress = VerifyProgress::default();
         // For any other sink, an extra row is one that it has failed to delete.
         let mut limits = VerifyLimits::default();
-        limits.shares_target = self.target.never_deletes();
-        limits.is_leased = self.target.never_deletes() || self.target.seeds();
+        limits.shares_target = self.target.features().never_deletes;
+        limits.is_leased = self.target.features().never_deletes || self.target.features().seeds;
         let verified = mz_sink_driver::verify_within(
             &mut feed,
             &mut side,
@@ -177,7 +177,7 @@ impl<T: Target> Run<'_, T> {
     /// Whether the sink has rejected rows that it should not.
     fn rejections(&self) -> Result<(), Problem> {
         // Only a sink that never deletes has a seeded record for every row.
-        let may_wait = self.target.seeds() && !self.target.never_deletes();
+        let may_wait = self.target.features().seeds && !self.target.features().never_deletes;
         let is_of_sink = |entry: &Entry| match entry.category.as_str() {
             "key-violation" | UNEXPECTED_NULL => false,
             "awaits-record" => !may_wait,

@@ -58,11 +58,11 @@ impl<T: Target> Run<'_, T> {
     /// Seeds the target, and returns the records whose markers can be read back.
     pub(super) async fn seed(&mut self) -> Result<Seeded, Problem> {
         let (mut seeded, mut input) = (Seeded::new(), Vec::new());
-        if !self.target.seeds() {
+        if !self.target.features().seeds {
             return Ok(seeded);
         }
         for (view, spec) in self.views().await?.into_iter().zip(&self.scenario.views) {
-            let keys = keys(self.scenario, spec, self.target.never_deletes());
+            let keys = keys(self.scenario, spec, self.target.features().never_deletes);
             let records = keys.into_iter().map(|key| {
                 let names = spec.key.iter().map(|at| spec.columns[*at].name.clone());
                 let key = Value::from(Map::from_iter(names.zip(key.into_iter().map(Value::from))));
