@@ -29,8 +29,9 @@ impl Emulation {
         Self::new(read(file)?, file, target)
     }
 
-    /// Like [`Self::read`], with the changes of `--set`.
-    pub(crate) fn read_with(
+    /// Like [`Self::read`], with the changes of `--set`. Internal.
+    #[doc(hidden)]
+    pub fn read_with(
         file: &Path,
         target: Option<Emulator>,
         overrides: &Overrides,

@@ -10,7 +10,6 @@ use mz_sink_protocol::evolution::SchemaPolicy;
 use mz_sink_protocol::types::View;
 use mz_sink_runtime::deployment::load_component;
 use mz_sink_runtime::previous_rows::{envelope, pairs_rows};
-use mz_sink_runtime::scaffold::Overrides;
 use mz_sink_runtime::{Failure, Sandboxed, capabilities, checkpoints, load};
 use mz_sink_sandbox::interpose::Interposer;
 use mz_sink_sandbox::{Capabilities, Limits, PluginOptions, PluginSink, SinkComponent};
@@ -65,18 +64,9 @@ impl SinkUnderTest {
         Self::of(place, Emulation::read(file, target)?).await
     }
 
-    /// Like [`Self::prepare`], with the changes of `--set`. Internal.
+    /// Like [`Self::prepare`], with a configuration that was read already. Internal.
     #[doc(hidden)]
-    pub async fn prepare_with(
-        place: &ComponentPlace,
-        file: &Path,
-        target: Option<Emulator>,
-        overrides: &Overrides,
-    ) -> Result<Self, Failure> {
-        Self::of(place, Emulation::read_with(file, target, overrides)?).await
-    }
-
-    async fn of(place: &ComponentPlace, emulation: Emulation) -> Result<Self, Failure> {
+    pub async fn of(place: &ComponentPlace, emulation: Emulation) -> Result<Self, Failure> {
         let config = emulation.config()?;
         let engine = load::development_engine(&config)?;
         let (component, inspection) = load_component(place, &config, Some(&engine)).await?;

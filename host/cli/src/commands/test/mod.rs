@@ -119,12 +119,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
 fn once(arguments: &Arguments) -> Result<(), Failure> {
     let (component, config) = locate(&arguments.sink, arguments.config.as_deref())?;
     let phase = Phase::compiling();
-    let bench = block_on(SinkUnderTest::prepare_with(
-        &component,
-        &config,
-        arguments.target,
-        &Overrides::parse(None, &arguments.set, &[], &[])?,
-    ))?;
+    let overrides = Overrides::parse(None, &arguments.set, &[], &[])?;
+    let emulation = Emulation::read_with(&config, arguments.target, &overrides)?;
+    let bench = block_on(SinkUnderTest::of(&component, emulation))?;
     drop(phase);
     let scenarios = scenarios(arguments, bench.scenarios())?;
     let name = bench.name();
