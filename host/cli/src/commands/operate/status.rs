@@ -195,7 +195,7 @@ async fn on_this_machine(
                 reading.await
             }
         };
-        facts.position = details.as_ref().ok().map(Details::position);
+        facts.position = details.as_ref().ok().map(|read| read.position.clone());
         // An outage also affects the worker, but other errors may concern only this command.
         let is_outage = |error: &Failure| error.is_transient() && error.code() != "dead-letter";
         let error = details.as_ref().err();

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use mz_sink_admin::LastVerification;
-use mz_sink_compare::verification::Verification;
 use mz_sink_driver::Standing;
 use mz_sink_message::{Audience, Message, short_command};
 use mz_sink_protocol::catalog::CatalogError;
@@ -35,21 +34,14 @@ pub(super) struct Details<'a> {
     found: Option<Checkpoint>,
     /// Whether a view is missing in Materialize.
     lacks_view: bool,
-    /// Which view that is.
-    missing: Option<CatalogError>,
-    idle_interval: Duration,
+    /// The facts that the headline depends on.
+    pub(super) position: Position,
     state: Locations,
     is_same_component: bool,
-    /// How far the objects are ahead of the target. `None` before the first commit.
-    lag: Option<Duration>,
-    /// Whether `lag` comes from the worker. The checkpoint of an idle sink overstates it.
+    /// Whether the lag comes from the worker. The checkpoint of an idle sink overstates it.
     is_lag_exact: bool,
     /// Why the objects themselves are behind, or `null`.
     stale: Value,
-    clock_skew_ms: i64,
-    may_run_once: bool,
-    /// The last comparison of a worker on this machine.
-    verified: Option<Verification>,
     /// How far the history reaches back before the last commit. Negative: it is lost.
     margin_ms: Option<i128>,
     /// How long the sink could be stopped and still resume, as in `sinks`.
@@ -58,14 +50,20 @@ pub(super) struct Details<'a> {
     recovery: Recovery,
     /// `None` if no file is configured.
     letters: Option<Vec<Entry>>,
-    /// How many of them have rows that were not delivered since.
-    undelivered: Option<usize>,
     /// The rows in the target by view, if they were counted.
     rows: Vec<(String, u64)>,
     /// How many rows of an unfinished batch are delivered, and how many it has.
     delivered: Option<(u64, u64)>,
     /// The report of the process that runs the sink, if it is on this machine.
     worker: Option<&'a WorkerReport>,
+}
+
+fn missing_view(error: &CatalogError) -> Message {
+    let CatalogError::Unknown(name) = error else {
+        return error.message();
+    };
+    let problem = format!("{name} was dropped or renamed in Materialize, or never existed");
+    Message::new(problem).advise("create it, or correct the name that the sink reads")
 }
 
 impl<'a> Details<'a> {
@@ -93,11 +91,14 @@ impl<'a> Details<'a> {
             found => found.map_err(|error| checkpoint_ops::session_failure(&error))?,
         };
         let mut status = Self::new(deployment, &sink, &standing)?;
-        status.missing = missing;
+        status.position.missing = missing.as_ref().map(missing_view);
         status.set_worker(worker);
-        (status.stale, status.clock_skew_ms) = stale_check.run(deployment, &standing).await;
+        let (stale, skew_ms) = stale_check.run(deployment, &standing).await;
+        status.position.stale = stale["text"].as_str().map(String::from);
+        (status.stale, status.position.clock_skew_ms) = (stale, skew_ms);
         let committed = status.found.as_ref().and_then(|found| found.frontier);
         if let Some(committed) = committed.filter(|committed| *committed != CLOSED) {
+            status.position.frontier = Some(committed.saturating_add_signed(skew_ms));
             let left = checkpoint_ops::history_left(deployment, &standing, committed).await;
             status.history_left_ms =
                 left.map_err(|error| checkpoint_ops::session_failure(&error))?;
@@ -119,34 +120,6 @@ impl<'a> Details<'a> {
             status.rows = rows.map_err(mz_sink_runtime::verify::failure)?;
         }
         Ok(status)
-    }
-
-    /// The facts that the headline depends on.
-    pub(super) fn position(&self) -> Position {
-        let found = self.found.as_ref();
-        Position {
-            epoch: found.map(|found| found.epoch),
-            frontier: found
-                .and_then(|found| found.frontier)
-                .map(|time| match time {
-                    CLOSED => CLOSED,
-                    _ => time.saturating_add_signed(self.clock_skew_ms),
-                }),
-            lag: self.lag,
-            may_run_once: self.may_run_once,
-            clock_skew_ms: self.clock_skew_ms,
-            dead_letters: self.undelivered,
-            verification: self.verified.clone(),
-            idle_interval: self.idle_interval,
-            stale: self.stale["text"].as_str().map(String::from),
-            missing: self.missing.as_ref().map(|error| match error {
-                CatalogError::Unknown(name) => Message::new(format!(
-                    "{name} was dropped or renamed in Materialize, or never existed"
-                ))
-                .advise("create it, or correct the name that the sink reads"),
-                other => other.message(),
-            }),
-        }
     }
 
     fn new(
@@ -187,20 +160,23 @@ impl<'a> Details<'a> {
                 .as_ref()
                 .is_none_or(|found| found.component == deployment.inspection.digest),
             margin_ms: margin.filter(|_| committed != Some(CLOSED)),
-            found,
             lacks_view: standing.objects.is_empty(),
-            missing: None,
-            idle_interval: deployment.session().idle_commit_interval,
             state: Locations::of(deployment, sink, standing)?,
-            lag,
+            position: Position {
+                epoch: found.as_ref().map(|found| found.epoch),
+                frontier: committed,
+                lag,
+                idle_interval: deployment.session().idle_commit_interval,
+                may_run_once: config.source_settings().runner != Runner::Supervisor,
+                dead_letters: (letters.as_ref()).map(|all| dead_letters::undelivered(&config, all)),
+                verification: deployment.state()?.verification(),
+                ..Position::default()
+            },
+            found,
             is_lag_exact: false,
             stale: Value::Null,
-            clock_skew_ms: 0,
-            may_run_once: config.source_settings().runner != Runner::Supervisor,
-            verified: deployment.state()?.verification(),
             history_left_ms: None,
             recovery: Recovery::Resume,
-            undelivered: (letters.as_ref()).map(|all| dead_letters::undelivered(&config, all)),
             letters,
             rows: Vec::new(),
             delivered: None,
@@ -209,12 +185,11 @@ impl<'a> Details<'a> {
     }
 
     fn set_worker(&mut self, worker: Option<&'a WorkerReport>) {
-        let epoch = self.found.as_ref().map(|found| found.epoch);
         let writer = worker
             .map(|report| &report.status)
-            .filter(|worker| worker.is_ready && worker.epoch == epoch);
+            .filter(|worker| worker.is_ready && worker.epoch == self.position.epoch);
         if let Some(lag_ms) = writer.and_then(|writer| writer.lag_ms) {
-            self.lag = self.lag.min(Some(Duration::from_millis(lag_ms)));
+            self.position.lag = self.position.lag.min(Some(Duration::from_millis(lag_ms)));
             self.is_lag_exact = true;
         }
         self.worker = worker;
@@ -236,7 +211,7 @@ impl<'a> Details<'a> {
             rows.extend(self.state.rows());
             return table(&rows);
         };
-        if let Some(lag) = self.lag {
+        if let Some(lag) = self.position.lag {
             let bound = if self.is_lag_exact { "" } else { "at most " };
             rows.push(("behind by", format!("{bound}{}", duration(lag))));
         }
@@ -274,7 +249,7 @@ impl<'a> Details<'a> {
             Some(all @ [.., last]) => Message::from_guest(&last.message).after(format!(
                 "{}, of which {} delivered since; the latest was rejected at {} ({}): ",
                 all.len(),
-                all.len() - self.undelivered.unwrap_or(0),
+                all.len() - self.position.dead_letters.unwrap_or(0),
                 output::time(last.change.time),
                 last.category
             )),
@@ -301,10 +276,8 @@ impl<'a> Details<'a> {
     }
 
     fn last_verification(&self) -> Option<LastVerification> {
-        Some(LastVerification::new(
-            self.verified.as_ref()?,
-            &reader::audience(),
-        ))
+        let last = self.position.verification.as_ref()?;
+        Some(LastVerification::new(last, &reader::audience()))
     }
 
     /// The consequences of a stop, given the retained history.
@@ -341,7 +314,7 @@ impl<'a> Details<'a> {
         json!({
             "sink_id": self.sink_id,
             "frontier": found.and_then(|f| f.frontier).map(|frontier| frontier.to_string()),
-            "lag_ms": self.lag.map(|lag| lag.as_millis() as u64),
+            "lag_ms": self.position.lag.map(|lag| lag.as_millis() as u64),
             "history_margin_ms": self.margin_ms.map(|ms| ms.clamp(i64::MIN.into(), i64::MAX.into()) as i64),
             "history_left_ms": self.history_left_ms.and_then(|ms| i64::try_from(ms).ok()),
             "unfinished_batch": self.delivered.map(|(delivered, rows)| json!({ "delivered": delivered, "rows": rows })),

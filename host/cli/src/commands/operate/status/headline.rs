@@ -27,7 +27,7 @@ use crate::output::{self, one_line};
 const CLOCK_SKEW_MS: u64 = 2_000;
 
 /// The facts that `status` has read from the target, Materialize and the sink's state folder.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Position {
     pub(super) epoch: Option<u64>,
     /// The committed frontier, by this machine's clock.
