@@ -23,32 +23,20 @@ const STARTER: (&str, Option<&str>) = ("guest-sdk/starters/FORM/", Some(""));
 /// C, Go and other languages have a README of their own.
 const OWN_README: (&str, Option<&str>) = ("guest-sdk/starters/FORM/README.md", None);
 
-/// The version that the C and Go SDKs export, and import most interfaces from.
-const CONTRACT_0_1_0: (&str, Option<&str>) = ("wit/v0.1/", Some("wit/deps/materialize-sink/"));
-
-/// A world can name its additions beside the interfaces of 0.1.0.
-const CONTRACT_0_1_1: (&str, Option<&str>) =
-    ("wit/v0.1.1/", Some("wit/deps/materialize-sink-0.1.1/"));
-
-/// The Go SDK names this version for resyncs and acknowledgements.
-const CONTRACT_0_1_2: (&str, Option<&str>) =
-    ("wit/v0.1.2/", Some("wit/deps/materialize-sink-0.1.2/"));
-
-/// New worlds take the batch from this version, which has the types of typed values.
-const CONTRACT_0_1_3: (&str, Option<&str>) =
-    ("wit/v0.1.3/", Some("wit/deps/materialize-sink-0.1.3/"));
+/// The versions of the contract, for the languages whose projects have their own WIT world.
+const CONTRACTS: [(&str, Option<&str>); 4] = [
+    // The version that the C and Go SDKs export, and import most interfaces from.
+    ("wit/v0.1/", Some("wit/deps/materialize-sink/")),
+    // A world can name its additions beside the interfaces of 0.1.0.
+    ("wit/v0.1.1/", Some("wit/deps/materialize-sink-0.1.1/")),
+    // The Go SDK names this version for resyncs and acknowledgements.
+    ("wit/v0.1.2/", Some("wit/deps/materialize-sink-0.1.2/")),
+    // New worlds take the batch from this version, which has the types of typed values.
+    ("wit/v0.1.3/", Some("wit/deps/materialize-sink-0.1.3/")),
+];
 
 /// The files of every language. They are matched after a language's own.
 const SHARED: Places = &[PAGE, TESTING, STARTER];
-
-/// The files of the languages whose projects have their own WIT world.
-const OWN_WORLD: Places = &[
-    OWN_README,
-    CONTRACT_0_1_0,
-    CONTRACT_0_1_1,
-    CONTRACT_0_1_2,
-    CONTRACT_0_1_3,
-];
 
 const RUST: Places = &[
     ("guest-sdk/rust/template/", Some("")),
@@ -122,9 +110,9 @@ pub(crate) fn files(name: &str, language: Language, form: Form) -> Vec<File> {
         Language::JavaScript => [JAVASCRIPT, SHARED].concat(),
         Language::TypeScript => [TYPESCRIPT, SHARED].concat(),
         Language::Python => [PYTHON, SHARED].concat(),
-        Language::C => [C, OWN_WORLD, SHARED].concat(),
-        Language::Go => [GO, OWN_WORLD, SHARED].concat(),
-        Language::Wit => [WIT, OWN_WORLD, SHARED].concat(),
+        Language::C => [C, &[OWN_README], &CONTRACTS, SHARED].concat(),
+        Language::Go => [GO, &[OWN_README], &CONTRACTS, SHARED].concat(),
+        Language::Wit => [WIT, &[OWN_README], &CONTRACTS, SHARED].concat(),
     };
     let folder = match form {
         Form::Keyed => "keyed",
@@ -244,13 +232,7 @@ fn workspace() -> toml::Value {
 
 /// For each version of the contract, its files by name.
 pub(crate) fn contracts() -> [impl Iterator<Item = (&'static str, &'static str)>; 4] {
-    [
-        CONTRACT_0_1_0,
-        CONTRACT_0_1_1,
-        CONTRACT_0_1_2,
-        CONTRACT_0_1_3,
-    ]
-    .map(|(folder, _)| {
+    CONTRACTS.map(|(folder, _)| {
         let files = FILES.iter();
         files.filter_map(move |&(path, text)| Some((path.strip_prefix(folder)?, text)))
     })
