@@ -2,12 +2,11 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::SystemTime;
 
-use crate::compiled::{self, Programs, starts};
+use crate::compiled::{self, Programs, run, starts};
 use crate::error::Error;
 use crate::inputs::Inputs;
 use crate::language::{Language, install};
@@ -76,8 +75,8 @@ fn javascript(project: &Path, component: &Path) -> Result<(), Error> {
         return Err(not_installed(project, Language::JavaScript));
     }
     let mut tool = Command::new("node");
-    tool.arg(program);
-    run("mz-sink-build", tool, project, component)
+    tool.arg(program).arg("--out").arg(component);
+    run("mz-sink-build", tool, project)
 }
 
 fn python(project: &Path, component: &Path) -> Result<(), Error> {
@@ -106,8 +105,8 @@ fn python(project: &Path, component: &Path) -> Result<(), Error> {
         return Ok(());
     }
     let mut tool = Command::new(python);
-    tool.args(["-m", "mz_sink.build"]);
-    run("componentize-py", tool, project, component)?;
+    tool.args(["-m", "mz_sink.build", "--out"]).arg(component);
+    run("componentize-py", tool, project)?;
     if let Some(inputs) = inputs {
         inputs.record(project, component);
     }
@@ -118,22 +117,6 @@ fn not_installed(project: &Path, language: Language) -> Error {
     Error::NotInstalled {
         folder: project.to_owned(),
         command: install(language).unwrap_or_default(),
-    }
-}
-
-fn run(
-    name: &'static str,
-    mut tool: Command,
-    project: &Path,
-    component: &Path,
-) -> Result<(), Error> {
-    tool.arg("--out").arg(component).current_dir(project);
-    // Standard output is reserved for the caller.
-    tool.stdin(Stdio::null()).stdout(io::stderr());
-    let status = tool.status().map_err(Error::file(tool.get_program()))?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(Error::Failed { tool: name }),
     }
 }
 

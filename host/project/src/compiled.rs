@@ -162,19 +162,21 @@ fn make(
     compiler: impl FnOnce(&Path) -> Command,
 ) -> Result<(), Error> {
     let module = out.with_extension("module");
-    let mut compiler = compiler(&module);
-    // Standard output is reserved for the caller.
-    compiler.stdin(Stdio::null()).stdout(io::stderr());
-    let status = compiler.current_dir(project).status();
-    let status = status.map_err(Error::file(compiler.get_program()))?;
+    let compiled = run(tool, compiler(&module), project);
     let made = fs::read(&module);
     // It may not exist.
     let _ = fs::remove_file(&module);
-    match made {
-        Ok(made) if status.success() => component::write(project, &made, out),
-        Err(error) if status.success() => Err(Error::file(module)(error)),
-        _ => Err(Error::Failed { tool }),
-    }
+    compiled?;
+    component::write(project, &made.map_err(Error::file(module))?, out)
+}
+
+/// Runs the build tool named `tool` in the project's folder.
+pub(crate) fn run(tool: &'static str, mut command: Command, project: &Path) -> Result<(), Error> {
+    // Standard output is reserved for the caller.
+    command.stdin(Stdio::null()).stdout(io::stderr());
+    let status = command.current_dir(project).status();
+    let status = status.map_err(Error::file(command.get_program()))?;
+    status.success().then_some(()).ok_or(Error::Failed { tool })
 }
 
 /// Whether a command can be started and succeeds; nothing is shown.
