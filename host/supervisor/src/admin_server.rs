@@ -10,11 +10,8 @@ use mz_sink_message::excerpt::MAX_MESSAGE;
 use mz_sink_runtime::Failure;
 
 use crate::admin::{self, SinkOperations, deployed};
-use crate::deploy::Deployer;
 use crate::monitor::Monitor;
 use crate::names::{admin_name, pause_file};
-use crate::resources::SharedResources;
-use crate::source::SinkCatalog;
 
 /// The admin API's listeners, tokens and operations.
 pub struct AdminServer {
@@ -39,28 +36,13 @@ impl AdminServer {
     /// Returns an error if a setting cannot be used.
     pub async fn start(
         settings: &config::Admin,
-        fleet: &Fleet,
-        resources: &Arc<SharedResources>,
-        deployer: Option<Deployer>,
-        catalog: Option<Arc<dyn SinkCatalog>>,
+        deployments: Arc<SinkOperations>,
         log: RecentLog,
     ) -> Result<Self, Failure> {
         let (access, tokens) = (Access::default(), admin::tokens(settings)?);
         access.set(tokens.clone());
-        let mut deployments = SinkOperations::new(fleet.clone(), Some(resources.clone()));
-        deployments.deployer = deployer;
-        deployments.catalog = catalog;
-        let deployments = Arc::new(deployments);
-        let listening = admin::listen(
-            settings,
-            resources.serve.tls.as_ref(),
-            fleet.clone(),
-            access.clone(),
-            log,
-            deployments.clone(),
-        );
         Ok(Self {
-            _listening: listening.await?,
+            _listening: admin::listen(settings, access.clone(), log, &deployments).await?,
             _monitor: Monitor::start(&deployments),
             access,
             tokens,

@@ -13,6 +13,7 @@ use mz_sink_runtime::{Failure, UpstreamSlot};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::admin::SinkOperations;
 use crate::admin_server::{self, AdminServer};
 use crate::config_errors::ErrorLog;
 use crate::debounce::{Debouncer, SETTLE};
@@ -67,20 +68,13 @@ pub async fn supervise(
         listen: options.listen.or(first.serve.admin.listen),
         ..first.serve.admin.clone()
     };
-    let deployer = source
+    let mut operations = SinkOperations::new(fleet.clone(), Some(resources.clone()));
+    operations.deployer = source
         .writable()
         .map(|directory| Deployer::new(directory, resources.clone(), fleet.clone(), options.shard));
-    let catalog = source.catalog();
+    operations.catalog = source.catalog();
     fleet.set_form(source.form());
-    let admin = AdminServer::start(
-        &settings,
-        &fleet,
-        &resources,
-        deployer,
-        catalog,
-        options.log,
-    )
-    .await?;
+    let admin = AdminServer::start(&settings, Arc::new(operations), options.log).await?;
     let mut sinks = Reconciler {
         fleet,
         admin,

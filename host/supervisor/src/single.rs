@@ -149,6 +149,6 @@ async fn listen(
     deployments.set([(record.name.clone(), Some(deployed))].into_iter());
     fleet.add(record);
     let deployments = Arc::new(deployments);
-    let listening = admin::listen(&config.admin, None, fleet, access, log, deployments.clone());
-    Ok((deployments, listening.await?))
+    let listening = admin::listen(&config.admin, access, log, &deployments).await?;
+    Ok((deployments, listening))
 }

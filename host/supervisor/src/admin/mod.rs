@@ -7,7 +7,7 @@ mod tenant_tokens;
 use std::sync::Arc;
 
 use mz_sink_admin::{
-    Access, Admin, Fleet, Listening, RecentLog, Scope, Setting, SinkInfo, Tls, Token, serve_socket,
+    Access, Admin, Listening, RecentLog, Scope, Setting, SinkInfo, Tls, Token, serve_socket,
     serve_tcp, serve_tls, socket_folder,
 };
 use mz_sink_message::Message;
@@ -77,14 +77,13 @@ pub fn tokens(settings: &config::Admin) -> Result<Vec<Token>, Failure> {
 #[allow(clippy::disallowed_methods, reason = "released `SocketError`")]
 pub async fn listen(
     settings: &config::Admin,
-    tls: Option<&config::ServerTls>,
-    fleet: Fleet,
     access: Access,
     log: RecentLog,
-    deployments: Arc<SinkOperations>,
+    operations: &Arc<SinkOperations>,
 ) -> Result<Vec<Listening>, Failure> {
-    let hosts = settings.hosts.clone();
-    let admin = Admin::new(fleet, access, log, hosts, deployments);
+    let tls = (operations.resources.as_ref()).and_then(|resources| resources.serve.tls.as_ref());
+    let (fleet, hosts) = (operations.fleet.clone(), settings.hosts.clone());
+    let admin = Admin::new(fleet, access, log, hosts, operations.clone());
     let mut listening = Vec::new();
     let socket = match &settings.socket {
         Some(path) => serve_socket(admin.clone(), path)
