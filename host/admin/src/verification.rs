@@ -3,7 +3,6 @@
 use mz_sink_compare::verification::Verification;
 use mz_sink_message::Audience;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use utoipa::ToSchema;
 
 use crate::record::Record;
@@ -50,21 +49,5 @@ impl LastVerification {
     pub fn of(record: &Record) -> Option<Self> {
         let last = record.progress.verification()?;
         Some(Self::new(&last, &record.audience()))
-    }
-
-    /// Gives a sink the result of a predecessor whose state directory it does not have.
-    pub fn pass_to(self, record: &Record) {
-        if let Ok(verdict) = serde_json::from_value(json!(self.result)) {
-            record.progress.inherit_verification(Verification {
-                time: self.time,
-                verdict,
-                missing: self.missing,
-                extra: self.extra,
-                different: self.different,
-                repaired: self.repaired,
-                error: self.error,
-                ..Verification::default()
-            });
-        }
     }
 }

@@ -2,6 +2,7 @@
 
 use k8s_openapi::jiff::Timestamp;
 use mz_sink_admin::{LastVerification, Record};
+use mz_sink_compare::verification::Verification;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +32,7 @@ impl VerificationStatus {
     /// The sink's result. A sink that has none takes `previous`, unless it makes no comparisons.
     pub fn of(record: &Record, previous: Option<&Self>) -> Option<Self> {
         if let Some(last) = previous.and_then(Self::parse) {
-            last.pass_to(record);
+            record.progress.inherit_verification(last);
         }
         let last = LastVerification::of(record)?;
         let time = Timestamp::from_millisecond(last.time.try_into().ok()?).ok()?;
@@ -47,17 +48,17 @@ impl VerificationStatus {
         })
     }
 
-    fn parse(&self) -> Option<LastVerification> {
+    fn parse(&self) -> Option<Verification> {
         let time: Timestamp = self.time.parse().ok()?;
-        Some(LastVerification {
-            result: self.result.clone(),
+        Some(Verification {
+            verdict: serde_json::from_value(self.result.as_str().into()).ok()?,
             time: time.as_millisecond().try_into().ok()?,
             missing: self.missing,
             extra: self.extra,
             different: self.different,
             repaired: self.repaired,
             error: self.error.clone(),
-            ..LastVerification::default()
+            ..Verification::default()
         })
     }
 }
