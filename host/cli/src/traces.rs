@@ -8,16 +8,17 @@ pub use none::{flush, layer};
 
 #[cfg(feature = "opentelemetry")]
 mod exported {
+    use std::collections::HashMap;
     use std::sync::OnceLock;
     use std::time::Duration;
 
-    use opentelemetry::propagation::{Injector, TextMapPropagator as _};
+    use opentelemetry::propagation::TextMapPropagator as _;
     use opentelemetry::trace::TracerProvider as _;
     use opentelemetry_otlp::{SpanExporter, WithHttpConfig as _};
     use opentelemetry_sdk::Resource;
     use opentelemetry_sdk::propagation::TraceContextPropagator;
     use opentelemetry_sdk::trace::SdkTracerProvider;
-    use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+    use reqwest::header::HeaderMap;
     use tracing::Subscriber;
     use tracing_opentelemetry::OpenTelemetrySpanExt as _;
     use tracing_subscriber::Layer;
@@ -96,20 +97,11 @@ mod exported {
         }
     }
 
-    struct Headers<'a>(&'a mut HeaderMap);
-
-    impl Injector for Headers<'_> {
-        fn set(&mut self, name: &str, value: String) {
-            let name = HeaderName::try_from(name);
-            if let (Ok(name), Ok(value)) = (name, HeaderValue::try_from(value)) {
-                self.0.insert(name, value);
-            }
-        }
-    }
-
     fn add(headers: &mut HeaderMap) {
         let context = tracing::Span::current().context();
-        TraceContextPropagator::new().inject_context(&context, &mut Headers(headers));
+        let mut fields = HashMap::<String, String>::new();
+        TraceContextPropagator::new().inject_context(&context, &mut fields);
+        headers.extend(HeaderMap::try_from(&fields).unwrap_or_default());
     }
 }
 
