@@ -28,7 +28,7 @@ pub enum SocketError {
     InUse(PathBuf),
 }
 
-fn io_error(path: &Path) -> impl FnOnce(io::Error) -> SocketError {
+pub(crate) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> SocketError {
     let path = path.to_owned();
     move |error| SocketError::Io { path, error }
 }

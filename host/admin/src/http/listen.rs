@@ -124,11 +124,7 @@ pub(super) fn without_tls(peer: SocketAddr) -> Extensions {
 /// When another process listens there, or the path cannot be used.
 pub async fn serve_socket(admin: Admin, path: &Path) -> Result<Listening, SocketError> {
     socket::clear(path)?;
-    let io_error = |error| SocketError::Io {
-        path: path.to_owned(),
-        error,
-    };
-    let listener = UnixListener::bind(path).map_err(io_error)?;
+    let listener = UnixListener::bind(path).map_err(socket::io_error(path))?;
     socket::protect(path)?;
     let mut server = Server::new(admin);
     let task = tokio::spawn(async move {
