@@ -46,30 +46,22 @@ pub(crate) enum Problem {
         /// Descriptions of some of the differing rows.
         lines: Vec<String>,
     },
-    /// The target cannot be read.
-    Unreadable(String),
+    /// A rule is broken, and which one depends on neither the scenario nor the faults.
+    Broken(Diagnosis),
     /// The stored checkpoint is not the one that the host wrote last.
     Checkpoint(String),
-    /// The sink rejected rows that the target can hold.
-    Rejected(Vec<String>),
-    /// These seeded records have lost the field of another writer.
-    OtherFields(Vec<String>),
-    /// A worker that was replaced could replace the checkpoint.
-    Overtook,
-    /// A write with a wrong `expected` checkpoint did not return the right `conflict`.
-    Compared { is_copy: bool, what: String },
-    /// The sink does not see what another worker has stored.
-    Remembered(String),
-    /// The sink returned while a request was open.
-    Unawaited(String),
-    /// A secret's placeholder reached the target.
-    Placeholder(String),
     /// An event did not arrive.
     NotSent(Vec<String>),
     /// An event does not have a value of its row.
     Altered(Vec<String>),
     /// An event came after a later one of its key.
     Disordered(Vec<String>),
+}
+
+impl Problem {
+    pub(crate) fn breaks(rule: &'static Rule, what: &str) -> Self {
+        Self::Broken(Diagnosis::new(rule, what, Vec::new()))
+    }
 }
 
 /// A problem, worded for the sink's author.
@@ -80,23 +72,26 @@ pub(crate) struct Diagnosis {
     pub(crate) details: Vec<String>,
 }
 
+impl Diagnosis {
+    pub(crate) fn new(rule: &'static Rule, what: &str, details: Vec<String>) -> Self {
+        Self {
+            rule,
+            what: what.into(),
+            details,
+        }
+    }
+}
+
 /// Says which rule is broken.
 pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) -> Diagnosis {
     let fault = points.first().map(|point| point.fault);
     // Whether a request of an earlier worker can have replaced what a later one has stored.
     let is_late = |point: &Point| matches!(point.fault, Fault::Stale | Fault::Late);
     let is_overtaken = points.iter().any(is_late);
-    let told = |rule, what: String, details| Diagnosis {
-        rule,
-        what,
-        details,
-    };
-    let plain = |rule, what: &str| told(rule, what.to_owned(), Vec::new());
+    let plain = |rule, what: &str| Diagnosis::new(rule, what, Vec::new());
     match problem {
-        Problem::Unusable(text) => told(&FREE_CHOICE, text, Vec::new()),
-        Problem::Unawaited(text) => told(&AWAIT, text, Vec::new()),
-        Problem::Placeholder(text) => told(&SECRETS, text, Vec::new()),
-        Problem::Unreadable(text) => told(&READ_BACK, text, Vec::new()),
+        Problem::Unusable(text) => plain(&FREE_CHOICE, &text),
+        Problem::Broken(diagnosis) => diagnosis,
         // The same stream worked without the fault, so the host must have resumed from a wrong
         // position.
         Problem::Ended(error) if !points.is_empty() && is_of_scenario(&error) => {
@@ -106,7 +101,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
                 &KEEPS_CHECKPOINT
             };
             let what = format!("the target reverted to an older checkpoint: {error}");
-            told(rule, what, Vec::new())
+            plain(rule, &what)
         }
         Problem::Ended(error) => {
             let rule = match (of_error(&error, fault), &error) {
@@ -119,7 +114,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
                 (rule, _) if *rule == ACCEPTS && *scenario.rule == FULL_CALL => &FULL_CALL,
                 (rule, _) => rule,
             };
-            told(rule, error.to_string(), Vec::new())
+            plain(rule, &error.to_string())
         }
         Problem::Crashed { failure, said } => {
             let is_late = failure.message.contains("_timeout");
@@ -132,7 +127,7 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
                 .into_iter()
                 .map(|line| format!("the sink logs: {line}"));
             let what = format!("{} ({})", failure.message, failure.code);
-            told(rule, what, said.collect())
+            Diagnosis::new(rule, &what, said.collect())
         }
         Problem::Stuck => plain(&IN_TIME, "the worker has stopped making progress"),
         Problem::Rows {
@@ -166,47 +161,25 @@ pub(crate) fn diagnose(scenario: &Scenario, points: &[Point], problem: Problem) 
                 When::AtEnd | When::AfterBatch => what,
                 When::AfterCrash => format!("after the crash, {what}"),
             };
-            told(rule, what, lines)
+            Diagnosis::new(rule, &what, lines)
         }
-        Problem::Checkpoint(what) if is_overtaken => told(&COMPARE, what, Vec::new()),
-        Problem::Checkpoint(what) => told(&KEEPS_CHECKPOINT, what, Vec::new()),
-        Problem::Rejected(rows) => {
-            let what = "the sink rejects rows that every target can hold";
-            told(&REJECTS, what.into(), rows)
-        }
-        Problem::OtherFields(records) => {
-            let what = "records have lost a field that another writer had set";
-            told(&OTHER_FIELDS, what.into(), records)
-        }
-        Problem::Overtook => plain(
-            &COMPARE,
-            "a superseded worker overwrote the new worker's checkpoint",
-        ),
-        Problem::Compared { is_copy, what } => told(
-            if is_copy { &COMPARE_ALL } else { &COMPARE },
-            what,
-            Vec::new(),
-        ),
-        Problem::Remembered(what) => told(&READ_AGAIN, what, Vec::new()),
+        Problem::Checkpoint(what) if is_overtaken => plain(&COMPARE, &what),
+        Problem::Checkpoint(what) => plain(&KEEPS_CHECKPOINT, &what),
         Problem::NotSent(events) => {
             let rule = match fault.map(|fault| of_rows(fault, false)) {
                 Some(rule) if [&CHECK_ANSWERS, &ITEM_ERRORS, &DOUBT].contains(&rule) => rule,
                 None if *scenario.rule == FULL_CALL => &FULL_CALL,
                 _ => &EVENTS,
             };
-            told(
-                rule,
-                "the receiver did not receive every change".into(),
-                events,
-            )
+            Diagnosis::new(rule, "the receiver did not receive every change", events)
         }
         Problem::Altered(events) => {
             let what = "some events have a missing value, or one that differs from their row";
-            told(&EXACT_VALUES, what.into(), events)
+            Diagnosis::new(&EXACT_VALUES, what, events)
         }
         Problem::Disordered(events) => {
             let what = "the last event of a key does not reflect its last change";
-            told(&EVENTS_IN_ORDER, what.into(), events)
+            Diagnosis::new(&EVENTS_IN_ORDER, what, events)
         }
     }
 }

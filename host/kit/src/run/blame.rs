@@ -6,6 +6,7 @@ use mz_sink_sandbox::Hazard;
 
 use super::{Problem, Run, Target};
 use crate::problem::is_of_scenario;
+use crate::rules::{AWAIT, SECRETS};
 
 /// The error codes with which the SDKs report an unhandled panic or exception.
 const CRASHES: [&str; 2] = ["panic", "exception"];
@@ -20,13 +21,13 @@ impl<T: Target> Run<'_, T> {
         if let Some(warning) = self.record.warning(Hazard::PlaceholderSent)
             && !self.scenario.has_placeholder()
         {
-            return Err(Problem::Placeholder(warning));
+            return Err(Problem::breaks(&SECRETS, &warning));
         }
         // After a fault, a sink may abandon requests on purpose.
         if let Some(warning) = self.record.warning(Hazard::RequestOpen)
             && (self.has_no_faults || result.is_err())
         {
-            return Err(Problem::Unawaited(warning));
+            return Err(Problem::breaks(&AWAIT, &warning));
         }
         match result {
             Err(Problem::Ended(SessionError::SinkPermanent(_))) if self.record.may_give_up() => {

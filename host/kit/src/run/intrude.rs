@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::worker::PATIENCE;
 use super::{Problem, Run, Target};
+use crate::rules::{COMPARE, COMPARE_ALL, READ_AGAIN, Rule};
 use crate::watched::{shown, told};
 
 /// A batch without rows.
@@ -38,8 +39,8 @@ impl BatchRows for NoRows {
 struct Forged {
     /// Describes it, to follow "a write with" in a message.
     about: &'static str,
-    /// Whether it differs from the stored checkpoint in only a few characters.
-    is_copy: bool,
+    /// The rule that a sink breaks if it does not refuse this checkpoint.
+    rule: &'static Rule,
     text: Option<String>,
 }
 
@@ -76,9 +77,8 @@ impl<T: Target> Run<'_, T> {
         let sink_id = self.config.sink_id.clone();
         let remembered = |call: &str, found: Option<&str>| {
             let (found, stored) = (shown(found, &sink_id), shown(stored.as_deref(), &sink_id));
-            Problem::Remembered(format!(
-                "another worker stored {stored}, but `{call}` returned {found}"
-            ))
+            let what = format!("another worker stored {stored}, but `{call}` returned {found}");
+            Problem::breaks(&READ_AGAIN, &what)
         };
         let failed = |call| move |error| Problem::Ended(SessionError::of_sink(call, error));
         let read = sink.checkpoint().await.map_err(failed("checkpoint"))?;
@@ -92,15 +92,7 @@ impl<T: Target> Run<'_, T> {
         let Some(text) = &stored else { return Ok(()) };
         let found = Checkpoint::parse(text, &sink_id);
         let found = found.map_err(|error| Problem::Checkpoint(error.to_string()))?;
-        for (
-            attempt,
-            Forged {
-                about,
-                is_copy,
-                text,
-            },
-        ) in forged(&found).into_iter().enumerate()
-        {
+        for (attempt, Forged { about, rule, text }) in forged(&found).into_iter().enumerate() {
             let next = Checkpoint {
                 nonce: format!("{}{attempt}", found.nonce),
                 ..found.clone()
@@ -121,7 +113,7 @@ impl<T: Target> Run<'_, T> {
                     told(&error, &sink_id)
                 ),
             };
-            return Err(Problem::Compared { is_copy, what });
+            return Err(Problem::breaks(rule, &what));
         }
         sink.close().await;
         Ok(())
@@ -138,17 +130,17 @@ fn forged(stored: &Checkpoint) -> Vec<Forged> {
     vec![
         Forged {
             about: "no checkpoint as `expected`",
-            is_copy: false,
+            rule: &COMPARE,
             text: None,
         },
         Forged {
             about: "an arbitrary string as `expected`",
-            is_copy: false,
+            rule: &COMPARE,
             text: Some("another checkpoint".into()),
         },
         Forged {
             about: "the checkpoint of another epoch as `expected`",
-            is_copy: true,
+            rule: &COMPARE_ALL,
             text: text(Checkpoint {
                 epoch: stored.epoch + 1,
                 ..stored.clone()
@@ -156,7 +148,7 @@ fn forged(stored: &Checkpoint) -> Vec<Forged> {
         },
         Forged {
             about: "an `expected` that differs only in its nonce",
-            is_copy: true,
+            rule: &COMPARE_ALL,
             text: text(Checkpoint {
                 nonce: stored.nonce.chars().rev().collect(),
                 ..stored.clone()
@@ -164,7 +156,7 @@ fn forged(stored: &Checkpoint) -> Vec<Forged> {
         },
         Forged {
             about: "an `expected` that differs only near its end",
-            is_copy: true,
+            rule: &COMPARE_ALL,
             text: text(last),
         },
     ]

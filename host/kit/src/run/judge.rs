@@ -16,7 +16,9 @@ use super::worker::PATIENCE;
 use super::{Problem, Run, Target, When};
 use crate::events;
 use crate::materialize::Move;
+use crate::problem::Diagnosis;
 use crate::record::Log;
+use crate::rules::{READ_BACK, REJECTS};
 use crate::watched::told;
 
 /// Differences that are shown of each view.
@@ -63,7 +65,7 @@ impl<T: Target> Run<'_, T> {
                 return Err(unreadable());
             }
             Err(VerifyFailure::Session(error)) => return Err(Problem::Ended(error)),
-            Err(other) => return Err(Problem::Unreadable(other.to_string())),
+            Err(other) => return Err(Problem::breaks(&READ_BACK, &other.to_string())),
         };
         let frontier = self.world.frontier();
         if when != When::AfterCrash
@@ -171,7 +173,7 @@ impl<T: Target> Run<'_, T> {
             &progress,
         );
         let verified = timeout(PATIENCE, verified).await;
-        verified.map_err(|_| Problem::Unreadable("reading the target does not terminate".into()))
+        verified.map_err(|_| Problem::breaks(&READ_BACK, "reading the target does not terminate"))
     }
 
     /// Whether the sink has rejected rows that it should not.
@@ -197,7 +199,9 @@ impl<T: Target> Run<'_, T> {
             } = entry;
             format!("{view}: {message} ({category})")
         });
-        Err(Problem::Rejected(lines.collect()))
+        let what = "the sink rejects rows that every target can hold";
+        let diagnosis = Diagnosis::new(&REJECTS, what, lines.collect());
+        Err(Problem::Broken(diagnosis))
     }
 
     /// Refuses a place that already has a checkpoint or rows, since they are not the kit's.
@@ -326,7 +330,7 @@ fn rows(verified: &[Verified], when: When, log: &Log) -> Result<(), Problem> {
     }
     if missing > 0 && log.has_full_last_page {
         let text = "rows are missing, and the last page that was read back is full, so another page should follow";
-        return Err(Problem::Unreadable(text.into()));
+        return Err(Problem::breaks(&READ_BACK, text));
     }
     lines.truncate(SHOWN);
     if missing > 0 && log.has_read_nothing {

@@ -11,6 +11,8 @@ use serde_json::{Map, Value, json};
 
 use super::{Problem, Run, Target};
 use crate::materialize::{Key, Op};
+use crate::problem::Diagnosis;
+use crate::rules::OTHER_FIELDS;
 use crate::scenario::{Scenario, Step, ViewSpec};
 
 const MARKER: &str = "other-writer-";
@@ -93,9 +95,9 @@ impl<T: Target> Run<'_, T> {
         if seeded.is_empty() {
             return Ok(());
         }
-        Err(Problem::OtherFields(
-            seeded.into_values().take(SHOWN).collect(),
-        ))
+        let what = "records have lost a field that another writer had set";
+        let lost = seeded.into_values().take(SHOWN).collect();
+        Err(Problem::Broken(Diagnosis::new(&OTHER_FIELDS, what, lost)))
     }
 
     async fn listed_markers(&self) -> Result<BTreeSet<String>, Problem> {

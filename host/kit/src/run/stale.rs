@@ -5,6 +5,7 @@ use tokio::sync::oneshot;
 
 use super::worker::{News, PATIENCE, Worker};
 use super::{Problem, Run, Strike, Target};
+use crate::rules::COMPARE;
 
 /// A frozen worker.
 pub(super) struct Stale {
@@ -40,7 +41,8 @@ impl<T: Target> Run<'_, T> {
             // A worker that was just starting may take over again.
             let has_taken_over = worker.news.borrow().claims > then.claims;
             if was_replaced && !has_taken_over && self.stored().await? != before {
-                return Err(Problem::Overtook);
+                let what = "a superseded worker overwrote the new worker's checkpoint";
+                return Err(Problem::breaks(&COMPARE, what));
             }
         }
         Ok(())
