@@ -244,8 +244,7 @@ fn main() -> ExitCode {
             report(&error, format);
             if format == LogFormat::Text {
                 for note in invocation.notes(&error) {
-                    // Without a reader only the exit code is left.
-                    drop(output::tell(&format!("  note: {note}")));
+                    output::tell(&format!("  note: {note}"));
                 }
             }
             error.exit_code()

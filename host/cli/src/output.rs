@@ -44,12 +44,14 @@ pub fn time(millis: u64) -> String {
     }
 }
 
-/// Writes a line for people to standard error.
-///
-/// # Errors
-/// When standard error is closed. Most callers ignore this, because there is no other place to
-/// report it.
-pub fn tell(line: &str) -> io::Result<()> {
+/// Writes a line for people to standard error. If that is closed, there is no other place to report
+/// it, and the command continues.
+pub fn tell(line: &str) {
+    drop(try_tell(line));
+}
+
+/// As [`tell`], but returns an error if standard error is closed.
+pub fn try_tell(line: &str) -> io::Result<()> {
     let mut line = one_line(line);
     line.push('\n');
     above_live_line(|| io::stderr().lock().write_all(line.as_bytes()))

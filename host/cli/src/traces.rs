@@ -50,7 +50,7 @@ mod exported {
             Err(error) => {
                 // The log begins after this.
                 let text = format!("cannot export traces: {error}; check OTEL_EXPORTER_OTLP_*");
-                drop(crate::output::tell(&text));
+                crate::output::tell(&text);
                 return None;
             }
         };

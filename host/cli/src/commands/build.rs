@@ -29,8 +29,8 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let folder = std::path::absolute(&arguments.folder);
     let folder = folder.unwrap_or_else(|_| arguments.folder.clone());
-    // The tools can be silent for half a minute. The build continues if this cannot be shown.
-    let _ = output::tell(&format!(
+    // The tools can be silent for half a minute.
+    output::tell(&format!(
         "building the sink in {} (the first build can take a few minutes)",
         folder.display()
     ));

@@ -33,12 +33,11 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     let program = std::env::current_exe().map_err(|error| Failure::failed("demo", error))?;
     let failed = |error| Failure::failed("demo", format!("{error:#}"));
-    let report = |line: &str| drop(output::tell(line));
     block_on(async {
         let mut shutdown = signals::watch(CLEAN_UP)?;
         let demo = Demo::start().await.map_err(failed)?;
         let outcome = tokio::select! {
-            outcome = demo.run(&program, arguments.rows, &report) => outcome.map_err(failed)?,
+            outcome = demo.run(&program, arguments.rows, &output::tell) => outcome.map_err(failed)?,
             _ = shutdown.wait_for(|is_requested| *is_requested) => {
                 return Err(Failure::failed("demo", "interrupted"));
             }
@@ -48,14 +47,14 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         } else {
             as_text(&outcome)
         })?;
-        outcome
-            .differences
-            .iter()
-            .take(10)
-            .for_each(|line| report(line));
+        for line in outcome.differences.iter().take(10) {
+            output::tell(line);
+        }
         if arguments.keep {
-            report("The servers stay up until Ctrl-C. Query them with:");
-            demo.queries(&outcome).iter().for_each(|line| report(line));
+            output::tell("The servers stay up until Ctrl-C. Query them with:");
+            for line in demo.queries(&outcome) {
+                output::tell(&line);
+            }
             drop(shutdown.wait_for(|is_requested| *is_requested).await);
         }
         match outcome.differences.len() {

@@ -66,8 +66,7 @@ async fn interact(
     is_sure: bool,
 ) -> Result<(), Failure> {
     let on_failure = |error: Failure| {
-        // There is no other place to report it.
-        let _ = output::tell(&format!(
+        output::tell(&format!(
             "the sink stopped: {} ({})",
             error.text(),
             error.code()

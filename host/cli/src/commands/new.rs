@@ -113,8 +113,7 @@ fn source_columns(object: &Object) -> Vec<SourceColumn> {
         let name = &column.name;
         let declared = DeclaredColumn::parse(name, sql).filter(|declared| declared.accepts(sql));
         let Some(DeclaredColumn { sql_type, .. }) = declared else {
-            // The project is created even if this cannot be shown.
-            let _ = output::tell(&one_line(&format!(
+            output::tell(&one_line(&format!(
                 "warning: the column {name} is left out, because its type {sql} cannot be \
                  declared; cast it to text or jsonb in the view"
             )));

@@ -37,8 +37,7 @@ impl Phase {
                 return;
             }
             if !has_spinner {
-                // The step continues if this cannot be shown.
-                let _ = output::tell(&format!("{label}..."));
+                output::tell(&format!("{label}..."));
                 return;
             }
             let bar = ProgressBar::new_spinner();

@@ -93,7 +93,7 @@ fn start(arguments: &Arguments) -> Result<(), Failure> {
     };
     for line in summary {
         match arguments.log_format {
-            LogFormat::Text => drop(output::tell(&line)),
+            LogFormat::Text => output::tell(&line),
             LogFormat::Json => tracing::info!("{line}"),
         }
     }

@@ -27,7 +27,7 @@ pub(super) fn rebuild(component: &Path) -> Result<(), Failure> {
     let Some(stale) = StaleBuild::of(component) else {
         return Ok(());
     };
-    let tell = |text: String| drop(output::tell(&text));
+    let tell = |text: String| output::tell(&text);
     let (file, source) = (component.display(), stale.source.display());
     tell(format!("rebuilding {file}, because {source} has changed"));
     match mz_sink_project::build(&stale.project, None) {

@@ -11,7 +11,7 @@ use mz_sink_supervisor::locate::LocatedSink;
 
 use crate::commands::confirm::prompt;
 use crate::commands::remote::{self, ProcessArguments, ServedSink};
-use crate::output;
+use crate::output::tell;
 
 /// What a command is about to do.
 #[derive(Clone, Copy)]
@@ -53,11 +53,6 @@ impl Intent {
             tell(&format!("acting on {subject}"));
         }
     }
-}
-
-/// Without a reader nothing is lost.
-fn tell(line: &str) {
-    drop(output::tell(line));
 }
 
 /// A sink on this machine.

@@ -83,7 +83,9 @@ pub async fn show(progress: Arc<Progress>, style: Style) {
         match &live {
             Some(live) => live.set(prefixed("\n  ", text::block(&snapshot, rate))),
             None if style == Style::Events => report(&snapshot, rate, loading),
-            None if output::tell(&prefixed("; ", text::line(snapshot, rate))).is_err() => return,
+            None if output::try_tell(&prefixed("; ", text::line(snapshot, rate))).is_err() => {
+                return;
+            }
             None => {}
         }
     }

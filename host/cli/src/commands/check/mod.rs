@@ -43,7 +43,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
     };
     let checked = arguments.sink.summarized().and_then(|(sink, summary)| {
         for line in summary.iter().filter(|_| !arguments.json) {
-            drop(output::tell(line));
+            output::tell(line);
         }
         print(&sink.component()?, sink.config, options, arguments.json)
     });

@@ -79,10 +79,10 @@ fn prefers_local(place: &ProcessArguments, sink: &str, action: &str) -> Result<b
         return Ok(false);
     };
     let Some(served) = found else {
-        drop(output::tell(
+        output::tell(
             "warning: this command does not use MZ_WASM_SINK_URL; for a sink there, pass its name and \
              --server",
-        ));
+        );
         return Ok(true);
     };
     if served.runs_here(&sink_id) {
@@ -91,11 +91,11 @@ fn prefers_local(place: &ProcessArguments, sink: &str, action: &str) -> Result<b
     if stdin().is_terminal() {
         return choose_local(&local.describe(), &served.describe());
     }
-    drop(output::tell(&format!(
+    output::tell(&format!(
         "warning: this command does not act on {}; for that one, run `env -u MZ_WASM_SINK_URL {}`",
         local.describe(),
         local.selector.command_line(action, "")
-    )));
+    ));
     Ok(false)
 }
 

@@ -84,7 +84,7 @@ pub fn deploy(arguments: &Arguments) -> Result<(), Failure> {
             "deploying {} and waiting for its first commit",
             sink.selector.name
         );
-        drop(output::tell(&progress));
+        output::tell(&progress);
         let request = sink.request(Method::PUT, "").json(&body);
         let sent = arguments.server.send(&sink, request).await;
         sent.map_err(|failure| match failure.code() {
@@ -140,7 +140,7 @@ impl Upload {
         if let Some(ComponentPlace::File(file)) = &component
             && let Some(warning) = stale::warning(file)
         {
-            drop(output::tell(&format!("warning: {warning}")));
+            output::tell(&format!("warning: {warning}"));
         }
         let config = read(&path, LONGEST, "a sink's configuration")?;
         let config = String::from_utf8(config).map_err(|_| {
@@ -180,9 +180,9 @@ impl Upload {
         }
         let (config, omitted) = document.for_tenant();
         let omitted = omitted.join(", ");
-        drop(output::tell(&format!(
+        output::tell(&format!(
             "not uploaded, because a tenant cannot set them: {omitted}"
-        )));
+        ));
         Ok(Self { config, ..self })
     }
 }

@@ -60,7 +60,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
                 Ok(Some(piece)) => piece,
                 Ok(None) => return Ok(()),
                 Err(_) => {
-                    drop(output::tell("the process has exited"));
+                    output::tell("the process has exited");
                     return Ok(());
                 }
             };

@@ -139,9 +139,7 @@ impl ProcessArguments {
             let token = std::env::var(&self.token_env).ok();
             let token = token.map(|token| token.trim_start_matches('\u{feff}').to_owned());
             if token.is_some() && self.is_plaintext() {
-                drop(output::tell(
-                    "warning: the token is sent unencrypted; use https://",
-                ));
+                output::tell("warning: the token is sent unencrypted; use https://");
             }
             return Ok(vec![Process::at(url, token, self.ca_file.as_deref())?]);
         }
@@ -172,10 +170,9 @@ impl ProcessArguments {
                             "its sinks are not listed; if it is frozen, continue it or restart it";
                         message.without_remedy().advise(advice)
                     });
-                    let earlier = unresponsive.replace(failure);
-                    earlier
-                        .iter()
-                        .for_each(|error| drop(output::tell(error.text())));
+                    if let Some(earlier) = unresponsive.replace(failure) {
+                        output::tell(earlier.text());
+                    }
                 }
             }
         }
@@ -201,9 +198,9 @@ impl ProcessArguments {
                     .advise("`mz-wasm-sink sinks` lists the running sinks")
             }));
         };
-        unresponsive
-            .iter()
-            .for_each(|error| drop(output::tell(error.text())));
+        if let Some(error) = unresponsive {
+            output::tell(error.text());
+        }
         if found.iter().any(|(_, status)| name(status) != name(first)) {
             return Err(
                 Failure::usage("arguments", format!("several sinks are named {wanted}"))

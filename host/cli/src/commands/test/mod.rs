@@ -110,7 +110,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         if let Err(error) = once(arguments) {
             output::error(&error);
         }
-        let _ = output::tell("waiting for changes to the project; press Ctrl-C to exit");
+        output::tell("waiting for changes to the project; press Ctrl-C to exit");
     })
 }
 
