@@ -198,11 +198,8 @@ impl DevSession {
     /// # Errors
     /// When the target is in use, or the sink cannot be loaded.
     pub async fn ensure_running(&mut self) -> Result<Option<SessionError>, Failure> {
-        if self
-            .running
-            .as_ref()
-            .is_some_and(|running| !running.has_ended())
-        {
+        let running = self.running.as_ref();
+        if running.is_some_and(|worker| !worker.task.is_finished()) {
             return Ok(None);
         }
         let views = match isolation::views(&self.deployment).await {
@@ -213,16 +210,27 @@ impl DevSession {
             isolation::claim(&self.deployment, &views).await?;
             self.claimed = Some(views);
         }
-        self.running = Some(
-            WorkerTask::start(
-                &self.component,
-                self.config(),
-                &self.engine,
-                self.on_failure,
-            )
-            .await?,
-        );
+        self.running = Some(self.start_worker().await?);
         Ok(None)
+    }
+
+    async fn start_worker(&mut self) -> Result<WorkerTask, Failure> {
+        let context = WorkerContext {
+            engine: Some(self.engine.clone()),
+            ..WorkerContext::default()
+        };
+        let mut worker = Worker::prepare(&self.component, self.config().clone(), context).await?;
+        worker.interpose(Arc::new(tracebacks::Tracebacks::default()));
+        let (shutdown, asked) = watch::channel(false);
+        let on_failure = self.on_failure;
+        let task = tokio::spawn(async move {
+            match worker.run(asked).await {
+                Err(error) if error.code() == "unknown-object" => {}
+                Err(error) => on_failure(error),
+                Ok(()) => {}
+            }
+        });
+        Ok(WorkerTask { task, shutdown })
     }
 
     /// The response to `rows;`.
@@ -263,7 +271,9 @@ impl DevSession {
     /// When the sink cannot be instantiated.
     pub async fn finish(&mut self) -> Result<bool, Failure> {
         if let Some(running) = self.running.take() {
-            running.stop().await;
+            running.shutdown.send_replace(true);
+            // The task has reported any failure.
+            let _ = running.task.await;
         }
         match self.claimed.take() {
             Some(views) => isolation::release(&self.deployment, &views).await,
@@ -292,39 +302,4 @@ async fn read_back(sink: &mut ReadableSink, views: &[View]) -> Result<String, Si
 struct WorkerTask {
     task: JoinHandle<()>,
     shutdown: watch::Sender<bool>,
-}
-
-impl WorkerTask {
-    async fn start(
-        component: &ComponentPlace,
-        config: &Config,
-        engine: &Engine,
-        on_failure: fn(Failure),
-    ) -> Result<Self, Failure> {
-        let context = WorkerContext {
-            engine: Some(engine.clone()),
-            ..WorkerContext::default()
-        };
-        let mut worker = Worker::prepare(component, config.clone(), context).await?;
-        worker.interpose(Arc::new(tracebacks::Tracebacks::default()));
-        let (shutdown, asked) = watch::channel(false);
-        let task = tokio::spawn(async move {
-            match worker.run(asked).await {
-                Err(error) if error.code() == "unknown-object" => {}
-                Err(error) => on_failure(error),
-                Ok(()) => {}
-            }
-        });
-        Ok(Self { task, shutdown })
-    }
-
-    fn has_ended(&self) -> bool {
-        self.task.is_finished()
-    }
-
-    async fn stop(self) {
-        self.shutdown.send_replace(true);
-        // The task has reported any failure.
-        let _ = self.task.await;
-    }
 }
