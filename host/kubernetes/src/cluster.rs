@@ -73,6 +73,7 @@ pub struct Secret {
     pub data: BTreeMap<String, ByteString>,
 }
 
+#[derive(Default)]
 pub struct Cluster {
     pub tenants: BTreeMap<String, TenantResource>,
     pub sinks: BTreeMap<Key, SinkResource>,
@@ -87,13 +88,8 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(pod: String) -> Self {
         Self {
-            tenants: BTreeMap::new(),
-            sinks: BTreeMap::new(),
-            secrets: BTreeMap::new(),
             members: Membership::new(pod),
-            expired: Vec::new(),
-            listed: BTreeSet::new(),
-            has_changed: false,
+            ..Self::default()
         }
     }
 

@@ -28,7 +28,7 @@ pub struct Lease {
 }
 
 /// The Leases as one pod has observed them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Membership {
     own_name: String,
     /// Each with the value of `clock` at its last renewal.
@@ -45,11 +45,7 @@ impl Membership {
     pub fn new(own_name: String) -> Self {
         Self {
             own_name,
-            leases: BTreeMap::new(),
-            clock: Duration::ZERO,
-            own_renewal: None,
-            has_changed: false,
-            reshaped: None,
+            ..Self::default()
         }
     }
 
