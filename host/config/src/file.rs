@@ -32,7 +32,7 @@ use super::verify::VerifySettings;
 pub(crate) const MOST_ATTEMPTS: u32 = 1000;
 
 /// The whole file, as it is written.
-#[derive(Debug, Deserialize)]
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub(super) struct File {
     pub(super) version: Option<i64>,

@@ -47,13 +47,6 @@ pub(crate) struct MaterializeSection {
     pub(crate) memory_budget: MemoryBudget,
 }
 
-/// Leaves out the URL, which may hold a password.
-impl std::fmt::Debug for MaterializeSection {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MaterializeSection").finish_non_exhaustive()
-    }
-}
-
 impl From<MaterializeSection> for Materialize {
     fn from(section: MaterializeSection) -> Self {
         Self {
