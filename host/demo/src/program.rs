@@ -22,8 +22,8 @@ pub struct Program<'a> {
 
 impl Program<'_> {
     /// Writes the configuration that its commands read.
-    pub fn configure(&self, object: &str, key: &[String], target: &str) -> Result<()> {
-        let (object, key, target) = (json!(object), json!(key), json!(target));
+    pub fn configure(&self, object: &str, key: &str, target: &str) -> Result<()> {
+        let (object, key, target) = (json!(object), json!([key]), json!(target));
         let text = format!(
             "sink_id = 'demo'\n\
              component.file = 'turbopuffer'\n\

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use simulators::materialize::Control;
 
-use crate::recording::Recording;
-
 /// Rows by key, values as text.
 pub type Rows = BTreeMap<String, Vec<Option<String>>>;
 
@@ -14,9 +12,8 @@ pub fn expected(
     control: &Control,
     object: &str,
     frontier: u64,
-    recording: &Recording,
+    key: usize,
 ) -> anyhow::Result<Rows> {
-    let key = recording.key_column()?;
     let mut rows = Rows::new();
     control.for_each_row(object, frontier - 1, |row, count| {
         if count > 0 {

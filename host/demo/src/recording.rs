@@ -15,8 +15,8 @@ pub struct Recording {
     pub path: PathBuf,
     /// Columns of the object, in order.
     pub columns: Vec<String>,
-    /// Key columns.
-    pub key: Vec<String>,
+    /// The position of the only key column.
+    pub key: usize,
 }
 
 impl Recording {
@@ -28,28 +28,13 @@ impl Recording {
         let mut header = String::new();
         BufReader::new(GzDecoder::new(STREAM)).read_line(&mut header)?;
         let header: Value = serde_json::from_str(&header)?;
-        let names = |list: &Value, name: fn(&Value) -> &Value| -> Vec<String> {
-            list.as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|item| name(item).as_str().map(Into::into))
-                .collect()
-        };
-        Ok(Self {
-            columns: names(&header["object_columns"], |column| &column["name"]),
-            key: names(&header["key"], |name| name),
-            path,
-        })
-    }
-
-    /// Position of the only key column.
-    pub fn key_column(&self) -> anyhow::Result<usize> {
-        let [key] = self.key.as_slice() else {
-            anyhow::bail!("the demo needs a stream with one key column");
-        };
-        self.columns
-            .iter()
-            .position(|column| column == key)
-            .context("the key is not a column")
+        let columns = header["object_columns"].as_array().into_iter().flatten();
+        let names = columns.filter_map(|column| column["name"].as_str());
+        let columns: Vec<_> = names.map(String::from).collect();
+        let [key]: [String; 1] = serde_json::from_value(header["key"].clone())
+            .context("the demo needs a stream with one key column")?;
+        let key = columns.iter().position(|column| *column == key);
+        let key = key.context("the key is not a column")?;
+        Ok(Self { path, columns, key })
     }
 }

@@ -103,7 +103,7 @@ impl Demo {
         let end = control
             .recording_end(&object)?
             .context("the recording has no end")?;
-        program.configure(&object, &recording.key, &to)?;
+        program.configure(&object, &recording.columns[recording.key], &to)?;
         let announce = |command| {
             report("");
             report(&format!("$ mz-wasm-sink {command}"));
@@ -174,7 +174,7 @@ impl Demo {
         stop(worker).await?;
 
         let (frontier, namespace) = self.committed().await?;
-        let expected = proof::expected(&control, &object, frontier, &recording)?;
+        let expected = proof::expected(&control, &object, frontier, recording.key)?;
         let found = self.target.documents(&namespace, &recording).await?;
         Ok(Outcome {
             object,

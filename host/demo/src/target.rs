@@ -109,7 +109,6 @@ impl Target {
 
     /// All live documents, as rows of the view.
     pub async fn documents(&self, namespace: &str, recording: &Recording) -> anyhow::Result<Rows> {
-        let key = recording.key_column()?;
         let mut rows = Rows::new();
         let mut after: Option<String> = None;
         loop {
@@ -136,7 +135,7 @@ impl Target {
                     .iter()
                     .map(|c| text(&document[c]))
                     .collect();
-                rows.insert(row[key].clone().unwrap_or_default(), row);
+                rows.insert(row[recording.key].clone().unwrap_or_default(), row);
             }
             after = match page.last() {
                 Some(last) if page.len() == PAGE => last["id"].as_str().map(Into::into),
