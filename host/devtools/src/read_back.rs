@@ -113,23 +113,19 @@ async fn output(command: &[String], view: &str, is_typed: bool) -> Result<String
         .iter()
         .map(|word| word.replace("{{view}}", view))
         .collect();
-    let text = hooks::run(&command, Vec::new()).await.map_err(|error| {
+    let failed = |problem: &str| {
         SinkError::Permanent(Failure {
             code: "test-read".into(),
-            message: format!("test.read: {error}"),
+            message: format!("test.read: {problem}"),
             retry_after_ms: None,
         })
-    })?;
+    };
+    let text = hooks::run(&command, Vec::new()).await;
+    let text = text.map_err(|error| failed(&error))?;
     let rows = text.lines().filter(|line| !line.trim().is_empty());
     let rows: Result<Vec<_>, _> = rows.map(|row| exact(row, is_typed)).collect();
     rows.map(|rows| format!("[{}]", rows.join(",")))
-        .map_err(|_| {
-            SinkError::Permanent(Failure {
-                code: "test-read".into(),
-                message: "test.read: it printed a line that is not a JSON object".into(),
-                retry_after_ms: None,
-            })
-        })
+        .map_err(|_| failed("it printed a line that is not a JSON object"))
 }
 
 /// Quotes the numbers of a row, so that they are not rounded. Typed numbers never are, and may be `jsonb`.
