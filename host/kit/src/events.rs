@@ -13,7 +13,7 @@ use mz_sink_protocol::types::Envelope;
 use crate::materialize::{Change, Key, Move};
 use crate::problem::Problem;
 use crate::record::Delivery;
-use crate::scenario::{Scenario, Step};
+use crate::scenario::Scenario;
 use crate::words::Words;
 
 /// The most events that a finding lists.
@@ -242,6 +242,7 @@ fn line(of: &Move) -> String {
 mod tests {
     use super::*;
     use crate::materialize::World;
+    use crate::scenario::Step;
 
     const SCENARIO: &str = "view v (id text not null, name text, size bigint) key (id)\n\
         batch\n+ v [\"pear\", \"first\", 1]\n+ v [\"plum\", \"second\", 2]\n+ v [\"lemon\", \"third\", 3]\n\
