@@ -39,6 +39,7 @@ pub struct Changes {
     /// A line `PATH: CHANGE` for each item that the release showed.
     pub shown: Vec<String>,
     /// The names of the items that the release hid.
+    /// An ambiguous name of a member has the form `Type::name`.
     pub hidden: BTreeSet<String>,
 }
 
@@ -93,11 +94,23 @@ impl Api {
             if release.0.contains_key(parent) && !self.0.contains_key(parent) {
                 // The loss of a module or type stands for that of its members.
             } else if old.is_hidden {
-                changes.hidden.insert(name.trim_end_matches("()").into());
+                changes.hidden.insert(release.distinct_name(parent, name));
             } else {
                 changes.shown.push(format!("{path}: {change}"));
             }
         }
         changes
+    }
+
+    /// Returns a hidden item's name, as `Type::name` for a member whose name a shown item has too.
+    fn distinct_name(&self, parent: &str, name: &str) -> String {
+        let (suffix, name) = (format!("::{name}"), name.trim_end_matches("()"));
+        let owner = parent.rsplit("::").next().unwrap_or_default();
+        let mut shown = self.0.iter().filter(|(_, item)| !item.is_hidden);
+        if owner.starts_with(char::is_uppercase) && shown.any(|(path, _)| path.ends_with(&suffix)) {
+            format!("{owner}::{name}")
+        } else {
+            name.into()
+        }
     }
 }

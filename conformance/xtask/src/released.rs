@@ -91,18 +91,25 @@ fn without_xtask(root: &Path) -> Result<Vec<Package>> {
     Ok(packages)
 }
 
-/// Returns whether a compile error quotes one of `names`, or points to a line that has one.
+/// Returns whether a compile error quotes one of `names`, or points to a line that has one. For a
+/// `Type::name`, the error or its file must also mention the type.
 fn names_any(folder: &Path, error: &str, names: &BTreeSet<String>) -> bool {
-    let source_line = || {
-        let mut place = error.split(':');
-        let source = fs::read_to_string(folder.join(place.next()?)).ok()?;
-        let index = place.next()?.parse::<usize>().ok()?.checked_sub(1)?;
-        source.lines().nth(index).map(String::from)
-    };
-    let source_line = source_line().unwrap_or_default();
-    let code = error.split('`').skip(1).step_by(2).chain([&*source_line]);
-    code.flat_map(|code| code.split(|c: char| !c.is_alphanumeric() && c != '_'))
-        .any(|word| names.contains(word))
+    let mut place = error.split(':');
+    let file = folder.join(place.next().unwrap_or_default());
+    let source = fs::read_to_string(file).unwrap_or_default();
+    let index = (place.next()).and_then(|line| line.parse::<usize>().ok()?.checked_sub(1));
+    let line = index.and_then(|index| source.lines().nth(index));
+    let code = error.split('`').skip(1).step_by(2).chain(line);
+    let words: BTreeSet<_> = code.flat_map(identifiers).collect();
+    let mentions = |owner| words.contains(owner) || identifiers(&source).any(|word| word == owner);
+    names.iter().any(|name| match name.split_once("::") {
+        Some((owner, name)) => words.contains(name) && mentions(owner),
+        None => words.contains(&**name),
+    })
+}
+
+fn identifiers(code: &str) -> impl Iterator<Item = &str> {
+    code.split(|c: char| !c.is_alphanumeric() && c != '_')
 }
 
 fn git(root: &Path) -> Command {
@@ -176,9 +183,11 @@ mod tests {
     #[test]
     fn only_errors_about_changed_hidden_items_are_excused() {
         let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("a.rs"), "shown(1);\nfunction(1);").unwrap();
-        let hidden = BTreeSet::from(["function".into()]);
+        fs::write(folder.path().join("a.rs"), "Shown::new(1);\nfunction(1);").unwrap();
+        fs::write(folder.path().join("b.rs"), "Hidden::new(1);").unwrap();
+        let hidden = BTreeSet::from(["function".into(), "Hidden::new".into()]);
         for (error, is_excused) in [
+            ("b.rs:1:1: error: this function takes 2 arguments", true),
             ("a.rs:1:1: error: this function takes 2 arguments", false),
             ("a.rs:2:1: error: this function takes 2 arguments", true),
             ("a.rs:1:1: error: unresolved import `lib::function`", true),

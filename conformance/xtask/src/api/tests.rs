@@ -87,3 +87,10 @@ fn an_item_may_move_or_be_renamed_behind_its_released_path() {
 fn hidden_and_unreachable_items_do_not_count() {
     assert_eq!(api(RELEASE).count_shown("lib"), 14);
 }
+
+#[test]
+fn a_hidden_member_with_the_name_of_a_shown_item_is_qualified() {
+    let release = api(&RELEASE.replace("fn tune", "fn run"));
+    let changes = api(RELEASE).changes_since(&release);
+    assert_eq!(changes.hidden, ["Options::run".into()].into());
+}
