@@ -32,10 +32,16 @@ pub fn watch(folder: &Path, mut test: impl FnMut()) -> Result<(), Failure> {
             .advise("specify its directory instead of a component"));
     }
     let failed = |error: notify::Error| Failure::failed("watch", error);
+    // Some platforms report canonical paths, whichever path is watched.
+    let folder = folder
+        .canonicalize()
+        .map_err(|error| failed(error.into()))?;
+    let project = folder.clone();
     let (changed, changes) = mpsc::channel();
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
         let is_source = |event: &notify::Event| {
-            !matches!(event.kind, EventKind::Access(_)) && event.paths.iter().any(|p| is_source(p))
+            !matches!(event.kind, EventKind::Access(_))
+                && event.paths.iter().any(|path| is_source(&project, path))
         };
         if event.is_ok_and(|event| is_source(&event)) {
             // The program ends if nobody listens.
@@ -44,7 +50,7 @@ pub fn watch(folder: &Path, mut test: impl FnMut()) -> Result<(), Failure> {
     })
     .map_err(failed)?;
     watcher
-        .watch(folder, RecursiveMode::Recursive)
+        .watch(&folder, RecursiveMode::Recursive)
         .map_err(failed)?;
     loop {
         test();
@@ -55,8 +61,9 @@ pub fn watch(folder: &Path, mut test: impl FnMut()) -> Result<(), Failure> {
     }
 }
 
-/// Whether the file is not a build output.
-fn is_source(path: &Path) -> bool {
+/// Whether the file is not a build output of `project`, which may itself be in a folder such as `build`.
+fn is_source(project: &Path, path: &Path) -> bool {
+    let path = path.strip_prefix(project).unwrap_or(path);
     let is_made = |part: &std::ffi::OsStr| GENERATED.iter().any(|made| part == *made);
     let is_component = path
         .extension()
@@ -70,15 +77,18 @@ mod tests {
 
     #[test]
     fn what_a_build_writes_starts_no_other_build() {
-        assert!(is_source(Path::new("/p/src/lib.rs")));
-        assert!(is_source(Path::new("/p/mz-wasm-sink.toml")));
-        for made in [
-            "/p/p.wasm",
-            "/p/target/debug/x",
-            "/p/Cargo.lock",
-            "/p/node_modules/a.js",
-        ] {
-            assert!(!is_source(Path::new(made)), "{made}");
+        for project in ["/p", "/build/p", "/home/sdk"].map(Path::new) {
+            for source in ["src/lib.rs", "mz-wasm-sink.toml"] {
+                assert!(is_source(project, &project.join(source)), "{project:?}");
+            }
+            for made in [
+                "p.wasm",
+                "target/debug/x",
+                "Cargo.lock",
+                "node_modules/a.js",
+            ] {
+                assert!(!is_source(project, &project.join(made)), "{made}");
+            }
         }
     }
 }
