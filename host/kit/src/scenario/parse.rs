@@ -167,9 +167,9 @@ impl Scenario {
             "maintain" => self.steps.push(Step::Maintain),
             _ => {
                 return Err(format!(
-                    "{word:?} is not one of rule, faults, may-reject, shared, item-error, view, batch, \
-                     then, +, =, -, restart, reread, gap, replace, add-column, replay, bystander, intrude, \
-                     maintain, swap, add-view, remove-view"
+                    "{word:?} is not one of rule, faults, may-reject, shared, quota, item-error, view, \
+                     batch, then, +, =, -, restart, reread, gap, replace, add-column, replay, bystander, \
+                     intrude, maintain, swap, add-view, remove-view"
                 ));
             }
         }

@@ -44,8 +44,8 @@ pub async fn compare(config_dir: &Path, now: &Listing, from: &Path) -> Result<Co
         ComponentPlace::File(path) => files.get(path.strip_prefix(root).ok()?).cloned(),
         ComponentPlace::Image(image) => Some(image.digest.clone()),
     };
-    let changes = diff::between(now, &new, |before, handle_failure| {
-        digest(&now_files, config_dir, before) == digest(&new_files, from, handle_failure)
+    let changes = diff::between(now, &new, |before, after| {
+        digest(&now_files, config_dir, before) == digest(&new_files, from, after)
     });
     let mut errors = file_errors(&new);
     // `apply` does not copy the files of tokens, so those in `config_dir` count.
