@@ -250,7 +250,7 @@ impl Director {
                 goal = state.world.clock;
             }
             let target = &state.targets[state.deployment()];
-            if target.frontier > Some(goal) && target.in_flight == 0 {
+            if target.frontier > Some(goal) && target.in_flight == 0 && !target.will_rewind() {
                 return true;
             }
         }

@@ -85,6 +85,13 @@ impl Target {
         Ok(())
     }
 
+    /// Whether the views have ended but await a snapshot, for which the frontier will move back.
+    pub(crate) fn will_rewind(&self) -> bool {
+        let text = (self.checkpoint.as_ref()).filter(|_| self.frontier == Some(CLOSED));
+        let stored = text.and_then(|text| Checkpoint::parse(text, &self.sink_id).ok());
+        stored.is_some_and(|stored| stored.views.iter().any(|view| view.needs_snapshot))
+    }
+
     /// Advances the expected contents of a view to `frontier`.
     fn follow(
         &mut self,
