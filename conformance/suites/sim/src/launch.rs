@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::dice::Dice;
 use crate::ids::{TargetId, WorkerId};
+use crate::livelock::livelock;
 use crate::names::NameSource;
 use crate::profile::Kind;
 use crate::sink::{ModelSink, ModelStore, decoded};
@@ -161,6 +162,10 @@ pub(crate) fn start(sim: &Shared, target: TargetId) -> WorkerId {
     let task = tokio::spawn(async move {
         let outcome = tokio::select! {
             biased;
+            () = livelock() => {
+                ended.broken(format!("worker {id} is in a busy loop"));
+                Outcome::ShutDown
+            }
             never = competitor => match never {},
             outcome = run_spec(sources, starting.sink, options, spec, upstream) => outcome,
         };

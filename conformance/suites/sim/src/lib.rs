@@ -24,6 +24,7 @@ mod ending;
 mod ids;
 mod launch;
 mod ledger;
+mod livelock;
 mod names;
 mod options;
 mod point;
