@@ -138,8 +138,8 @@ impl std::fmt::Display for Stays {
                 "the object still holds a row with NULL in its key; change that, or discard it"
             }
             Self::JustChanged => {
-                "its key changed just before the sink stopped: run the sink until it has \
-                 committed more, then try again"
+                "its key changed at the end of the last commit: try again once the sink has \
+                 committed more"
             }
         })
     }

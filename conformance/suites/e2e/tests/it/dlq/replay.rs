@@ -279,7 +279,7 @@ async fn what_remains_of_several_rows_is_written() {
             says(
                 &first,
                 1,
-                "kept: its key changed just before the sink stopped",
+                "kept: its key changed at the end of the last commit",
             );
             host = world.host_with(&config).unwrap();
             let now = world.now(&table).await.unwrap();
