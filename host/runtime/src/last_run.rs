@@ -57,6 +57,8 @@ pub struct LastRun {
     pub epoch: Option<u64>,
     /// When and how the run ended. `None` if it is still running or was killed.
     pub end: Option<(u64, RunOutcome)>,
+    /// When a command last advanced the checkpoint in place of a worker, after this run had ended.
+    pub advanced_at: Option<u64>,
     /// Whether the process still exists.
     #[serde(skip)]
     pub is_alive: bool,
@@ -176,6 +178,15 @@ pub(crate) fn clear_difference(config: &Config) {
     }
 }
 
+/// Records that a command has advanced a stopped sink's checkpoint, which would otherwise look like
+/// the work of a worker on another machine.
+pub fn record_advance(config: &Config) {
+    if let Some(mut run) = LastRun::of(config).filter(|run| !run.is_alive) {
+        run.advanced_at = Some(now_ms());
+        RunRecorder { run, lock: None }.write();
+    }
+}
+
 /// Writes the [`LastRun`] record of the current process.
 pub struct RunRecorder {
     run: LastRun,
@@ -203,6 +214,7 @@ impl RunRecorder {
             started_at: now_ms(),
             epoch: None,
             end: None,
+            advanced_at: None,
             health: serde_json::Value::Null,
             has_heartbeat: true,
             ..earlier

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mz_sink_config::VerifySettings;
 use mz_sink_runtime::once::OnceGuard;
-use mz_sink_runtime::{Failure, UpstreamSlot, Worker, WorkerContext};
+use mz_sink_runtime::{Failure, UpstreamSlot, Worker, WorkerContext, last_run};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -93,6 +93,8 @@ impl Executor {
         }
         let (_running, shutdown) = watch::channel(false);
         self.differences = None;
-        worker.run(shutdown).await
+        let result = worker.run(shutdown).await;
+        last_run::record_advance(&sink.config);
+        result
     }
 }

@@ -37,6 +37,7 @@ async fn a_stopped_sink_catches_up_for_a_repair_unless_it_is_paused() {
         .await
         .assert(0, &["the target now matches"]);
     assert_eq!(fixture.values().await, ["one", "two", "three", "four"]);
+    ended(world, "status").await.assert(0, &["was killed"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,4 +53,6 @@ async fn a_stopped_sink_catches_up_for_a_replay() {
     let replayed = ended(world, "dlq replay --all --yes").await;
     replayed.assert(0, &["the sink has caught up"]);
     assert_eq!(fixture.documents().await.len(), 4);
+    let status = ended(world, "status").await;
+    status.assert(0, &["caught up and exited"]);
 }

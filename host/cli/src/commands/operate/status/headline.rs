@@ -206,8 +206,9 @@ impl<'a> Sources<'a> {
     fn has_successor(&self, run: &LastRun) -> bool {
         let is_fenced =
             matches!(&run.end, Some((_, RunOutcome::Failed { code, .. })) if code == "fenced");
-        let recent = last_seen(run) + CLOCK_SKEW_MS + 1..=self.now + CLOCK_SKEW_MS;
-        // A command also claims an epoch, but it does not advance the frontier.
+        let last_commit = run.advanced_at.unwrap_or_else(|| last_seen(run));
+        let recent = last_commit + CLOCK_SKEW_MS + 1..=self.now + CLOCK_SKEW_MS;
+        // A command also claims an epoch, but it records when it has advanced the frontier.
         self.position.as_ref().is_some_and(|position| {
             let has_advanced = (position.frontier).is_some_and(|time| recent.contains(&time));
             position.epoch > run.epoch && (is_fenced || has_advanced)
