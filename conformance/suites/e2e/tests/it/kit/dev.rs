@@ -1,6 +1,6 @@
 //! `dev` leaves the data and the state of the deployed sink alone.
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -32,6 +32,25 @@ pub(super) fn start(component: &Path, config: &Path, table: &str) -> Child {
         .write_all(typed.as_bytes())
         .unwrap();
     dev
+}
+
+/// Ends the session once it has logged `expected`, because `dev` waits only briefly for its sink.
+pub(super) async fn end_after(mut dev: Child, expected: &'static str) -> Ended {
+    let lines = BufReader::new(dev.stderr.take().unwrap()).lines();
+    let (found, mut has_found) = tokio::sync::watch::channel(());
+    let log = tokio::task::spawn_blocking(move || {
+        let mut log = String::new();
+        for line in lines {
+            log += &(line.unwrap() + "\n");
+            found.send_if_modified(|()| log.contains(expected));
+        }
+        log
+    });
+    // If the text is missing, the caller's assertion shows the log.
+    let _ = tokio::time::timeout(PATIENCE, has_found.changed()).await;
+    let mut ended = end(dev).await;
+    ended.output += &log.await.unwrap();
+    ended
 }
 
 pub(super) async fn end(dev: Child) -> Ended {

@@ -107,7 +107,9 @@ async fn what_a_sink_cannot_remove_is_listed() {
     ];
     super::says(&kit.run(&only).await, 0, &listed);
     let output = kit.run(&[&only[..], &["--json"]].concat()).await.output;
-    let json: serde_json::Value = serde_json::from_str(&output).unwrap();
+    // On a busy machine, a line of progress from standard error comes first.
+    let json = &output[output.find('{').expect(&output)..];
+    let json: serde_json::Value = serde_json::from_str(json).expect(&output);
     let left = json["left"].as_array().unwrap();
     assert_eq!(left.len(), 2);
     for run in left {
