@@ -108,7 +108,7 @@ async fn what_a_sink_cannot_remove_is_listed() {
     super::says(&kit.run(&only).await, 0, &listed);
     let output = kit.run(&[&only[..], &["--json"]].concat()).await.output;
     // On a busy machine, a line of progress from standard error comes first.
-    let json = &output[output.find('{').expect(&output)..];
+    let json = output.trim_start_matches("compiling the component...\n");
     let json: serde_json::Value = serde_json::from_str(json).expect(&output);
     let left = json["left"].as_array().unwrap();
     assert_eq!(left.len(), 2);
