@@ -145,7 +145,8 @@ fn apply(record: &Record, step: Step) {
         Step::Queue => std::mem::forget(progress.queue()),
         Step::StandBy => progress.told(&Notice::StandingBy {
             epoch: 2,
-            patience: LAG,
+            // The lag grows with the wall clock, which is not paused.
+            patience: 2 * LAG,
         }),
         Step::Buffer => progress.set(None, None, 100, 0),
         Step::Retry => progress.told(&Notice::Retrying {
