@@ -37,23 +37,22 @@ impl SinkLedger {
     /// # Errors
     /// Returns an error if the store cannot be used.
     pub async fn exists(&mut self) -> Result<bool, Failure> {
-        match self.store.load(None).await {
+        match self.store.load().await {
             Ok(manifest) => Ok(manifest.is_some() && self.state.owns_ledger()),
             Err(StoreError::Corrupt) => Ok(true),
             Err(error) => Err(store_failure(error)),
         }
     }
 
-    async fn manifest(&mut self, checkpoint: &str) -> Option<Manifest> {
-        let tag = ledger::tag(checkpoint);
-        let stored = self.store.load(tag.as_deref()).await.ok()??;
+    async fn manifest(&mut self) -> Option<Manifest> {
+        let stored = self.store.load().await.ok()??;
         Manifest::parse(&stored.json).ok()
     }
 
     /// Returns whether a resync from `checkpoint` could use the ledger.
     pub async fn matches(&mut self, checkpoint: &str) -> bool {
         let tag = ledger::tag(checkpoint);
-        self.manifest(checkpoint).await.is_some_and(|manifest| {
+        self.manifest().await.is_some_and(|manifest| {
             !manifest.tables.is_empty() && manifest.belongs_to(tag.as_deref())
         })
     }
@@ -61,7 +60,7 @@ impl SinkLedger {
     /// Returns how many rows of the unfinished batch after `checkpoint` are delivered, and how many it
     /// has.
     pub async fn progress(&mut self, checkpoint: &str) -> Option<(u64, u64)> {
-        self.manifest(checkpoint).await?.progress_after(checkpoint)
+        self.manifest().await?.progress_after(checkpoint)
     }
 
     /// Returns the error, if any, that would keep an event sink from starting with this ledger and
@@ -71,7 +70,7 @@ impl SinkLedger {
         checkpoint: Option<&str>,
     ) -> Option<SessionError> {
         let tag = checkpoint.and_then(ledger::tag);
-        match self.store.load(tag.as_deref()).await {
+        match self.store.load().await {
             Ok(Some(stored)) if checkpoint.is_none() => {
                 let manifest = Manifest::parse(&stored.json).ok()?;
                 let has_sent = !manifest.tables.is_empty() && !manifest.belongs_to(None);

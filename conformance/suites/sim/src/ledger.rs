@@ -84,7 +84,7 @@ impl ModelLedger {
 }
 
 impl LedgerStore for ModelLedger {
-    fn load<'a>(&'a mut self, _: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>> {
+    fn load(&mut self) -> StoreFuture<'_, Option<StoredManifest>> {
         Box::pin(self.send("ledger load", |store| store.manifest()))
     }
 

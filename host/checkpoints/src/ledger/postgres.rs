@@ -161,7 +161,7 @@ fn column<'a, T: FromSql<'a>>(row: &'a Row, at: usize) -> Result<T, StoreError> 
 }
 
 impl LedgerStore for PostgresLedger {
-    fn load<'a>(&'a mut self, _: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>> {
+    fn load(&mut self) -> StoreFuture<'_, Option<StoredManifest>> {
         Box::pin(async move {
             let rows = self.query(LOAD, &[]).await?.unwrap_or_default();
             let manifest = |row| {

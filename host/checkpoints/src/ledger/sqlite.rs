@@ -255,7 +255,7 @@ impl FileLedger {
 }
 
 impl LedgerStore for FileLedger {
-    fn load<'a>(&'a mut self, _: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>> {
+    fn load(&mut self) -> StoreFuture<'_, Option<StoredManifest>> {
         self.run(|database| {
             let manifest = database.load()?;
             if manifest.is_none() {

@@ -33,7 +33,7 @@ fn page(version: &str) -> Vec<u8> {
 /// `open` returns another worker's access to the same ledger, and `other` is that of another sink.
 async fn contract<S: LedgerStore>(open: impl Fn() -> S, mut other: S) {
     let (mut a, mut b) = (open(), open());
-    assert_eq!(a.load(None).await, Ok(None));
+    assert_eq!(a.load().await, Ok(None));
     assert_eq!(a.page(0).await, Ok(None));
     assert_eq!(a.remove().await, Ok(()));
     assert_eq!(
@@ -56,7 +56,7 @@ async fn contract<S: LedgerStore>(open: impl Fn() -> S, mut other: S) {
             Ok(false)
         );
     }
-    assert_eq!(b.load(None).await.unwrap().unwrap().json, "manifest 1");
+    assert_eq!(b.load().await.unwrap().unwrap().json, "manifest 1");
     assert_eq!(
         (b.page(1).await, b.page(7).await),
         (Ok(Some(page("1"))), Ok(None))
@@ -78,7 +78,7 @@ async fn contract<S: LedgerStore>(open: impl Fn() -> S, mut other: S) {
         let racing = |who| update(Some(&expected), &format!("{who}{round}"), vec![], &[9]);
         let (of_a, of_b) = tokio::join!(a.commit(racing("a")), b.commit(racing("b")));
         assert_ne!(of_a.unwrap(), of_b.unwrap(), "exactly one wins");
-        expected = a.load(None).await.unwrap().unwrap().version;
+        expected = a.load().await.unwrap().unwrap().version;
         assert!(a.page(9).await == Ok(Some(page(&expected))));
     }
 
@@ -87,7 +87,7 @@ async fn contract<S: LedgerStore>(open: impl Fn() -> S, mut other: S) {
         b.commit(update(Some(&expected), "4", vec![], &[])).await,
         Ok(false)
     );
-    assert_eq!((b.load(None).await, b.page(1).await), (Ok(None), Ok(None)));
+    assert_eq!((b.load().await, b.page(1).await), (Ok(None), Ok(None)));
     assert!(other.page(1).await == Ok(Some(page("x"))));
 }
 
@@ -133,7 +133,7 @@ async fn a_file_that_is_not_a_ledger_is_never_deleted() {
     let path = folder.path().join("notes");
     fs::write(&path, "notes ".repeat(100)).unwrap();
     let mut ledger = FileLedger::new(path.clone());
-    assert_eq!(ledger.load(None).await, Err(StoreError::Corrupt));
+    assert_eq!(ledger.load().await, Err(StoreError::Corrupt));
     ledger.remove().await.unwrap();
     assert_eq!(
         fs::read(folder.path().join("notes.damaged")).unwrap().len(),
@@ -142,9 +142,6 @@ async fn a_file_that_is_not_a_ledger_is_never_deleted() {
 
     let foreign = rusqlite::Connection::open(&path).unwrap();
     foreign.execute_batch("CREATE TABLE pages (mine)").unwrap();
-    assert!(matches!(
-        ledger.load(None).await,
-        Err(StoreError::Unusable(_))
-    ));
+    assert!(matches!(ledger.load().await, Err(StoreError::Unusable(_))));
     assert!(ledger.remove().await.is_err() && path.exists());
 }

@@ -23,7 +23,7 @@ impl Ledger {
     }
 
     async fn try_sums(&mut self, request: &SumRequest) -> Result<BucketSums, Error> {
-        self.log.peek(self.inspected_tag.as_deref()).await?;
+        self.log.peek().await?;
         let (view, seed) = (&request.view, self.log.manifest.seed);
         let layout = Layout::of(view, self.envelope);
         let runs = match self.log.manifest.tables.get(&view.name) {

@@ -94,7 +94,7 @@ impl Ledger {
         let mut attempt = 1;
         loop {
             let recorded = async {
-                self.fence(sink, held, Some(tag)).await?;
+                self.fence(sink, held).await?;
                 if !self.log.manifest.belongs_to(Some(tag)) {
                     return Err(Error::Outdated(
                         "the ledger no longer matches the checkpoint",

@@ -79,9 +79,9 @@ impl Log {
     }
 
     /// Loads the stored manifest for reading, without fencing the worker that owns the ledger.
-    pub(super) async fn peek(&mut self, tag: Option<&str>) -> Result<(), Error> {
+    pub(super) async fn peek(&mut self) -> Result<(), Error> {
         if !self.is_fenced_in() {
-            let loaded = self.store.load(tag).await?.ok_or(Corrupt)?;
+            let loaded = self.store.load().await?.ok_or(Corrupt)?;
             self.adopt(Manifest::parse(&loaded.json)?);
         }
         Ok(())

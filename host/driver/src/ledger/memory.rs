@@ -37,7 +37,7 @@ impl MemoryLedger {
 }
 
 impl LedgerStore for MemoryLedger {
-    fn load<'a>(&'a mut self, _: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>> {
+    fn load(&mut self) -> StoreFuture<'_, Option<StoredManifest>> {
         Box::pin(ready(Ok(self.manifest())))
     }
 

@@ -168,8 +168,7 @@ impl Ledger {
         if !self.lacks_stamp || self.log.is_fenced_in() {
             return None;
         }
-        let loaded = self.log.store.load(self.inspected_tag.as_deref());
-        loaded.await.ok().flatten()
+        self.log.store.load().await.ok().flatten()
     }
 
     /// Records this sink as the ledger's owner. The caller must have stored a checkpoint since the
@@ -209,7 +208,7 @@ impl Ledger {
     async fn compare(&mut self, stored: Option<&str>) -> Result<Status, SinkError> {
         let tag = stored.and_then(ledger::tag);
         self.inspected_tag.clone_from(&tag);
-        let manifest = match self.log.store.load(tag.as_deref()).await {
+        let manifest = match self.log.store.load().await {
             Ok(loaded) => loaded.and_then(|loaded| Manifest::parse(&loaded.json).ok()),
             Err(StoreError::Corrupt) => None,
             Err(StoreError::Transient(why)) => return Err(retryable(why)),
@@ -286,7 +285,7 @@ impl Ledger {
             Some(pending) => self.extend(pending, prepare, write, plan).await?,
             None => {
                 let tag = expected.and_then(ledger::tag);
-                self.fence(sink, expected, tag.as_deref()).await?;
+                self.fence(sink, expected).await?;
                 if !write.info.snapshot_of.is_empty() {
                     // A new comparison with the ledger can give the batch other rows.
                     prepare.acknowledged.reset();
@@ -368,17 +367,12 @@ impl Ledger {
 
     /// Takes over the ledger from any earlier worker. Fails if this worker no longer owns the
     /// checkpoint, or if a newer worker updates the ledger concurrently.
-    async fn fence(
-        &mut self,
-        sink: &mut impl Sink,
-        expected: Option<&str>,
-        tag: Option<&str>,
-    ) -> Result<(), Error> {
+    async fn fence(&mut self, sink: &mut impl Sink, expected: Option<&str>) -> Result<(), Error> {
         let is_unchecked = has_ledger_bug(LedgerBug::NoFence);
         if self.log.is_fenced_in() && !is_unchecked {
             return Ok(());
         }
-        let loaded = self.log.store.load(tag).await;
+        let loaded = self.log.store.load().await;
         if !is_unchecked {
             check_checkpoint(sink, expected).await?;
         }
@@ -440,8 +434,7 @@ impl Ledger {
     /// lost may just have been merged by that worker. Errors are ignored: if clearing fails, the
     /// error that prompted it occurs again.
     async fn clear(&mut self, sink: &mut impl Sink, expected: Option<&str>) {
-        let tag = expected.and_then(ledger::tag);
-        if self.fence(sink, expected, tag.as_deref()).await.is_ok()
+        if self.fence(sink, expected).await.is_ok()
             && let Err(Error::Store(StoreError::Corrupt)) = self.log.clear(|_| false).await
         {
             drop(self.log.store.remove().await);

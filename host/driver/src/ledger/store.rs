@@ -48,9 +48,8 @@ pub struct Update {
 
 /// Holds the ledger of one sink. Several workers may use it at the same time.
 pub trait LedgerStore: Send + 'static {
-    /// Reads the latest manifest, without creating a ledger. If the store has several ledgers for
-    /// the sink, it selects the ledger whose manifest lists `tag`.
-    fn load<'a>(&'a mut self, tag: Option<&'a str>) -> StoreFuture<'a, Option<StoredManifest>>;
+    /// Reads the latest manifest, without creating a ledger.
+    fn load(&mut self) -> StoreFuture<'_, Option<StoredManifest>>;
 
     /// Reads the page with this id, or returns `None` if it does not exist.
     fn page(&mut self, id: u64) -> StoreFuture<'_, Option<Vec<u8>>>;

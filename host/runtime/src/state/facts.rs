@@ -289,6 +289,6 @@ async fn manifest_in(
     let Some(path) = path.filter(|path| path.is_file()) else {
         return Ok(None);
     };
-    let stored = FileLedger::new(path.clone()).load(None).await;
+    let stored = FileLedger::new(path.clone()).load().await;
     Ok(readable(stored, owner)?.and_then(|stored| Manifest::parse(&stored.json).ok()))
 }
