@@ -7,6 +7,7 @@ pub(crate) mod store;
 mod writer;
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use mz_sink_config::{ComponentPlace, Config};
@@ -55,6 +56,24 @@ pub fn list(config: &Config) -> Result<Option<Vec<Entry>>, Failure> {
     let relocated = state::relocated(config);
     let config = relocated.as_ref().unwrap_or(config);
     store::list(config, config.dead_letter.path.as_deref())
+}
+
+/// The inode, size and change time of the files behind [`list`] and [`undelivered`].
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Fingerprint([Option<(u64, u64, i64, i64)>; 2]);
+
+/// Returns a value that changes with a sink's dead letters, or `None` if they are not in a file.
+#[doc(hidden)]
+pub fn fingerprint(config: &Config) -> Option<Fingerprint> {
+    if config.dead_letter_store.is_some() {
+        return None;
+    }
+    let paths = [configured_path(config).ok()?, delivered::path(config)];
+    Some(Fingerprint(paths.map(|path| {
+        let file = path.metadata().ok()?;
+        Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+    })))
 }
 
 /// Reads the configured dead-letter store without locking it.

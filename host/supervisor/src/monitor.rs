@@ -16,14 +16,14 @@ use mz_sink_admin::{Name, Record};
 use mz_sink_config::Config;
 use mz_sink_health::verdict::Process;
 use mz_sink_health::{Activity, StuckReason};
-use mz_sink_runtime::dead_letters;
+use mz_sink_runtime::dead_letters::{self, Fingerprint};
 use mz_sink_runtime::last_run::{LastRun, RunOutcome, RunRecorder};
 use mz_sink_runtime::route::Route;
 use serde::Deserialize as _;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use crate::admin::{SinkOperations, SinkSpec};
+use crate::admin::SinkOperations;
 
 const TICK: Duration = Duration::from_secs(1);
 
@@ -69,9 +69,9 @@ impl Drop for Monitor {
 #[derive(Default)]
 struct Sinks {
     sinks: BTreeMap<Name, Watched>,
-    /// Each tenant's running count, which returns how long each sink took. A tenant has one at a
-    /// time, so that an unreachable store delays nobody else.
-    counts: BTreeMap<String, JoinHandle<Vec<(Name, Duration)>>>,
+    /// Each tenant's running count. A tenant has one at a time, so that an unreachable store delays
+    /// nobody else.
+    counts: BTreeMap<String, JoinHandle<Vec<(Name, LastCount)>>>,
 }
 
 impl Sinks {
@@ -80,11 +80,11 @@ impl Sinks {
             return;
         };
         self.counts.retain(|_, task| {
-            let Some(costs) = task.now_or_never() else {
+            let Some(counts) = task.now_or_never() else {
                 return true;
             };
-            for (name, cost) in costs.unwrap_or_default() {
-                self.sinks.entry(name).or_default().count_cost = cost;
+            for (name, count) in counts.unwrap_or_default() {
+                self.sinks.entry(name).or_default().last_count = count;
             }
             false
         });
@@ -97,28 +97,46 @@ impl Sinks {
             let tenant = &record.name.tenant;
             if !self.counts.contains_key(tenant) && watched.starts_count(&record, &spec.config) {
                 let sinks: &mut Vec<_> = due.entry(tenant.clone()).or_default();
-                sinks.push((record.clone(), spec));
+                sinks.push((record.clone(), spec, watched.last_count.fingerprint));
             }
             self.sinks.insert(record.name.clone(), watched);
         }
         for (tenant, sinks) in due {
-            let task = tokio::task::spawn_blocking(move || sinks.iter().map(count).collect());
+            let counts = sinks.into_iter().map(|(record, spec, known)| {
+                (record.name.clone(), count(&record, &spec.config, known))
+            });
+            let task = tokio::task::spawn_blocking(|| counts.collect());
             self.counts.insert(tenant, task);
         }
     }
 }
 
-/// Counts a sink's dead letters, and returns how long that took.
-fn count((record, spec): &(Arc<Record>, Arc<SinkSpec>)) -> (Name, Duration) {
-    let started = Instant::now();
-    match dead_letters::list(&spec.config) {
+#[derive(Default)]
+struct LastCount {
+    cost: Duration,
+    /// The files that were counted, if they could be read.
+    fingerprint: Option<Fingerprint>,
+}
+
+/// Counts a sink's dead letters, unless their fingerprint is still `known`. Parsing many of them
+/// slows the workers down, because all threads share one malloc arena.
+fn count(record: &Record, config: &Config, known: Option<Fingerprint>) -> LastCount {
+    let (started, fingerprint) = (Instant::now(), dead_letters::fingerprint(config));
+    let is_unchanged = known.is_some() && known == fingerprint && record.dead_letters().is_some();
+    let listed = if is_unchanged {
+        Ok(None)
+    } else {
+        dead_letters::list(config)
+    };
+    let fingerprint = fingerprint.filter(|_| listed.is_ok());
+    match listed {
         Ok(Some(entries)) => record.set_dead_letters(DeadLetterCount {
             stored: entries.len(),
-            undelivered: dead_letters::undelivered(&spec.config, &entries),
+            undelivered: dead_letters::undelivered(config, &entries),
         }),
         Ok(None) => {}
         // A damaged line is a dead letter too, and `dlq list` names it.
-        Err(_) if spec.config.dead_letter_store.is_none() => {
+        Err(_) if config.dead_letter_store.is_none() => {
             let known = record.dead_letters();
             record.set_dead_letters(DeadLetterCount {
                 stored: known.map_or(0, |count| count.stored).max(1),
@@ -127,7 +145,8 @@ fn count((record, spec): &(Arc<Record>, Arc<SinkSpec>)) -> (Name, Duration) {
         }
         Err(error) => tracing::debug!(sink = %record.name, "cannot count dead letters: {error}"),
     }
-    (record.name.clone(), started.elapsed())
+    let cost = started.elapsed();
+    LastCount { cost, fingerprint }
 }
 
 /// The facts that can change a sink's dead letters: the rows that it has rejected, its epoch, and
@@ -141,7 +160,7 @@ struct Watched {
     publisher: HealthPublisher,
     /// When the last count started, and for which version.
     counted: Option<(Instant, Version)>,
-    count_cost: Duration,
+    last_count: LastCount,
 }
 
 impl Watched {
@@ -152,12 +171,15 @@ impl Watched {
         let version = (now.dead_letters, now.epoch, is_standby);
         let is_due = self.counted.is_none_or(|(at, counted)| {
             let interval = match record.dead_letters() {
-                _ if counted != version => Duration::ZERO,
+                _ if counted != version => {
+                    self.last_count.fingerprint = None;
+                    Duration::ZERO
+                }
                 Some(DeadLetterCount { stored: 0, .. }) => return false,
                 Some(_) if config.dead_letter_store.is_none() => RECOUNT_FILE,
                 _ => RECOUNT_TABLE,
             };
-            at.elapsed() >= interval.max(COST_FACTOR * self.count_cost)
+            at.elapsed() >= interval.max(COST_FACTOR * self.last_count.cost)
         });
         if is_due {
             self.counted = Some((Instant::now(), version));
@@ -259,4 +281,35 @@ pub(crate) async fn other_process_delivers(record: &Record) {
 #[doc(hidden)]
 pub fn published(run: &LastRun) -> Evidence {
     Evidence::deserialize(&run.health).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_letter_file_is_read_again_only_after_it_has_changed() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("letters");
+        let text = format!(
+            "sink_id = 'orders-search'\nmaterialize.url = 'postgres://u@h/d'\n\
+             source.object = 'o'\ndead_letter.path = {path:?}"
+        );
+        let config = Config::parse(&text, &folder.path().join("sink.toml"), |_| None).unwrap();
+        let record = Record::new("a/s".parse().unwrap(), "orders-search".into(), false);
+        let golden = include_str!("../../core/src/dead_letter/golden/format2.jsonl");
+        std::fs::write(&path, golden.split_inclusive('\n').next().unwrap()).unwrap();
+        let known = count(&record, &config, None).fingerprint;
+        let first = record.dead_letters().unwrap();
+        assert_eq!(first.stored, 1);
+
+        // Another read would correct this number.
+        record.set_dead_letters(DeadLetterCount { stored: 7, ..first });
+        let known = count(&record, &config, known).fingerprint;
+        assert_eq!(record.dead_letters().unwrap().stored, 7);
+
+        std::fs::write(&path, "").unwrap();
+        count(&record, &config, known);
+        assert_eq!(record.dead_letters().unwrap().stored, 0);
+    }
 }

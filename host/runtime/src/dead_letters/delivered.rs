@@ -34,7 +34,7 @@ const VIEW_PREFIX: &str = "view:";
 /// The name of a view, and the [`key_text`] of a row.
 type RowKey = (String, String);
 
-fn path(config: &Config) -> PathBuf {
+pub(super) fn path(config: &Config) -> PathBuf {
     failure_file::path(config).with_extension(failure_file::DELIVERED_EXTENSION)
 }
 
