@@ -335,7 +335,7 @@ pub(crate) fn recovery_logger(
             if let Some(since) = since.take() {
                 let outage = Duration::from_secs(since.elapsed().as_secs().max(1));
                 let outage = humantime::format_duration(outage);
-                tracing::info!(%sink_id, "recovered: committing again after {outage} of errors");
+                tracing::info!(%sink_id, "recovered: committing again after an outage of {outage}");
             }
         }
         _ => {}
