@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use mz_sink_driver::{Consumer, PresentRead, Source as _, look_up};
 use mz_sink_kit::{Mask, ResultColumn, StreamColumn, StreamHeader};
-use mz_sink_protocol::catalog::{Object, ObjectName};
+use mz_sink_protocol::catalog::{CatalogError, Object, ObjectName};
 use mz_sink_protocol::decode::Fields;
 use mz_sink_protocol::session::{SessionConfig, SessionError};
 use mz_sink_protocol::statements;
@@ -84,7 +84,18 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
     }
     // This also checks the key.
     let view = object.view(options.object, options.key, Envelope::Upsert);
-    let view = view.map_err(|error| failed(error.into()))?;
+    let view = view.map_err(|error| match error {
+        // The usual advice is for the configuration of a sink.
+        CatalogError::NoKeyColumn {
+            object,
+            column,
+            columns,
+        } => {
+            let problem = format!("{object} has no column {column:?}");
+            Failure::failed("no-key", problem).advise(format!("choose --key from {columns}"))
+        }
+        error => failed(error.into()),
+    })?;
     let key = view.key_names();
     let cannot = |error| unwritable(options.out, &error);
     let _probe = probe_output(options.out).map_err(cannot)?;
@@ -106,6 +117,7 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
         types: Vec::new(),
         rows: 0,
         progress: 0,
+        has_duplicates: false,
         until: None,
     };
     let mut config = SessionConfig::new(String::new(), String::new(), Vec::new(), Envelope::Upsert);
@@ -140,6 +152,7 @@ struct Recording<'a> {
     types: Vec<Option<ColumnType>>,
     rows: u64,
     progress: u64,
+    has_duplicates: bool,
     /// When the recording ends, once the snapshot is complete.
     until: Option<Instant>,
 }
@@ -176,6 +189,13 @@ impl Recording<'_> {
         match row.get(1) {
             Some(b"t") => self.progress += 1,
             _ => self.rows += 1,
+        }
+        if row.get(2) == Some(b"key_violation") && !self.has_duplicates {
+            self.has_duplicates = true;
+            tracing::warn!(
+                "several rows have the same key, which `test --stream` cannot replay; choose a \
+                 --key that identifies each row"
+            );
         }
         // The second progress closes the snapshot.
         if self.progress > 1 && self.until.is_none() {

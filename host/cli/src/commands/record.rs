@@ -12,6 +12,7 @@ use mz_sink_runtime::{Failure, random_seed};
 use crate::commands::runtime::block_on;
 use crate::commands::tail::Connection;
 use crate::output;
+use crate::telemetry::{self, LogFormat};
 
 /// Arguments of `record`.
 #[derive(Args)]
@@ -43,6 +44,7 @@ pub struct Arguments {
 /// # Errors
 /// When it cannot be read, or the file cannot be written.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
+    telemetry::start(LogFormat::Text);
     let mask = mask(arguments)?;
     let (source, cluster) = arguments.connection.open()?;
     let key = block_on(async {

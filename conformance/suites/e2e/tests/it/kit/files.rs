@@ -80,6 +80,23 @@ async fn a_recording_without_a_complete_snapshot_keeps_the_earlier_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recording_reports_a_key_that_is_unknown_or_not_unique() {
+    let options = materialize_sim::Options::default();
+    let world = World::simulated(options).await.unwrap();
+    let table = "CREATE TABLE t (id int, v text) WITH (RETAIN HISTORY FOR '1h')";
+    let rows = "INSERT INTO t VALUES (1, 'a'), (1, 'b')";
+    world.sql(&[table, rows]).await.unwrap();
+    let (url, out) = (world.url(), world.file("t.jsonl"));
+    for (key, code, text) in [("idd", 1, "--key from id, v"), ("id", 0, "the same key")] {
+        let line = format!("record t --key={key} --for=1s --url={url} --out");
+        let words = line.split(' ').map(AsRef::as_ref);
+        let arguments: Vec<_> = words.chain([out.as_os_str()]).collect();
+        let host = Host::start_with(&arguments, out.parent().unwrap()).unwrap();
+        host.end(PATIENCE).await.unwrap().assert(code, &[text]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recording_checks_its_output_before_the_snapshot() {
     let (world, _) = World::controlled().await.unwrap();
     // The snapshot of this view never completes, so only an earlier check can find the directory.
