@@ -5,11 +5,11 @@ mod tables;
 mod tracebacks;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use mz_sink_config::{ComponentPlace, Config};
 use mz_sink_connect::{ConnectOptions, Names};
-use mz_sink_driver::{ReadBack as _, Sink as _};
+use mz_sink_driver::{Progress, ReadBack as _, Sink as _};
 use mz_sink_message::Message;
 use mz_sink_protocol::batch::SinkError;
 use mz_sink_protocol::session::SessionError;
@@ -29,6 +29,12 @@ use crate::read_back::ReadableSink;
 /// How often the clock of the simulated Materialize advances.
 const TICK: Duration = Duration::from_millis(200);
 
+/// How long the session waits for a sink to write the statements so far.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a sink may have been failing before the session stops waiting for it.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Rows of each view that `rows;` requests from a real target.
 const PAGE_ROWS: u32 = 100;
 
@@ -45,7 +51,7 @@ pub struct DevSession {
     on_failure: fn(Failure),
     session: Session,
     servers: Vec<Server>,
-    _materialize: simulators::materialize::Server,
+    simulator: simulators::materialize::Server,
     _folder: tempfile::TempDir,
 }
 
@@ -104,7 +110,7 @@ impl DevSession {
             on_failure,
             session,
             servers,
-            _materialize: materialize,
+            simulator: materialize,
             _folder: folder,
         })
     }
@@ -222,7 +228,7 @@ impl DevSession {
         let mut worker = Worker::prepare(&self.component, self.config().clone(), context).await?;
         worker.interpose(Arc::new(tracebacks::Tracebacks::default()));
         let (shutdown, asked) = watch::channel(false);
-        let on_failure = self.on_failure;
+        let (on_failure, progress) = (self.on_failure, worker.progress());
         let task = tokio::spawn(async move {
             match worker.run(asked).await {
                 Err(error) if error.code() == "unknown-object" => {}
@@ -230,7 +236,11 @@ impl DevSession {
                 Ok(()) => {}
             }
         });
-        Ok(WorkerTask { task, shutdown })
+        Ok(WorkerTask {
+            task,
+            shutdown,
+            progress,
+        })
     }
 
     /// The response to `rows;`.
@@ -260,9 +270,31 @@ impl DevSession {
         }))
     }
 
-    /// Gives the last statement time to reach the target.
+    /// Waits until the statements so far have reached the target, or the worker has ended. Gives up
+    /// with a warning after a minute, or sooner if the sink keeps failing.
     pub async fn settle(&self) {
-        tokio::time::sleep(3 * TICK).await;
+        let Some(WorkerTask { task, progress, .. }) = &self.running else {
+            return;
+        };
+        let (started, frontier) = (Instant::now(), self.write_frontier());
+        while progress.current_frontier() < frontier && !task.is_finished() {
+            let failing = progress.snapshot().seen.failing;
+            if started.elapsed() >= SETTLE_TIMEOUT || failing >= Some(FAILURE_TIMEOUT) {
+                tracing::warn!("the sink is behind, so the target may lack the latest changes");
+                return;
+            }
+            tokio::time::sleep(TICK / 10).await;
+        }
+    }
+
+    /// Returns a timestamp after every write so far.
+    fn write_frontier(&self) -> u64 {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        // Each write takes a millisecond of its own, so a fast script runs ahead of the clock.
+        let control = self.simulator.control();
+        let views = self.config().source.views().into_iter();
+        let frontiers = views.filter_map(|view| control.frontier(&view.object).ok()?);
+        frontiers.fold(now + 1, u64::max)
     }
 
     /// Stops the worker and cleans a real target. Returns whether nothing is left there.
@@ -302,4 +334,5 @@ async fn read_back(sink: &mut ReadableSink, views: &[View]) -> Result<String, Si
 struct WorkerTask {
     task: JoinHandle<()>,
     shutdown: watch::Sender<bool>,
+    progress: Arc<Progress>,
 }

@@ -118,7 +118,10 @@ async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
         };
         let Some(statement) = statement else { break };
         let response = match statement.trim() {
-            "rows" => session.rows().await?,
+            "rows" => {
+                session.settle().await;
+                session.rows().await?
+            }
             statement => match session.materialize().query(statement).await {
                 Ok(table) => shown(&table),
                 Err(error) => format!("error: {}\n", one_line(&error.to_string())),

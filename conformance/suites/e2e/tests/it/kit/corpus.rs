@@ -122,6 +122,6 @@ async fn exceptions_are_shown_only_for_invented_rows() {
     assert!(!ended.output.contains("ADA"), "{}", ended.output);
 
     let session = dev::start(&kit.component, &kit.file("kit.toml"), "items");
-    let ended = dev::end_after(session, "TypeError: ").await;
+    let ended = dev::end(session).await;
     says(&ended, 0, &["TypeError: ", "sink.js:"]);
 }

@@ -1,6 +1,6 @@
 //! `dev` leaves the data and the state of the deployed sink alone.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -32,25 +32,6 @@ pub(super) fn start(component: &Path, config: &Path, table: &str) -> Child {
         .write_all(typed.as_bytes())
         .unwrap();
     dev
-}
-
-/// Ends the session once it has logged `expected`, because `dev` waits only briefly for its sink.
-pub(super) async fn end_after(mut dev: Child, expected: &'static str) -> Ended {
-    let lines = BufReader::new(dev.stderr.take().unwrap()).lines();
-    let (found, mut has_found) = tokio::sync::watch::channel(());
-    let log = tokio::task::spawn_blocking(move || {
-        let mut log = String::new();
-        for line in lines {
-            log += &(line.unwrap() + "\n");
-            found.send_if_modified(|()| log.contains(expected));
-        }
-        log
-    });
-    // If the text is missing, the caller's assertion shows the log.
-    let _ = tokio::time::timeout(PATIENCE, has_found.changed()).await;
-    let mut ended = end(dev).await;
-    ended.output += &log.await.unwrap();
-    ended
 }
 
 pub(super) async fn end(dev: Child) -> Ended {
@@ -210,4 +191,16 @@ async fn a_person_is_asked_before_events_go_to_a_real_server() {
     terminal.stdin.as_mut().unwrap().write_all(typed).unwrap();
     says(&end(terminal).await, 0, &["[y/N]", "nothing was sent"]);
     assert_eq!(real.arrived(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the test components"]
+async fn a_script_sees_each_of_its_writes_in_the_target() {
+    let kit = Kit::new("kv-rust", KV);
+    let mut dev = start(&kit.component, &kit.file("kit.toml"), "items");
+    let updates = (1..=20).map(|n| format!("UPDATE items SET v = 'v{n}';\n"));
+    let script = format!("rows;\n{}", updates.collect::<String>());
+    let input = dev.stdin.as_mut().unwrap();
+    input.write_all(script.as_bytes()).unwrap();
+    says(&end(dev).await, 0, &[r#""v":"typed""#, r#""v":"v20""#]);
 }
