@@ -22,6 +22,8 @@ pub struct Provenance {
     pub dead_letters: Option<LocatedDeadLetters>,
     /// The key in the table of dead letters that `--partition` selects instead of the sink's own.
     pub partition: Option<String>,
+    /// The directory that replaces the user's state directory, as for a session of `dev`.
+    pub state_directory: Option<PathBuf>,
 }
 
 /// Digests of a configuration without its flags.

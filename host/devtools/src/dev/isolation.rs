@@ -38,6 +38,7 @@ pub fn isolate(config: &mut Config, run: &str, folder: &Path) {
         *path = folder.join("dead-letters.jsonl");
     }
     config.buffer.dir = Some(folder.to_owned());
+    config.provenance.state_directory = Some(folder.join("state"));
     if has_real_target(config) {
         config.source.views = config.source.views();
         config.source.object = None;

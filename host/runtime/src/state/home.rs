@@ -44,7 +44,12 @@ pub(super) struct Home<'a> {
 
 impl<'a> Home<'a> {
     pub(super) fn read(config: &'a Config) -> Self {
-        let root = state_directory().unwrap_or_else(|| config.path().with_file_name("."));
+        let root = config
+            .provenance
+            .state_directory
+            .clone()
+            .or_else(state_directory)
+            .unwrap_or_else(|| config.path().with_file_name("."));
         let root = std::path::absolute(&root).unwrap_or(root);
         let served = config
             .buffer

@@ -16,7 +16,8 @@ pub(super) fn start(component: &Path, config: &Path, table: &str) -> Child {
         .arg("dev")
         .arg(component)
         .arg("--config")
-        .arg(config);
+        .arg(config)
+        .env("STATE_DIRECTORY", config.with_file_name("user-state"));
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -165,6 +166,7 @@ async fn the_checkpoint_file_and_the_dead_letters_are_not_touched() {
     says(&ended, 0, &["(in memory)"]);
     assert!(real.received().is_empty());
     assert!(!kit.file("checkpoint").exists() && !kit.file("letters").exists());
+    assert!(!kit.file("user-state").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
