@@ -176,8 +176,15 @@ impl<T: Target> Scenario<T> {
         };
         // Without a server, the operator runs it, and the sink may reject a row before any request.
         let is_local = self.worker.is_none();
-        let is_expected =
-            |it: &Report| code.map_or(is_local || it.code != "dead-letter", |code| it.code == code);
+        // A message that is too large needs no request, and so no grant, on a server either.
+        let is_too_large = |letter: &Value| letter["category"] == "message-too-large";
+        let may_reject = is_local
+            || (edited.has(Edit::Grant) && self.sink.dead_letter_lines()?.iter().all(is_too_large));
+        let is_expected = |it: &Report| {
+            code.map_or(may_reject || it.code != "dead-letter", |code| {
+                it.code == code
+            })
+        };
         ensure!(
             !must_fail || refusal.as_ref().is_some_and(is_expected),
             "{culprit} is not refused with {}\n{refusal:?}\n{}",

@@ -82,8 +82,8 @@ impl<T: Target> Scenario<T> {
         let mut sink = self.sink.clone();
         sink.set_materialize_url(&source.url());
         if sink.is_served() {
-            // A server has a directory of its own.
-            sink.label = "staging-copy".into();
+            // A server has a directory of its own, which must not hold a displaced sink too.
+            sink.label = format!("staging-{}", sink.label);
             let server = sink.spawn(target, "run")?;
             self.await_stop(source, &sink, server).await?;
         } else {
