@@ -106,6 +106,13 @@ pub async fn record(mut source: Materialize, options: RecordOptions<'_>) -> Resu
         statements::literal(&object.id)
     );
     let columns = look_up::run(&mut source, &columns).await.map_err(failed)?;
+    // The upsert envelope reports only the duplicates that arrive at the same timestamp.
+    if look_up::prove_keys(&mut source, &mut found).await.is_err() || !found.proves(&key) {
+        tracing::warn!(
+            "the key is not proved unique: if it has two rows for a while, the removal of either \
+             is recorded as a delete; use GROUP BY or DISTINCT ON in the view to rule that out"
+        );
+    }
     let mut recording = Recording {
         object: &found.object,
         columns: columns.rows,

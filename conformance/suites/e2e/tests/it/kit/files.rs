@@ -87,7 +87,11 @@ async fn a_recording_reports_a_key_that_is_unknown_or_not_unique() {
     let rows = "INSERT INTO t VALUES (1, 'a'), (1, 'b')";
     world.sql(&[table, rows]).await.unwrap();
     let (url, out) = (world.url(), world.file("t.jsonl"));
-    for (key, code, text) in [("idd", 1, "--key from id, v"), ("id", 0, "the same key")] {
+    for (key, code, text) in [
+        ("idd", 1, "--key from id, v"),
+        ("id", 0, "the same key"),
+        ("v", 0, "not proved unique"),
+    ] {
         let line = format!("record t --key={key} --for=1s --url={url} --out");
         let words = line.split(' ').map(AsRef::as_ref);
         let arguments: Vec<_> = words.chain([out.as_os_str()]).collect();
