@@ -17,5 +17,7 @@ mod watch;
 pub use dev::DevSession;
 pub use emulation::Emulation;
 pub use record::{RecordOptions, record};
+#[doc(hidden)]
+pub use simulators::materialize::take_statement;
 pub use target::SinkUnderTest;
 pub use watch::watch;

@@ -2,6 +2,8 @@
 
 use crate::error::SqlError;
 
+const UNTERMINATED: &str = "unterminated quoted string";
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// An unquoted word, in lower case.
@@ -68,6 +70,32 @@ pub(crate) fn statements(sql: &str) -> Result<Vec<Vec<Token>>, SqlError> {
     all.push(current);
     all.retain(|statement| !statement.is_empty());
     Ok(all)
+}
+
+/// Removes the first statement from `input`, and returns it without its semicolon and the comments
+/// around it. Returns `None` if the input has no complete statement. At the end of a script
+/// (`is_end`), a statement needs no semicolon.
+#[doc(hidden)]
+pub fn take_statement(input: &mut String, is_end: bool) -> Option<String> {
+    let (mut start, mut end) = (None, 0);
+    let consumed = loop {
+        match next_token(input, end) {
+            Ok(Some(token)) if !token.is_symbol(";") => {
+                (start, end) = (start.or(Some(token.start)), token.end);
+            }
+            Ok(Some(token)) if start.is_none() => end = token.end,
+            Ok(Some(token)) => break token.end,
+            Ok(None) if is_end => break input.len(),
+            // The server reports the error when it gets the text.
+            Err(error) if is_end || error.message != UNTERMINATED => {
+                return Some(std::mem::take(input));
+            }
+            _ => return None,
+        }
+    };
+    let statement = input[start?..end].to_owned();
+    input.drain(..consumed);
+    Some(statement)
 }
 
 fn skip_blank(sql: &str, mut at: usize) -> usize {
@@ -170,12 +198,28 @@ fn quoted(rest: &str, quote: char, escapes: bool) -> Result<(String, usize), Sql
             c => text.push(c),
         }
     }
-    Err(SqlError::syntax("unterminated quoted string"))
+    Err(SqlError::syntax(UNTERMINATED))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_script_yields_each_statement_once_it_is_complete() {
+        for (script, complete, at_end) in [
+            ("a; b; -- c;\n", "a|b", ""),
+            (";; -- a\nrows /* ; */;\nb c -- d", "rows", "b c"),
+            ("a ';\n'; b 'c;", "a ';\n'", " b 'c;"),
+            ("a e'\\uX';", "a e'\\uX';", ""),
+        ] {
+            let mut input = script.to_owned();
+            for (is_end, expected) in [(false, complete), (true, at_end)] {
+                let taken = std::iter::from_fn(|| take_statement(&mut input, is_end));
+                assert_eq!(Vec::from_iter(taken).join("|"), expected, "{script}");
+            }
+        }
+    }
 
     #[test]
     fn statements_are_split_outside_of_quotes_and_comments() {

@@ -83,6 +83,8 @@ pub use bench::BenchOptions;
 pub use control::Control;
 pub use error::SimError;
 pub use faults::{Failure, Logins};
+#[doc(hidden)]
+pub use lexer::take_statement;
 pub use object::{DEFAULT_RETENTION_MS, Kind};
 pub use recording::{ReplayOptions, Speed};
 pub use row::{Change, Row};

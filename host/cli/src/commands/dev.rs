@@ -1,11 +1,11 @@
 //! `mz-wasm-sink dev`.
 
-use std::io::{BufRead as _, IsTerminal as _};
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use mz_sink_devtools::{DevSession, Emulation};
+use mz_sink_devtools::{DevSession, Emulation, take_statement};
 use mz_sink_message::plural::counted;
 use mz_sink_protocol::catalog::{CatalogError, Table};
 use mz_sink_protocol::session::SessionError;
@@ -117,6 +117,12 @@ async fn execute_input(session: &mut DevSession) -> Result<(), Failure> {
         () = tokio::time::sleep(RECHECK), if reported.is_some() => continue,
         };
         let Some(statement) = statement else { break };
+        let statement = statement.map_err(|error| {
+            Failure::usage(
+                "arguments",
+                format!("standard input cannot be read: {error}"),
+            )
+        })?;
         let response = match statement.trim() {
             "rows" => {
                 session.settle().await;
@@ -152,26 +158,30 @@ fn greeting(session: &DevSession, targets: &str) -> String {
     )
 }
 
-/// The statements on standard input: each ends with a semicolon.
-fn statements() -> mpsc::Receiver<String> {
+/// Reads the statements on standard input. Each but the last one must end with a semicolon.
+fn statements() -> mpsc::Receiver<std::io::Result<String>> {
     let (typed, statements) = mpsc::channel(1);
     let is_person = std::io::stdin().is_terminal();
     // Reading cannot be interrupted, so it has a thread of its own, which ends with the program.
     std::thread::spawn(move || {
-        let mut statement = String::new();
+        let mut input = String::new();
         if is_person {
             let _ = output::print("> ");
         }
-        for line in std::io::stdin().lock().lines().map_while(Result::ok) {
-            statement += &line;
-            statement.push('\n');
-            if let Some(whole) = statement.trim_end().strip_suffix(';') {
-                if typed.blocking_send(whole.to_owned()).is_err() {
-                    return;
-                }
-                statement.clear();
+        let mut is_end = false;
+        while !is_end {
+            let line_start = input.len();
+            match std::io::stdin().read_line(&mut input) {
+                Ok(0) => is_end = true,
+                Ok(_) if input[line_start..].contains(';') => {}
+                Ok(_) => continue,
+                Err(error) => return typed.blocking_send(Err(error)),
+            }
+            while let Some(statement) = take_statement(&mut input, is_end) {
+                typed.blocking_send(Ok(statement))?;
             }
         }
+        Ok(())
     });
     statements
 }

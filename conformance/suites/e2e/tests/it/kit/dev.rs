@@ -200,9 +200,8 @@ async fn a_person_is_asked_before_events_go_to_a_real_server() {
 async fn a_script_sees_each_of_its_writes_in_the_target() {
     let kit = Kit::new("kv-rust", KV);
     let mut dev = start(&kit.component, &kit.file("kit.toml"), "items");
-    let updates = (1..=20).map(|n| format!("UPDATE items SET v = 'v{n}';\n"));
-    let script = format!("rows;\n{}", updates.collect::<String>());
+    let script = "UPDATE items SET v = 'a;'; rows; -- first\nUPDATE items SET v = 'last'";
     let input = dev.stdin.as_mut().unwrap();
     input.write_all(script.as_bytes()).unwrap();
-    says(&end(dev).await, 0, &[r#""v":"typed""#, r#""v":"v20""#]);
+    says(&end(dev).await, 0, &[r#""v":"a;""#, r#""v":"last""#]);
 }
