@@ -2,8 +2,6 @@
 
 use crate::error::SqlError;
 
-const UNTERMINATED: &str = "unterminated quoted string";
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// An unquoted word, in lower case.
@@ -87,7 +85,7 @@ pub fn take_statement(input: &mut String, is_end: bool) -> Option<String> {
             Ok(Some(token)) => break token.end,
             Ok(None) if is_end => break input.len(),
             // The server reports the error when it gets the text.
-            Err(error) if is_end || error.message != UNTERMINATED => {
+            Err(error) if is_end || !error.message.starts_with("unterminated") => {
                 return Some(std::mem::take(input));
             }
             _ => return None,
@@ -98,7 +96,7 @@ pub fn take_statement(input: &mut String, is_end: bool) -> Option<String> {
     Some(statement)
 }
 
-fn skip_blank(sql: &str, mut at: usize) -> usize {
+fn skip_blank(sql: &str, mut at: usize) -> Result<usize, SqlError> {
     loop {
         let rest = &sql[at..];
         let blank = rest.len() - rest.trim_start().len();
@@ -107,15 +105,29 @@ fn skip_blank(sql: &str, mut at: usize) -> usize {
         } else if rest.starts_with("--") {
             at += rest.find('\n').unwrap_or(rest.len());
         } else if rest.starts_with("/*") {
-            at += rest.find("*/").map_or(rest.len(), |end| end + 2);
+            at += comment_length(rest.as_bytes())?;
         } else {
-            return at;
+            return Ok(at);
         }
     }
 }
 
+/// Returns the length of the block comment at the start of `sql`. Block comments nest.
+fn comment_length(sql: &[u8]) -> Result<usize, SqlError> {
+    let (mut at, mut depth) = (2, 1_usize);
+    while depth > 0 {
+        (at, depth) = match sql.get(at..at + 2) {
+            Some(b"/*") => (at + 2, depth + 1),
+            Some(b"*/") => (at + 2, depth - 1),
+            Some(_) => (at + 1, depth),
+            None => return Err(SqlError::syntax("unterminated multiline comment")),
+        };
+    }
+    Ok(at)
+}
+
 fn next_token(sql: &str, at: usize) -> Result<Option<Token>, SqlError> {
-    let start = skip_blank(sql, at);
+    let start = skip_blank(sql, at)?;
     let rest = &sql[start..];
     let mut chars = rest.chars();
     let Some(first) = chars.next() else {
@@ -198,7 +210,7 @@ fn quoted(rest: &str, quote: char, escapes: bool) -> Result<(String, usize), Sql
             c => text.push(c),
         }
     }
-    Err(SqlError::syntax(UNTERMINATED))
+    Err(SqlError::syntax("unterminated quoted string"))
 }
 
 #[cfg(test)]
@@ -208,6 +220,7 @@ mod tests {
     #[test]
     fn a_script_yields_each_statement_once_it_is_complete() {
         for (script, complete, at_end) in [
+            ("/* /* */ a; */ b; /* c;", "b", " /* c;"),
             ("a; b; -- c;\n", "a|b", ""),
             (";; -- a\nrows /* ; */;\nb c -- d", "rows", "b c"),
             ("a ';\n'; b 'c;", "a ';\n'", " b 'c;"),

@@ -1,6 +1,6 @@
 //! `mz-wasm-sink dev`.
 
-use std::io::IsTerminal as _;
+use std::io::{BufRead as _, BufReader, IsTerminal as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -168,13 +168,14 @@ fn statements() -> mpsc::Receiver<std::io::Result<String>> {
         if is_person {
             let _ = output::print("> ");
         }
+        let mut stdin = BufReader::with_capacity(1 << 16, std::io::stdin());
         let mut is_end = false;
         while !is_end {
-            let line_start = input.len();
-            match std::io::stdin().read_line(&mut input) {
+            match stdin.read_line(&mut input) {
                 Ok(0) => is_end = true,
-                Ok(_) if input[line_start..].contains(';') => {}
-                Ok(_) => continue,
+                // Each attempt lexes the statement from its start, so take all waiting lines first.
+                Ok(_) if stdin.buffer().contains(&b'\n') => continue,
+                Ok(_) => input = input.trim_start_matches('\u{feff}').into(),
                 Err(error) => return typed.blocking_send(Err(error)),
             }
             while let Some(statement) = take_statement(&mut input, is_end) {
