@@ -23,7 +23,8 @@ use crate::share::Share;
 use crate::workspace::{Package, packages, published_libraries};
 
 /// The commits of the releases whose library interfaces must keep working, the latest first.
-const RELEASES: [&str; 7] = [
+const RELEASES: [&str; 8] = [
+    "1ba4f809b92c78b58ecb800f3eb13dea5c699b48",
     "08348978d392d71eb61c424677487b205c87f977",
     "87fa72b317699e24c8f2ce783ba5ac86ab61c71d",
     "8e1675fe4df7bbdb581033cff23b2e76d0269b24",
