@@ -24,9 +24,9 @@ jobs:
       MATERIALIZE_TEST_SYSTEM_URL: postgres://mz_system@materialized:6877/materialize?sslmode=disable
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Wait for Materialize

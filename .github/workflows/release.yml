@@ -20,7 +20,7 @@ jobs:
     outputs:
       tag: ${{ steps.version.outputs.tag }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
       - id: version
@@ -45,7 +45,7 @@ jobs:
     if: needs.version.outputs.tag != ''
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install 1.95.0 --profile minimal --target wasm32-unknown-unknown
       - run: cargo +1.95.0 xtask builtins --verify
 
@@ -65,10 +65,10 @@ jobs:
     env:
       MACOSX_DEPLOYMENT_TARGET: "11.0"
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
-          node-version: 20
+          node-version: 24
       - if: runner.os == 'Linux'
         run: apt-get update && apt-get install --yes --no-install-recommends python3-pip python3-venv
       - if: runner.os == 'macOS'
@@ -83,7 +83,7 @@ jobs:
           venv/bin/python -m mz_wasm_sink demo
           npm install --offline --prefix . "$dist"/mz-wasm-sink-[0-9]*.tgz
           node_modules/.bin/mz-wasm-sink demo
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/dist
@@ -104,7 +104,7 @@ jobs:
       ARCH: ${{ matrix.arch }}
       TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: |
           image="ghcr.io/${GITHUB_REPOSITORY,,}:${TAG#v}-$ARCH"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
@@ -119,7 +119,7 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Publish the multi-platform image and the chart
         env:
           TAG: ${{ needs.version.outputs.tag }}
@@ -132,7 +132,7 @@ jobs:
           helm package host/deploy/chart --version "$version" --app-version "$version"
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
           helm push "mz-wasm-sink-$version.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: artifacts
       - env:
@@ -152,7 +152,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: artifacts
       - name: Select the program's wheels
@@ -171,13 +171,13 @@ jobs:
       contents: read
       id-token: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # Trusted publishing needs npm 11.5.1 or newer, which the latest Node.js 24 includes.
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 24
           check-latest: true
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: artifacts
       - name: Merge the packages of all platforms, and run the demo from the result
