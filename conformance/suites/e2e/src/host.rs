@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use crate::{API_KEY, programs};
+use crate::{API_KEY, Process, Wait, programs};
 
 /// A running `mz-wasm-sink run`. Dropping it kills the process.
 pub struct Host {
@@ -247,6 +247,29 @@ impl Host {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
+    /// Waits until `has_happened` returns true. Use [`Wait`] to report an observed value too.
+    ///
+    /// # Panics
+    /// Panics with the report of [`Wait::pending_on`].
+    pub async fn until(&mut self, event: &str, mut has_happened: impl AsyncFnMut(&Self) -> bool) {
+        let mut wait = Wait::new(event);
+        while !has_happened(self).await {
+            if let Err(report) = wait.pending_on(self, ()).await {
+                panic!("{report}");
+            }
+        }
+    }
+
+    /// Waits until the output contains `text`. That shows nothing about the step after the message.
+    ///
+    /// # Panics
+    /// As [`Self::until`].
+    pub async fn until_logged(&mut self, text: &str) {
+        let is_logged = async |host: &Self| host.output().contains(text);
+        self.until(&format!("the message {text:?}"), is_logged)
+            .await;
+    }
+
     /// Waits until the process ends by itself.
     ///
     /// # Errors
@@ -264,6 +287,16 @@ impl Host {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         bail!("it did not end within {patience:?}:\n{}", self.output())
+    }
+}
+
+impl Process for Host {
+    fn runs(&mut self) -> anyhow::Result<bool> {
+        self.runs()
+    }
+
+    fn output(&self) -> String {
+        self.output()
     }
 }
 

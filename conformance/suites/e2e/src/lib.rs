@@ -47,8 +47,6 @@ pub use redis::Redis;
 pub use refusal::{CANARY, SOON, refused, small_world};
 pub use search::Search;
 pub use target::{Committed, Target};
+pub use test_wait::{PATIENCE, Process, Wait, until};
 pub use traffic::{Traffic, change};
 pub use world::{Table, World, simulated};
-
-/// How long a test waits for anything. The machine may be busy with other work.
-pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);
