@@ -29,7 +29,7 @@ impl Session {
         }
         let mut inner = self.world.inner();
         let pad = |(row, diff): &SharedChange| (Arc::new([&row[..], &[None]].concat()), *diff);
-        let history = lock(ledger).derive(None, |updates| Updates {
+        let history = lock(ledger).derive(None, Updates::default(), |updates| Updates {
             changes: updates.changes.iter().map(pad).collect(),
             errors: Vec::new(),
         });

@@ -33,9 +33,14 @@ impl Derivation {
         let Content::Ledger(input) = &self.input.content else {
             return Ledger::new(now + 1);
         };
-        lock(input).derive(refresh.map(|refresh| refresh.period_ms), |updates| {
-            self.apply(updates)
-        })
+        let period_ms = refresh.map(|refresh| refresh.period_ms);
+        lock(input).derive(period_ms, self.initial(), |updates| self.apply(updates))
+    }
+
+    /// The view's rows while its input is empty.
+    fn initial(&self) -> Updates {
+        let rows = self.reduce.as_ref().map(Reduce::initial);
+        self.outputs.apply(&rows.unwrap_or_default())
     }
 
     /// Computes the view from the closed times of its input, and holds no lock meanwhile.
@@ -44,7 +49,8 @@ impl Derivation {
             return None;
         };
         let closed = lock(input).closed();
-        let ledger = run_blocking(|| closed.derive(None, |updates| self.apply(updates)));
+        let ledger =
+            run_blocking(|| closed.derive(None, self.initial(), |updates| self.apply(updates)));
         Some(Content::Ledger(Arc::new(Mutex::new(ledger))))
     }
 

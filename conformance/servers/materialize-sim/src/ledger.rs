@@ -55,10 +55,11 @@ impl Ledger {
     }
 
     /// Computes the whole history of a view of this collection. The view is refreshed with this
-    /// period, or else whenever this collection changes.
+    /// period, or else whenever this collection changes. It has the rows `initial` without any input.
     pub(crate) fn derive(
         &self,
         period_ms: Option<u64>,
+        initial: Updates,
         apply: impl Fn(&Updates) -> Updates,
     ) -> Self {
         let first = self.reached.saturating_sub(1);
@@ -66,6 +67,7 @@ impl Ledger {
         view.schedule = period_ms
             .map(|period_ms| Schedule { first, period_ms })
             .or(self.schedule);
+        view.record(0, initial);
         view.catch_up(self, apply);
         view
     }
@@ -245,7 +247,7 @@ mod tests {
         let mut input = Ledger::new(10);
         input.append(10, insert("closed"));
         input.record(11, insert("open"));
-        let mut view = input.closed().derive(None, copy);
+        let mut view = input.closed().derive(None, Updates::default(), copy);
         assert_eq!(view.contents(u64::MAX).len(), 1);
 
         input.append(11, insert("during the scan"));

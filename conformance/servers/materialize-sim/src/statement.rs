@@ -284,6 +284,8 @@ pub(crate) enum ViewQuery {
 #[derive(Debug, Clone)]
 pub(crate) enum Grouping {
     DistinctOn(Vec<String>),
+    /// `ORDER BY column LIMIT 1`.
+    First(String),
     /// `GROUP BY key HAVING count(*) > more_than`.
     GroupBy {
         /// A number is the position of an output, from 1.
@@ -305,8 +307,8 @@ pub(crate) enum Expression {
     Column(String),
     /// `count(*)`.
     Count,
-    /// `max(column)`.
-    Max(String),
+    /// `max(column)` or `sum(column)`.
+    Aggregate(crate::reduce::Aggregate, String),
     /// `round(column)`.
     Round(String),
     /// `column::int`.

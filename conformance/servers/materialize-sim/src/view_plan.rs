@@ -8,9 +8,9 @@ use crate::error::{SqlError, quoted};
 use crate::filter::Filter;
 use crate::object::{Content, Object};
 use crate::record::RecordFormat;
-use crate::reduce::Reduce;
+use crate::reduce::{Aggregate, Reduce};
 use crate::statement::{Expression, Grouping, Output};
-use crate::types::{BOOL, Column, FLOAT8, INT8, TEXT, is_small_integer};
+use crate::types::{BOOL, Column, FLOAT8, INT4, INT8, TEXT, is_small_integer};
 
 /// `outputs` is `None` for `*`.
 pub(crate) fn plan_view(
@@ -40,7 +40,17 @@ pub(crate) fn plan_view(
         .push(Column::exact("count", "bigint", INT8, -1).not_null());
     let mut distinct_on = None;
     match grouping {
+        None if outputs.iter().any(|it| is_aggregate(&it.expression)) => {
+            scope.group_by = Some(Reduce::total(input.columns.len()));
+        }
         None => {}
+        Some(Grouping::First(column)) => {
+            let at = position(&input, &column)?;
+            if !is_small_integer(input.columns[at].oid) {
+                return Err(SqlError::unsupported("ORDER BY this type in a view"));
+            }
+            distinct_on = Some(Reduce::first_by(at));
+        }
         Some(Grouping::DistinctOn(key)) => {
             let key = positions(&input, Some(&key))?
                 .into_iter()
@@ -68,6 +78,10 @@ pub(crate) fn plan_view(
         input,
     };
     Ok((columns, derivation))
+}
+
+fn is_aggregate(expression: &Expression) -> bool {
+    matches!(expression, Expression::Count | Expression::Aggregate(..))
 }
 
 /// What the expressions of a view can refer to.
@@ -107,14 +121,18 @@ impl Scope<'_> {
                 self.aggregates()?;
                 Scalar::Column(input.columns.len())
             }
-            Expression::Max(name) => {
+            Expression::Aggregate(function, name) => {
                 let at = position(input, name)?;
                 let Column { sql_type, oid, .. } = &input.columns[at];
-                if *oid != TEXT && !is_small_integer(*oid) {
-                    return Err(SqlError::unsupported("max of this type in a view"));
-                }
-                self.aggregates()?.maxima.push((at, *oid));
-                self.columns.push(Column::exact("max", sql_type, *oid, -1));
+                let column = match function {
+                    Aggregate::Max if *oid == TEXT || is_small_integer(*oid) => {
+                        Column::exact("max", sql_type, *oid, -1)
+                    }
+                    Aggregate::Sum if *oid == INT4 => Column::exact("sum", "bigint", INT8, -1),
+                    _ => return Err(SqlError::unsupported("an aggregate of this type in a view")),
+                };
+                self.aggregates()?.aggregates.push((*function, at, *oid));
+                self.columns.push(column);
                 Scalar::Column(self.columns.len() - 1)
             }
             Expression::Column(name) => self.grouped(name, Scalar::Column)?,
@@ -150,7 +168,7 @@ impl Scope<'_> {
 
     fn aggregates(&mut self) -> Result<&mut Reduce, SqlError> {
         let reduce = self.group_by.as_mut();
-        reduce.ok_or_else(|| SqlError::unsupported("an aggregate without GROUP BY"))
+        reduce.ok_or_else(|| SqlError::unsupported("an aggregate in this place"))
     }
 
     /// Applies `function` to a column. The result must be the same for all rows of a group.

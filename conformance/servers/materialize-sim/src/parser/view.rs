@@ -5,6 +5,7 @@ use crate::derived::Operator;
 use crate::error::SqlError;
 use crate::lexer::Kind as TokenKind;
 use crate::object::Kind;
+use crate::reduce::Aggregate;
 use crate::refresh::Refresh;
 use crate::select::is_alias;
 use crate::statement::{Explain, Expression, Grouping, Output, Statement, ViewOptions, ViewQuery};
@@ -167,12 +168,22 @@ impl Parser<'_> {
         if grouping.is_none() && self.word("group by") {
             grouping = Some(self.group_by()?);
         }
+        if grouping.is_none() {
+            grouping = self.attempt(Self::first_row);
+        }
         Ok(ViewQuery::Object {
             columns,
             from,
             filter,
             grouping,
         })
+    }
+
+    fn first_row(&mut self) -> Option<Grouping> {
+        self.phrase("order by")?;
+        let column = self.identifier().ok()?;
+        self.phrase("limit")?;
+        (self.integer().ok()? == 1).then_some(Grouping::First(column))
     }
 
     fn group_by(&mut self) -> Parsed<Grouping> {
@@ -267,7 +278,14 @@ impl Parser<'_> {
     fn call(&mut self, function: &str) -> Option<Expression> {
         match function {
             "count" => self.symbol("*").then_some(Expression::Count),
-            "max" => self.identifier().ok().map(Expression::Max),
+            "max" => Some(Expression::Aggregate(
+                Aggregate::Max,
+                self.identifier().ok()?,
+            )),
+            "sum" => Some(Expression::Aggregate(
+                Aggregate::Sum,
+                self.identifier().ok()?,
+            )),
             "round" => self.identifier().ok().map(Expression::Round),
             "md5" => {
                 let alias = self.identifier().ok()?;

@@ -50,7 +50,7 @@ async fn invalid_and_unsupported_queries_are_refused() {
         ("SELECT x FROM t GROUP BY round(x)", "42803"),
         ("SELECT k FROM t GROUP BY 2", "XX000"),
         ("SELECT k FROM t WHERE missing = 1", "42703"),
-        ("SELECT max(n) FROM t", "0A000"),
+        ("SELECT k, max(n) FROM t", "42803"),
         ("SELECT k, max(x) FROM t GROUP BY k", "0A000"),
         ("SELECT md5(k::text) FROM t r", "0A000"),
         ("SELECT md5(k::text) FROM t k", "0A000"),

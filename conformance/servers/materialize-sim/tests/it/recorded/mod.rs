@@ -38,6 +38,7 @@ answers_as_recorded! {
     sliced_snapshot windowed_catch_up
     watch_names environment_identity cheap_hold float_zero_keys row_digests plain_views
     bucket_digests key_ranges constant_plain_view stale_catalog view_error_texts
+    totals_and_null_groups
 }
 
 async fn check(name: &str) {

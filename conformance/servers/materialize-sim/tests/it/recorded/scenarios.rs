@@ -496,4 +496,14 @@ pub const SCENARIOS: &[Scenario] = &[
         ],
         ..V26_40
     },
+    Scenario {
+        name: "totals_and_null_groups",
+        version: Some("v26.40.0-dev.0 (d24c1e506)"),
+        differs: &[nth(
+            2,
+            "DECLARE c CURSOR FOR SUBSCRIBE ra.total",
+            "both refuse the empty key as a syntax error, in other words",
+        )],
+        ..V26_40
+    },
 ];
