@@ -12,6 +12,7 @@ mod look_up;
 mod name;
 mod query;
 mod resolved;
+mod singleton;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,8 @@ pub use name::{ObjectName, split_name};
 #[doc(hidden)]
 pub use name::{ObjectRef, is_allowed};
 pub use resolved::{LookUpResult, Refresh, ResolvedObject};
+#[doc(hidden)]
+pub use singleton::{EarlierKey, SINGLETON_KEY};
 
 use crate::statements::identifier;
 use crate::typed::SCALARS;

@@ -86,7 +86,7 @@ impl Relation {
             hashed,
             has_buckets: config.guarantee == Guarantee::AtLeastOnce,
             range_column: RangeColumn::of(object, view, config),
-            ..Self::live(statements::by_id(&object.id, &object.full_name), key, true)
+            ..Self::live(object.relation(&view.key_names()), key, true)
         }
     }
 

@@ -69,6 +69,8 @@ pub use live::{LiveFailure, tail};
 #[doc(hidden)]
 pub use names::NameWatch;
 #[doc(hidden)]
+pub use open::open_keeping_keys;
+#[doc(hidden)]
 pub use piece_size::{Meter, Traffic};
 pub use progress::{Distribution, LastError, Progress, Snapshot, SnapshotProgress};
 #[doc(hidden)]

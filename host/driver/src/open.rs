@@ -2,7 +2,9 @@
 
 use mz_sink_protocol::admission::{Admission, Lookup, admit_command};
 use mz_sink_protocol::batch::SinkError;
-use mz_sink_protocol::catalog::{CatalogError, ResolvedObject, column_type, split_name};
+use mz_sink_protocol::catalog::{
+    CatalogError, EarlierKey, ResolvedObject, column_type, split_name,
+};
 use mz_sink_protocol::checkpoint::{Checkpoint, ViewIdentity};
 use mz_sink_protocol::owner::{Origin, Owner};
 use mz_sink_protocol::session::{SessionConfig, SessionError, ViewConfig};
@@ -129,11 +131,12 @@ pub(crate) async fn inspect(
                 environment: environment.into_iter().flatten().next(),
                 ..Origin::default()
             };
+            let opened = writer.open(&views).await;
             Inspection {
                 environment: writer.origin.environment.clone(),
                 objects: Vec::new(),
                 missing: Some(error),
-                stored: open_with_state(writer, &views).await?,
+                stored: with_state(writer, opened).await?,
                 views,
             }
         }
@@ -150,7 +153,7 @@ pub(crate) async fn inspect_any_environment(
     config: &SessionConfig,
 ) -> Result<Inspection, SessionError> {
     let names = writer.object_names(config)?;
-    let (objects, views) = look_up::views(source, &names, config).await?;
+    let (objects, mut views) = look_up::views(source, &names, config).await?;
     for found in &objects {
         // An index hides the object's retained history, so refuse an indexed object if the sink
         // relies on retention. Other sinks rely on a worker's history holds, which also cover the
@@ -160,21 +163,63 @@ pub(crate) async fn inspect_any_environment(
         }
     }
     writer.origin = Origin::of(&objects);
+    let opened = open_with_keys(writer, &objects, config, &mut views).await;
     Ok(Inspection {
         environment: writer.origin.environment.clone(),
         objects,
         missing: None,
-        stored: open_with_state(writer, &views).await?,
+        stored: with_state(writer, opened).await?,
         views,
     })
 }
 
-async fn open_with_state(
+/// Opens a sink with the configured `views` of `objects`, and returns the stored checkpoint. If the
+/// sink keeps an [`EarlierKey`], `views` has that key afterwards. Internal.
+///
+/// # Errors
+/// Returns the sink's error.
+#[doc(hidden)]
+pub async fn open_keeping_keys(
+    sink: &mut impl Sink,
+    objects: &[ResolvedObject],
+    config: &SessionConfig,
+    views: &mut Vec<View>,
+) -> Result<Option<String>, SinkError> {
+    open_with_keys(&mut Writer::new(sink, None), objects, config, views).await
+}
+
+async fn open_with_keys(
     writer: &mut Writer<'_, impl Sink>,
-    views: &[View],
+    objects: &[ResolvedObject],
+    config: &SessionConfig,
+    views: &mut Vec<View>,
+) -> Result<Option<String>, SinkError> {
+    let configured = views.clone();
+    let assumed = EarlierKey::Assumed.apply(objects, config, &configured);
+    let stored = match writer.open(views).await {
+        Err(first @ SinkError::Permanent(_)) if assumed != configured => {
+            *views = assumed;
+            writer.open(views).await.or(Err(first))?
+        }
+        opened => opened?,
+    };
+    let parse = |stored| Checkpoint::parse(stored, &config.sink_id).ok();
+    if let Some(found) = stored.as_deref().and_then(parse) {
+        let kept = EarlierKey::Recorded(&found.views).apply(objects, config, &configured);
+        if kept != *views {
+            *views = kept;
+            return writer.open(views).await;
+        }
+    }
+    Ok(stored)
+}
+
+/// Selects the ledger and dead letters of a sink that was `opened`, and returns its checkpoint.
+async fn with_state(
+    writer: &mut Writer<'_, impl Sink>,
+    opened: Result<Option<String>, SinkError>,
 ) -> Result<Option<String>, SessionError> {
-    let stored = writer.open(views).await;
-    let mut stored = stored.map_err(|error| SessionError::of_sink("open", error))?;
+    let mut stored = opened.map_err(|error| SessionError::of_sink("open", error))?;
     let found = writer.find_state(&mut stored).await;
     found.map_err(|error| error.during("checkpoint"))?;
     Ok(stored)

@@ -56,6 +56,7 @@ pub fn view(
     let name = object.name();
     let called = configured.name.as_ref().unwrap_or(&object.full_name[2]);
     let view = object
+        .with_key_column(&configured.key)
         .view(called, &configured.key, config.envelope)
         .map_err(|error| Finding::bad("key", &name, Level::Error, error))?;
     let nullable = view.key.iter().map(|i| &view.columns[*i]);
@@ -114,10 +115,14 @@ pub fn unproved_key(key: &[String]) -> String {
 
 /// Returns a query that yields a row if `key` has duplicates in `object`.
 pub fn doubled_key(object: &Object, key: &[String]) -> String {
+    let name = object.sql_name();
+    if object.with_key_column(key).columns.len() > object.columns.len() {
+        // All rows have the same constant key.
+        return format!("SELECT 1 FROM {name} LIMIT 1 OFFSET 1");
+    }
     let key: Vec<_> = key.iter().map(|column| identifier(column)).collect();
     format!(
-        "SELECT 1 FROM {} GROUP BY {} HAVING count(*) > 1 LIMIT 1",
-        object.sql_name(),
+        "SELECT 1 FROM {name} GROUP BY {} HAVING count(*) > 1 LIMIT 1",
         key.join(", ")
     )
 }

@@ -12,6 +12,7 @@ mod assignment;
 mod catalog;
 mod declaration;
 mod draft;
+mod earlier_keys;
 mod grants;
 mod key_flag;
 mod missing;

@@ -137,9 +137,11 @@ impl CatalogError {
                  Materialize has proved no key for {}",
                 [setting("source.key"), text(object)],
             )
-            .advise(format!(
-                "choose the columns that identify a row from {columns}"
-            )),
+            .advise_with(
+                "choose the columns that identify a row from {}. Or, for the postgres sink or an \
+                 event sink, set {} to deliver the view without a key",
+                [text(columns), assign("source.envelope", "\"diff\"")],
+            ),
             Self::Indexed { object, index } => Message::new(format!(
                 "{object} has the index {index} in this cluster, and a SUBSCRIBE would read the index, \
                  which keeps one second of history"

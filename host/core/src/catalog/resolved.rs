@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{CatalogError, Object, Table};
+use super::{CatalogError, Object, SINGLETON_KEY, Table};
 use crate::declared::Declaration;
 use crate::types::{CLOSED, Envelope, Frontier, View};
 
@@ -166,17 +166,20 @@ impl ResolvedObject {
         self.keys.iter().any(|key| key.iter().all(is_included))
     }
 
+    pub(super) fn has_at_most_one_row(&self) -> bool {
+        self.keys.iter().any(Vec::is_empty)
+    }
+
     /// Returns the best of the keys that Materialize has proved unique, or `None` if there is none.
-    /// Prefers keys without nullable columns, and then shorter keys.
+    /// Prefers keys without nullable columns, and then shorter keys. An object with at most one row
+    /// gets the constant key `mz_singleton`, which [`Self::view`] adds as a column.
     pub fn proved_key(&self) -> Option<Vec<String>> {
-        let column = |at: &usize| &self.object.columns[*at].0;
-        let mut keys = self.keys.clone();
-        if keys.iter().any(Vec::is_empty) {
-            // An empty key proves that there is at most one row, so every column is a key.
-            keys = (0..self.object.columns.len()).map(|at| vec![at]).collect();
+        if self.has_at_most_one_row() {
+            return Some(vec![SINGLETON_KEY.into()]);
         }
+        let column = |at: &usize| &self.object.columns[*at].0;
         let rank = |key: &Vec<usize>| (key.iter().any(|at| column(at).nullable), key.len());
-        let best = keys.iter().min_by_key(|key| (rank(key), *key))?;
+        let best = self.keys.iter().min_by_key(|key| (rank(key), *key))?;
         Some(best.iter().map(|at| column(at).name.clone()).collect())
     }
 
@@ -196,9 +199,10 @@ impl ResolvedObject {
         let infers = key.is_empty() && envelope == Envelope::Upsert;
         let inferred = self.proved_key().filter(|_| infers);
         let key = inferred.as_deref().unwrap_or(key);
-        let view = self.object.view(name, key, envelope)?;
+        let object = self.object.with_key_column(key);
+        let view = object.view(name, key, envelope)?;
         match &self.declaration {
-            Some(declaration) => declaration.project(&self.object, &view),
+            Some(declaration) => declaration.project(&object, &view),
             None => Ok(view),
         }
     }

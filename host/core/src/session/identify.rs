@@ -6,19 +6,20 @@ use super::command::{Command, Notice, Outcome};
 use super::context::PriorRun;
 use super::{Session, SessionError};
 use crate::admission::{Lookup, admit};
-use crate::catalog::{CatalogError, Change, Reconciled};
+use crate::batch::SinkError;
+use crate::catalog::{CatalogError, Change, EarlierKey, Reconciled};
 use crate::checkpoint::{Checkpoint, ViewIdentity};
 use crate::ledger::GapCause;
 use crate::owner::Origin;
 use crate::spelling;
-use crate::types::Frontier;
+use crate::types::{Frontier, View};
 
 impl Session {
     /// Updates the sink's views after a catalog lookup. If the sink is not open yet, stores the
     /// views for opening it. If the sink is open and its views have changed, arranges for it to be
     /// reopened.
     pub(super) fn identify(&mut self) -> Result<(), CatalogError> {
-        let configured = self.configured_views()?;
+        let configured = self.configured_views(EarlierKey::Recorded(self.writer.identities()))?;
         let Some(views) = self.writer.views().filter(|_| !self.writer.is_unopened()) else {
             self.must_reopen = false;
             self.writer.identify(configured);
@@ -63,27 +64,70 @@ impl Session {
         Ok(())
     }
 
-    /// Builds the views from the catalog and the configuration alone, ignoring any checkpoint.
-    fn configured_views(&self) -> Result<Vec<Reconciled>, CatalogError> {
-        let mut configured: Vec<Reconciled> = Vec::new();
-        for (found, config) in self.reader.objects().iter().zip(&self.config.views) {
-            let view = found.view(config.name.as_deref(), &config.key, self.config.envelope)?;
-            if configured.iter().any(|other| other.view.name == view.name) {
+    /// Builds the views from the catalog and the configuration, and keeps the `earlier` keys.
+    fn configured_views(&self, earlier: EarlierKey<'_>) -> Result<Vec<Reconciled>, CatalogError> {
+        let (objects, envelope) = (self.reader.objects(), self.config.envelope);
+        let mut views: Vec<View> = Vec::new();
+        for (found, config) in objects.iter().zip(&self.config.views) {
+            let view = found.view(config.name.as_deref(), &config.key, envelope)?;
+            if views.iter().any(|other| other.name == view.name) {
                 return Err(CatalogError::SameName(view.name));
             }
-            configured.push(Reconciled {
-                identity: found.object.identity(&view, self.config.envelope),
-                view,
-                changes: Vec::new(),
-            });
+            views.push(view);
         }
-        Ok(configured)
+        let views = earlier.apply(objects, &self.config, &views).into_iter();
+        let configured = views.zip(objects).map(|(view, found)| Reconciled {
+            identity: found.object.identity(&view, envelope),
+            view,
+            changes: Vec::new(),
+        });
+        Ok(configured.collect())
+    }
+
+    /// Opens a sink that refuses a constant key once more, with [`EarlierKey::Assumed`]. Returns
+    /// the result that stands, or `None` if the sink is being opened again.
+    pub(super) fn retry_with_earlier_keys(
+        &mut self,
+        result: Result<Option<String>, SinkError>,
+    ) -> Option<Result<Option<String>, SinkError>> {
+        match (&result, self.refused_open.take()) {
+            (Err(error @ SinkError::Permanent(_)), None) if self.writer.is_opening_to_claim() => {
+                if let Ok(assumed) = self.configured_views(EarlierKey::Assumed)
+                    && !self.is_open_with_keys(&assumed)
+                {
+                    self.writer.identify(assumed);
+                    self.refused_open = Some(error.clone());
+                    self.writer.open(&mut self.commands);
+                    return None;
+                }
+            }
+            (Err(SinkError::Permanent(_)), Some(first)) => return Some(Err(first)),
+            (Ok(Some(stored)), Some(first)) if !self.has_keys_of(stored) => {
+                return Some(Err(first));
+            }
+            (Ok(_), _) => {}
+            (Err(_), first) => self.refused_open = first,
+        }
+        Some(result)
+    }
+
+    /// Returns whether the sink is open with the keys that it keeps under the checkpoint `stored`.
+    fn has_keys_of(&self, stored: &str) -> bool {
+        let stored = Checkpoint::parse(stored, &self.config.sink_id);
+        let recorded = stored.map(|stored| stored.views).unwrap_or_default();
+        self.configured_views(EarlierKey::Recorded(&recorded))
+            .is_ok_and(|kept| self.is_open_with_keys(&kept))
+    }
+
+    fn is_open_with_keys(&self, views: &[Reconciled]) -> bool {
+        let open = self.writer.identities().iter().map(|view| &view.key);
+        open.eq(views.iter().map(|view| &view.identity.key))
     }
 
     /// Compares the configured views with the stored checkpoint, schedules the snapshots and
     /// resyncs that the differences require, and returns the views to use from now on.
     fn reconcile(&mut self, stored: &Checkpoint) -> Result<Vec<Reconciled>, CatalogError> {
-        let configured = self.configured_views()?;
+        let configured = self.configured_views(EarlierKey::Recorded(&stored.views))?;
         let objects = self.reader.objects().iter().zip(configured);
         let lookup = Lookup {
             environment: self.reader.environment(),
@@ -216,8 +260,8 @@ impl Session {
                     }));
             }
             if self.writer.identify(current) {
-                // The sink was opened with new columns that the schema policy excludes. Reopen it
-                // without those columns.
+                // The sink was opened with new columns that the schema policy excludes, or without
+                // a key that it keeps. Reopen it with the right views.
                 self.writer.open(&mut self.commands);
                 return Ok(());
             }

@@ -147,13 +147,13 @@ impl KeyWatch {
             memory_bytes,
         } = *plan;
         let mut subscription = Connection::new(connection);
-        let relation = statements::by_id(&object.id, &object.full_name);
+        let names = view.key_names();
+        let (relation, read) = (object.relation(&names), object.with_key_column(&names));
         let statements = statements::subscribe_duplicated_texts(&relation, view, as_of);
         subscription.subscribe(statements, out);
 
-        let names = view.key_names();
         let in_object = |offset: usize| {
-            let positions = names.iter().filter_map(|name| position(object, name));
+            let positions = names.iter().filter_map(|name| position(&read, name));
             KeyColumns(positions.map(|at| offset + at).collect())
         };
         let leading = || KeyColumns((DATA..DATA + names.len()).collect());
@@ -163,7 +163,7 @@ impl KeyWatch {
             .iter()
             .any(|at| may_be_rounded(&view.columns[*at].ty));
         Self {
-            object: object.clone(),
+            object: read.as_ref().clone(),
             view: view.clone(),
             mode,
             as_of,

@@ -95,6 +95,8 @@ pub struct Session {
     must_reopen: bool,
     /// Whether the sink is being reopened in order to move the committed frontier back (a rewind).
     reopens_to_rewind: bool,
+    /// Why the sink could not be opened with a constant key, while it is opened with an earlier key.
+    refused_open: Option<crate::batch::SinkError>,
     /// The frontier after the last rewind.
     rewound_to: Option<Frontier>,
     /// The stored frontier that last appeared to need a rewind. The rewind happens only if the
@@ -164,6 +166,7 @@ impl Session {
             writer,
             must_reopen: false,
             reopens_to_rewind: false,
+            refused_open: None,
             rewound_to: None,
             rewinds_from: None,
             read_before_lookup: None,
@@ -302,8 +305,10 @@ impl Session {
                 self.writer.stop();
             }
             Event::SinkOpened(result) => {
-                let outcome = self.writer.handle_opened(now, result, out);
-                self.after_writing(outcome);
+                if let Some(result) = self.retry_with_earlier_keys(result) {
+                    let outcome = self.writer.handle_opened(now, result, &mut self.commands);
+                    self.after_writing(outcome);
+                }
             }
             Event::RowsWanted { row, max_bytes } => self.reader.request_rows(row, max_bytes, out),
             Event::Written(Err(_)) if self.reader.is_load_lost() => {

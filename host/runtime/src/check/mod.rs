@@ -10,6 +10,7 @@ mod target;
 mod verify;
 
 use mz_sink_driver::{Source as _, look_up};
+use mz_sink_protocol::catalog::EarlierKey;
 use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::recovery::{Forecast, LedgerState, Recovery};
 use mz_sink_protocol::session::SessionError;
@@ -48,7 +49,7 @@ pub async fn run(
     let session = deployment.session();
     let mut source = deployment.source();
     let seen = source::check(&mut source, &session, &spec, options.skip_data, report).await?;
-    let (objects, views) = seen.unwrap_or_default();
+    let (objects, mut views) = seen.unwrap_or_default();
     let mut forecast = Forecast::new(&spec, &session, &objects);
     let mut total = (!objects.is_empty()).then(Size::default);
     for (found, view) in objects.iter().zip(&views) {
@@ -76,7 +77,7 @@ pub async fn run(
     } else if views.is_empty() {
         report.skipped(&of_target, unresolved)?;
     } else {
-        resumes = target::check(deployment, &mut forecast, &views, report).await?;
+        resumes = target::check(deployment, &mut forecast, &mut views, report).await?;
     }
     if views.is_empty() {
         return report.skipped(&["subscribe"], unresolved);
@@ -96,6 +97,7 @@ pub async fn next_start(
         (deployment.source(), deployment.session(), deployment.spec());
     let (objects, views) = look_up::views(&mut source, &spec.object_names()?, &session).await?;
     source.disconnect().await;
+    let views = EarlierKey::Recorded(&stored.views).apply(&objects, &session, &views);
     let mut forecast = Forecast::new(&spec, &session, &objects);
     if !is_ledger_valid {
         forecast.ledger = LedgerState::Invalid;

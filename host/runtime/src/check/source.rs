@@ -10,7 +10,7 @@ use mz_sink_protocol::classify::{ErrorClass, Phase};
 use mz_sink_protocol::recovery::{Forecast, Recovery, SinkSpec};
 use mz_sink_protocol::release::Start;
 use mz_sink_protocol::session::{OnViewError, SessionConfig, SessionError};
-use mz_sink_protocol::statements::{self, LiveSubscribe, by_id};
+use mz_sink_protocol::statements::{self, LiveSubscribe};
 use mz_sink_protocol::types::{Envelope, Frontier, View};
 
 use super::report::Report;
@@ -64,6 +64,7 @@ pub(super) async fn check(
     };
     let mut support = RetentionSupport::Unknown;
     let objects: Vec<_> = results.iter().flatten().cloned().collect();
+    let mut with_keys = Vec::new();
     let mut views = Vec::new();
     for (at, result) in results.into_iter().enumerate() {
         let mut configured = session.views[at].clone();
@@ -129,8 +130,9 @@ pub(super) async fn check(
                 views.extend(declared_view(&found, view, session, spec, report)?);
             }
         }
+        with_keys.push(found);
     }
-    Ok((views.len() == session.views.len()).then_some((objects, views)))
+    Ok((views.len() == session.views.len()).then_some((with_keys, views)))
 }
 
 /// Compares the object with the columns that the sink declares. Returns the view as the sink would
@@ -204,23 +206,13 @@ pub(super) async fn probe_subscriptions(
             Envelope::Upsert => &view.key_names(),
             Envelope::Diff => &[],
         };
-        let statements = match resumes {
-            Some(frontier) => statements::subscribe(
-                &object.id,
-                &object.full_name,
-                session.envelope,
-                key,
-                Start::Resume(frontier),
-                None,
-            ),
-            None => statements::subscribe_live(&LiveSubscribe {
-                of: by_id(&object.id, &object.full_name),
-                key,
-                with_snapshot: false,
-                as_of: None,
-                up_to: None,
-            }),
-        };
+        let statements = statements::subscribe_live(&LiveSubscribe {
+            of: object.relation(&view.key_names()),
+            key,
+            with_snapshot: false,
+            as_of: resumes.and_then(|frontier| Start::Resume(frontier).as_of()),
+            up_to: None,
+        });
         let tried = first_row(source, &statements).await;
         // Roll back even after an error, because a failed transaction stays open.
         let _ = look_up::run(source, "ROLLBACK").await;

@@ -2,7 +2,7 @@
 
 use mz_sink_driver::other_rows::objections;
 use mz_sink_driver::state::{Intent, Opening, SinkState as _};
-use mz_sink_driver::{Sink, open_to_write};
+use mz_sink_driver::{Sink, open_keeping_keys};
 use mz_sink_preflight::{self as check, Finding, Level};
 use mz_sink_protocol::checkpoint::Checkpoint;
 use mz_sink_protocol::other_rows::{Objection, admit};
@@ -17,11 +17,11 @@ use crate::failure::Failure;
 use crate::ledger::SinkLedger;
 
 /// Opens the sink and checks its target and checkpoint. Returns the frontier from which a run would
-/// resume, if any.
+/// resume, if any. `views` then has the keys that a run would use.
 pub(super) async fn check(
     deployment: &Deployment,
     forecast: &mut Forecast<'_>,
-    views: &[View],
+    views: &mut Vec<View>,
     report: &mut Report,
 ) -> Result<Option<Frontier>, Failure> {
     let mut sink = match deployment.sink() {
@@ -35,7 +35,12 @@ pub(super) async fn check(
     if let Some(client) = sink.sink.http_client() {
         super::http::check(deployment, &client, report).await?;
     }
-    let opened = open_to_write(&mut sink, views).await;
+    let mut opened = open_keeping_keys(&mut sink, forecast.objects, forecast.config, views).await;
+    if let Ok(Some(_)) = opened {
+        // Unlike `open`, this call fails if the sink cannot continue writing from its checkpoint.
+        opened = sink.checkpoint().await;
+    }
+    let views = &views[..];
     let diagnosed = match &opened {
         Ok(_) => sink.sink.0.diagnose().await,
         Err(_) => Ok(Vec::new()),

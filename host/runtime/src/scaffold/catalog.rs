@@ -223,11 +223,9 @@ impl SourceObject {
                 .iter()
                 .zip(keys_by_source(&sources, keys)?)
                 .map(|(source, given)| {
-                    Ok((
-                        sql_name(source.full_name()),
-                        source.resolved.object.clone(),
-                        source.key(&given)?,
-                    ))
+                    let key = source.key(&given)?;
+                    let object = source.resolved.object.with_key_column(&key).into_owned();
+                    Ok((sql_name(source.full_name()), object, key))
                 });
         described.collect()
     }

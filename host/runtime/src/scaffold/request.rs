@@ -8,7 +8,7 @@ use mz_sink_config::provenance::Resolution;
 use mz_sink_config::{ComponentPlace, Config, Document};
 use mz_sink_protocol::catalog::ObjectRef;
 use mz_sink_protocol::statements::identifier;
-use mz_sink_protocol::types::Envelope;
+use mz_sink_protocol::types::{Envelope, Guarantee};
 use mz_sink_sandbox::Inspection;
 use toml::Value;
 
@@ -90,14 +90,21 @@ impl Request<'_> {
             .envelope
             .or(inspection.map(|inspection| inspection.envelope));
         let mut views = Vec::new();
-        for (source, given) in sources.iter().zip(keys) {
-            views.push(source.view(match source.key(&given) {
-                Err(_) if given.is_empty() && envelope == Some(Envelope::Diff) => given,
-                Err(_) if given.is_empty() => source.key(&(self.ask_key)(source)?)?,
+        for (source, given) in sources.iter().zip(&keys) {
+            views.push(source.view(match source.key(given) {
+                Err(_) if given.is_empty() && envelope == Some(Envelope::Diff) => Vec::new(),
+                Err(_) if given.is_empty() => match (self.ask_key)(source)? {
+                    asked if asked.is_empty() => {
+                        return Err(source.no_key(sources.len() > 1, self.takes_no_key(inspection)));
+                    }
+                    asked => source.key(&asked)?,
+                },
                 key => key?,
             }));
         }
-        let scaffold = self.scaffold(views, inspection)?;
+        let kept = self.with_earlier_keys(&views, &sources, &keys, inspection);
+        let kept = Box::pin(kept).await;
+        let scaffold = self.scaffold(kept.unwrap_or(views), inspection)?;
         // Only a custom sink may put a new checkpoint file in the state directory. Built-in sinks
         // use the working directory, which may be the only directory that a container persists.
         let may_create = !self.is_saved && self.builtin().is_none();
@@ -186,6 +193,14 @@ impl Request<'_> {
             configured.config = draft.parse(&configured.document)?;
         }
         Ok((draft, configured))
+    }
+
+    /// Returns whether the sink is known to deliver a view without a key, under the diff envelope.
+    fn takes_no_key(&self, inspection: Option<&Inspection>) -> bool {
+        match self.builtin() {
+            Some(builtin) => !matches!(builtin.name, "opensearch" | "redis" | "turbopuffer"),
+            None => inspection.is_some_and(|sink| sink.guarantee == Guarantee::AtLeastOnce),
+        }
     }
 
     pub(super) fn builtin(&self) -> Option<&'static Builtin> {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use mz_sink_config::Config;
 use mz_sink_config::provenance::Resolution;
 use mz_sink_driver::{Source as _, look_up};
-use mz_sink_protocol::catalog::{Object, ResolvedObject, split_name};
+use mz_sink_message::shell_word;
+use mz_sink_protocol::catalog::{Object, ResolvedObject, SINGLETON_KEY, split_name};
 use mz_sink_protocol::statements::identifier;
 use mz_sink_protocol::types::{Column, ColumnType};
 
@@ -168,7 +169,10 @@ impl SourceObject {
         if given.is_empty() {
             return (self.earlier_key.clone())
                 .or_else(|| self.resolved.proved_key())
-                .ok_or_else(|| refuse("no key that Materialize has proved"));
+                .ok_or_else(|| self.no_key(false, false));
+        }
+        if given == [SINGLETON_KEY] {
+            return Ok(given.to_vec());
         }
         let find = |name: &String| {
             let similar: Vec<_> = columns
@@ -187,6 +191,25 @@ impl SourceObject {
                 .advise("remove it, or write --key VIEW=COLUMNS for each view")),
             None => Ok(key),
         }
+    }
+
+    /// The error for an object without a proved key. `is_one_of_many` says that the sink has other
+    /// views, and `takes_no_key` that it can deliver a view without a key.
+    pub(super) fn no_key(&self, is_one_of_many: bool, takes_no_key: bool) -> Failure {
+        let (columns, name) = (self.columns(), self.resolved.object.name());
+        let mut example = columns.first().copied().unwrap_or("id").to_owned();
+        if is_one_of_many {
+            example = format!("{}={example}", self.view(Vec::new()).label());
+        }
+        let mut remedy = format!(
+            "pass --key with the columns that identify a row (it has {}), as in --key {}",
+            columns.join(", "),
+            shell_word(&example)
+        );
+        if takes_no_key {
+            remedy += ", or deliver the view without a key with --set source.envelope=diff";
+        }
+        bad_flag(format!("{name} has no key that Materialize has proved")).advise(remedy)
     }
 
     /// Returns the `GRANT` statements that let the connected role subscribe to this object.

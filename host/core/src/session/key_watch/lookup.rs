@@ -124,10 +124,10 @@ impl Lookup {
         Self {
             connection: Connection::new(connection),
             name: object.name(),
-            relation: statements::by_id(&object.id, &object.full_name),
+            relation: object.relation(&view.key_names()),
             view: view.clone(),
             key_columns,
-            width: object.columns.len(),
+            width: object.with_key_column(&view.key_names()).columns.len(),
             max_bytes: memory_bytes.max(MIN_BYTES),
             state: State::Idle,
             time: 0,
