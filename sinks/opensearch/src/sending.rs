@@ -311,11 +311,15 @@ impl<'a, H: Http + Clock + Log> Sending<'a, H> {
         let table = table.filter(|table| table.columns.len() == chunk.columns().len());
         let table = table.ok_or_else(|| mismatch(&chunk.view().to_string()))?;
         let mut rows = Vec::with_capacity(all.len());
-        let key = table.key.iter().map(|column| &chunk.columns()[*column]);
-        let nullable: Vec<_> = key.filter(|column| column.has_nulls()).collect();
+        let (key, columns) = (table.key.iter().copied(), chunk.columns());
+        let nullable: Vec<_> = key.filter(|at| columns[*at].has_nulls()).collect();
         for row in all.into_iter().map(|row| row as usize) {
-            if nullable.iter().any(|column| column.is_null(row)) {
-                let why = format!("a key column of `{}` is null", table.view);
+            if let Some(at) = nullable.iter().find(|at| columns[**at].is_null(row)) {
+                let why = format!(
+                    "the key column `{}` of `{}` is NULL, so the row has no document id; replace NULL \
+                     in the view, for example with COALESCE",
+                    table.columns[*at].name, table.view
+                );
                 batch.reject(chunk.position(row), "null-key", &why)?;
             } else {
                 rows.push(row as u32);

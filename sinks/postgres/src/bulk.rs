@@ -3,6 +3,8 @@
 //! The server reads a binary COPY faster than arrays, and does so while the sink encodes the next rows.
 //! It then upserts the rows in key order, which visits each page of the index once.
 
+use std::collections::BTreeSet;
+
 use mz_sink_guest::postgres::{CopyIn, Refusal, Statement, Transaction};
 use mz_sink_guest::{Batch, Chunk};
 
@@ -46,6 +48,10 @@ impl<'t> BulkWriter<'t> {
         if !allows_any_order || table.checks().next().is_some() || first.len() < MIN_CHUNK_ROWS {
             return None;
         }
+        // One statement serves all chunks, so it cannot depend on where their keys have NULL.
+        if table.updates_first && table.has_nullable_key() {
+            return None;
+        }
         let encoder = binary::Rows::new(table)?;
         Some(Self { table, encoder })
     }
@@ -60,7 +66,8 @@ impl<'t> BulkWriter<'t> {
         let (table, view) = (self.table, first.view());
         let staged = Staging::create(work, table, view)?.name;
         let key = Vec::from_iter(table.key.iter().map(|at| format!("c{at}"))).join(", ");
-        let upsert = table.put_from(&format!("(SELECT * FROM {staged} ORDER BY {key}) AS n"));
+        let rows = format!("(SELECT * FROM {staged} ORDER BY {key}) AS n");
+        let upsert = table.put_from(&rows, &BTreeSet::new());
         let (mut cells, mut buffer) = (Cells::new(table), Vec::new());
         let mut next = Some(first);
         while next.as_ref().is_some_and(|chunk| chunk.view() == view) {

@@ -200,10 +200,10 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             } else {
                 self.deletes.remove(&mut self.work, &chunk, &changes.gone)?;
             }
-            if self.makes_room(view)
-                && let Some(statement) = table.make_room(&chunk, &changes.puts)
-            {
-                self.work.push(statement)?;
+            if self.makes_room(view) {
+                for statement in table.make_room(&chunk, &changes.puts) {
+                    self.work.push(statement)?;
+                }
             }
         }
         for (view, keys) in snapshots {

@@ -4,6 +4,7 @@ use mz_sink_guest::Error;
 use mz_sink_guest::postgres::{Outcome, Statement, Value};
 use serde::Deserialize;
 
+use crate::null_key::CONSTRAINT_PREFIX;
 use crate::table::Table;
 
 /// Changes whenever one of the relations `w.oids` is altered, or the name `w.name` goes to another
@@ -51,7 +52,9 @@ SELECT json_build_object(
   'primary_key', (
     SELECT json_build_array(conname, ARRAY(
       SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum = ANY (conkey)))
-    FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND contype = 'p'),
+    FROM pg_catalog.pg_constraint
+    WHERE conrelid = c.oid AND (contype = 'p' OR contype = 'u' AND starts_with(conname::text, $3))
+    ORDER BY contype LIMIT 1),
   'kind', c.relkind,
   'comment', obj_description(c.oid, 'pg_class'),
   'is_inherited', c.relkind = 'r' AND EXISTS (
@@ -179,7 +182,7 @@ pub(crate) struct Relation {
     pub fingerprint: String,
     /// The foreign keys whose actions a change of this table can set off, directly or not.
     pub cascades: Vec<Cascade>,
-    /// The name of the constraint, and its columns.
+    /// The name and the columns of the primary key, or of the constraint that the sink has replaced it by.
     pub primary_key: Option<(String, Vec<String>)>,
     /// As in `pg_class.relkind`.
     pub kind: char,
@@ -430,6 +433,7 @@ pub(crate) fn look(schema: &str, name: &str) -> Statement {
     Statement::new(LOOK.replace("{FINGERPRINT}", FINGERPRINT))
         .param(schema)
         .param(name)
+        .param(CONSTRAINT_PREFIX)
 }
 
 /// Parses the outcome of [`look`]; `None` when there is no such relation.

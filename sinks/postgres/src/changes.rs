@@ -213,7 +213,7 @@ impl Suspects {
             };
             let is_key = table.is_key(at);
             let data = chunk.columns().get(source);
-            if is_key && data.is_some_and(ColumnData::has_nulls) {
+            if is_key && !column.is_nullable_key && data.is_some_and(ColumnData::has_nulls) {
                 columns.push(suspect(Why::NullInKey));
             }
             let may_have_nul = !column.form.is_plain() && (is_key || !table.replaces_nul);

@@ -166,6 +166,16 @@ impl Checkpoint {
         Statement::new(sql).param(self.marker(table))
     }
 
+    /// Like [`Self::replace`], but keeps the checkpoint.
+    pub fn lock(&self, expected: Option<&str>) -> Statement {
+        let mut read = self.read().param(expected);
+        read.sql = format!(
+            "SELECT WHERE ({} FOR UPDATE) IS NOT DISTINCT FROM $2::text",
+            read.sql
+        );
+        read
+    }
+
     /// Replaces `expected` by `next`, or changes nothing when another text is stored. From here to the
     /// end of the transaction, other workers wait.
     pub fn replace(&self, expected: Option<&str>, next: &str, info: &Info) -> Statement {

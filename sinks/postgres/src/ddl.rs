@@ -8,6 +8,7 @@ use crate::catalog::{Column, Relation, Type};
 use crate::config::{OnRemovedColumn, Settings, TableSettings};
 use crate::form::{Form, is_record};
 use crate::names::quoted;
+use crate::null_key::{NullKey, primary_key_on_key};
 use crate::schema_change::Ddl;
 use crate::table::{COUNT, ROW_ID, Table};
 use crate::{fit, mark};
@@ -45,7 +46,11 @@ impl Planner<'_> {
             self.remove_columns();
             self.retype_columns()?;
             self.add_columns();
-            if changes_key && !self.has_key() {
+            let admits_null = matches!(self.table.null_key, Some(NullKey::Planned(_)));
+            if admits_null {
+                self.make_key_nullable();
+            }
+            if (changes_key || admits_null) && !self.has_key() {
                 self.add_key();
             }
             // Marks alone must not stop a role that does not own the table.
@@ -458,13 +463,28 @@ impl Planner<'_> {
         Err(Error::permanent("ddl-refused", message))
     }
 
+    /// Removes what keeps NULL out of the key.
+    fn make_key_nullable(&mut self) {
+        let table = self.table;
+        if let Some(name) = primary_key_on_key(table, self.relation).cloned() {
+            self.alter(&format!("DROP CONSTRAINT {}", quoted(&name)));
+            self.relation.primary_key = None;
+        }
+        self.relation
+            .indexes
+            .retain(|index| index.has_one_null || !fit::is_key(table, index));
+        for name in self.key() {
+            self.make_nullable(&name);
+        }
+    }
+
     fn add_key(&mut self) {
         let kind = if self.relation.primary_key.is_some() {
             "UNIQUE"
         } else {
             "PRIMARY KEY"
         };
-        self.alter(&format!("ADD {kind} ({})", self.table.key_sql()));
+        self.alter(&format!("ADD {}", self.table.key_constraint(kind)));
         self.relation.indexes.append(&mut self.model.indexes);
     }
 }

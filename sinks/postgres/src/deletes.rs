@@ -14,6 +14,7 @@ use serde::Deserialize;
 use crate::changes::Change;
 use crate::config::OnViolation;
 use crate::key_set::KeySet;
+use crate::lookup::none_of;
 use crate::names::qualified;
 use crate::table::{Room, Table};
 use crate::work::{Stop, Work};
@@ -97,14 +98,17 @@ impl<'t> Deletes<'t> {
     pub fn make_room<T: Transaction>(&self, work: &mut Work<T>) -> Result<bool, Stop> {
         let mut has_changed = false;
         for (view, selection) in &self.pending {
-            let (table, mut params) = (&self.tables[*view], Vec::new());
-            if let Room::SetNull(columns) = &table.room {
+            let table = &self.tables[*view];
+            let Room::SetNull(columns) = &table.room else {
+                continue;
+            };
+            for matches in selection.conditions(table) {
+                let mut params = Vec::new();
                 let sql = format!(
-                    "UPDATE {} AS t SET {} FROM ({}) AS n WHERE {}",
+                    "UPDATE {} AS t SET {} FROM ({}) AS n WHERE {matches}",
                     table.own_rows,
                     table.set_null(columns),
                     selection.query(table, &mut params),
-                    table.matches()
                 );
                 has_changed |= work.run(Statement { sql, params })?.affected > 0;
             }
@@ -128,24 +132,26 @@ impl<'t> Deletes<'t> {
         let (mut gone, mut edges) = (Vec::new(), Vec::new());
         for (view, selection) in &self.pending {
             let table = &self.tables[*view];
-            let (name, matches) = (&table.own_rows, table.matches());
-            steps += &format!(
-                "gone{view} AS ({}), delete{view} AS (DELETE FROM {name} AS t USING gone{view} AS n \
-                 WHERE {matches} AND NOT EXISTS (SELECT FROM live WHERE live.id = n.id)), ",
-                selection.query(table, &mut params)
-            );
+            let (name, rows) = (&table.own_rows, selection.query(table, &mut params));
+            steps += &format!("gone{view} AS ({rows}), ");
             gone.push(format!("SELECT id, pos FROM gone{view}"));
-            for key in &table.children {
-                params.push(key.name.as_str().into());
-                edges.push(format!(
-                    "SELECT {} AS child, n.id AS parent, ${}::text AS name FROM gone{view} AS n \
-                     JOIN {name} AS t ON {matches} JOIN {}{} AS c ON {}",
-                    row_id("c"),
-                    params.len(),
-                    if key.is_from_inherited { "ONLY " } else { "" },
-                    qualified(&key.schema, &key.table),
-                    key.condition
-                ));
+            for (at, matches) in selection.conditions(table).iter().enumerate() {
+                steps += &format!(
+                    "delete{view}_{at} AS (DELETE FROM {name} AS t USING gone{view} AS n \
+                     WHERE {matches} AND NOT EXISTS (SELECT FROM live WHERE live.id = n.id)), "
+                );
+                for key in &table.children {
+                    params.push(key.name.as_str().into());
+                    edges.push(format!(
+                        "SELECT {} AS child, n.id AS parent, ${}::text AS name FROM gone{view} AS n \
+                         JOIN {name} AS t ON {matches} JOIN {}{} AS c ON {}",
+                        row_id("c"),
+                        params.len(),
+                        if key.is_from_inherited { "ONLY " } else { "" },
+                        qualified(&key.schema, &key.table),
+                        key.condition
+                    ));
+                }
             }
         }
         let sql = format!(
@@ -164,25 +170,37 @@ impl<'t> Deletes<'t> {
 }
 
 impl Selection<'_> {
+    /// The disjoint conditions that find the selected rows by their keys.
+    fn conditions(&self, table: &Table) -> Vec<String> {
+        match self {
+            Selection::Only(keys) => table.lookups(&keys.null_patterns),
+            Selection::Except(..) => table.joins(),
+        }
+    }
+
     /// A query for the identity, the position in the batch and the key of each row.
     fn query(&self, table: &Table, params: &mut Vec<Value>) -> String {
-        let (position, filter) = match self {
+        let (position, filters) = match self {
             Selection::Only(keys) => {
                 let keys = keys.relation(params);
-                ("n.pos", format!("JOIN {keys} ON {}", table.matches()))
+                let join = |matches| format!("JOIN {keys} ON {matches}");
+                ("n.pos", self.conditions(table).iter().map(join).collect())
             }
             Selection::Except(keys, staged) => {
                 let absent = absent(table, keys, staged.as_deref(), params);
-                ("NULL::bigint", format!("WHERE {absent}"))
+                ("NULL::bigint", vec![format!("WHERE {absent}")])
             }
         };
         let key = |at: &usize| format!("{} AS c{at}", table.columns[*at].operand());
-        format!(
-            "SELECT {} AS id, {position} AS pos, {} FROM {} AS t {filter}",
-            row_id("t"),
-            table.key.iter().map(key).collect::<Vec<_>>().join(", "),
-            table.own_rows
-        )
+        let select = |filter| {
+            format!(
+                "SELECT {} AS id, {position} AS pos, {} FROM {} AS t {filter}",
+                row_id("t"),
+                table.key.iter().map(key).collect::<Vec<_>>().join(", "),
+                table.own_rows
+            )
+        };
+        Vec::from_iter(filters.iter().map(select)).join(" UNION ALL ")
     }
 }
 
@@ -224,7 +242,7 @@ fn absent(
     params: &mut Vec<Value>,
 ) -> String {
     let staged = staged.map(|name| format!("{name} AS n"));
-    let absent = |from| format!("NOT EXISTS (SELECT FROM {from} WHERE {})", table.matches());
+    let absent = |from: String| none_of(&from, &table.joins(), "");
     let relations = staged.into_iter().chain([keys.relation(params)]);
     relations.map(absent).collect::<Vec<_>>().join(" AND ")
 }

@@ -247,7 +247,7 @@ impl<H: Postgres + Log + Http + Clock> EmbeddingStage<H> {
             let Statement {
                 mut sql,
                 mut params,
-            } = table.with_keys(chunk, &rows, ",");
+            } = table.with_keys(chunk, &rows, 0, ",");
             if is_repair {
                 let columns =
                     BTreeSet::from_iter(embedder.source_columns().chain(table.key.clone()));

@@ -266,9 +266,15 @@ fn check_key(table: &mut Table, found: &Relation) -> Result<(), Error> {
     let is_usable = |index: &&catalog::Index| {
         is_key(table, index) && !index.is_deferrable && !index.is_on_partition
     };
-    if let Some(index) = found.indexes.iter().find(is_usable) {
+    let usable = found.indexes.iter().filter(is_usable);
+    if let Some(index) = usable.min_by_key(|index| !index.has_one_null) {
         for column in &mut table.columns {
-            let number = found.column(&column.name).map(|there| there.number);
+            let there = found.column(&column.name);
+            column.is_nullable_key = index.has_one_null
+                && index.columns.contains(&column.name)
+                && matches!(column.source, Source::View(_))
+                && there.is_some_and(|there| !there.is_not_null);
+            let number = there.map(|there| there.number);
             let collation = index.collations.iter().find(|(of, _)| Some(*of) == number);
             column.collation = collation.map(|(_, name)| name.clone());
         }

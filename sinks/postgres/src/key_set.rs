@@ -1,9 +1,12 @@
 //! Keys from any number of chunks, for use in one statement.
 
+use std::collections::BTreeSet;
+
 use mz_sink_guest::Chunk;
 use mz_sink_guest::postgres::{Statement, Transaction, Value};
 
 use crate::changes::Change;
+use crate::lookup::NullPattern;
 use crate::relation;
 use crate::table::Table;
 use crate::work::{Stop, Work};
@@ -17,6 +20,7 @@ pub(crate) struct KeySet<'t> {
     table: &'t Table,
     /// The elements of an array for each key column, and of one for the positions.
     arrays: Vec<Vec<u8>>,
+    pub null_patterns: BTreeSet<NullPattern>,
     spill_table: String,
     has_spilled: bool,
 }
@@ -27,6 +31,7 @@ impl<'t> KeySet<'t> {
         KeySet {
             table,
             arrays: vec![Vec::new(); table.key.len() + 1],
+            null_patterns: BTreeSet::new(),
             spill_table: format!("pg_temp.mz_wasm_sink_keys_{view}"),
             has_spilled: false,
         }
@@ -34,6 +39,8 @@ impl<'t> KeySet<'t> {
 
     /// Adds the keys of these rows.
     pub fn extend(&mut self, chunk: &Chunk, rows: &[Change]) {
+        self.null_patterns
+            .extend(self.table.null_patterns(chunk, rows));
         for (column, out) in self.table.key.iter().zip(&mut self.arrays) {
             relation::append(self.table, *column, chunk, rows, out);
         }

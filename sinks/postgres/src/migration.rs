@@ -4,14 +4,16 @@
 //! written for the table as it will be, and its transaction runs the DDL.
 
 use mz_sink_guest::postgres::{Postgres, Statement, Transaction};
-use mz_sink_guest::{Error, Info, Level, Log, Result, StoredView};
+use mz_sink_guest::{Error, Info, Level, Log, Result, Sink, StoredView};
 
-use crate::catalog::{self, Relation};
+use crate::catalog::{self, Fingerprint, Relation};
 use crate::ddl::Planner;
 use crate::form::is_record;
-use crate::mark;
+use crate::schema_change::Ddl;
 use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::Table;
+use crate::work::{Stop, Work};
+use crate::{mark, refusal};
 
 const MODEL: &str = "mz_wasm_sink_model";
 
@@ -23,6 +25,9 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         let stored = StoredView::all(expected);
         let mut tables = new_tables(&self.config, &self.views)?;
+        for (view, null_key) in &self.null_keys {
+            tables[*view].null_key = Some(null_key.clone());
+        }
         let mut relations = self.relations.clone();
         for at in info.snapshot_of.iter().map(|view| *view as usize) {
             let (view, table) = (&self.views[at], &tables[at]);
@@ -87,6 +92,39 @@ impl<H: Postgres + Log> TableSink<H> {
             self.adopt(tables, relations, &[])?;
         }
         Ok(())
+    }
+
+    /// Alters the table of a view in a transaction of its own, so that its readers do not wait for a
+    /// batch. The change must not depend on that batch. The caller begins its write again, because the
+    /// table is left alone if it has drifted.
+    pub(crate) fn alter_before_write(
+        &mut self,
+        view: usize,
+        statements: Vec<String>,
+        expected: Option<&str>,
+    ) -> Result {
+        let ddl = Ddl {
+            statements,
+            lock: None,
+            tables: self.tables[view].sql.clone(),
+            lock_timeout_ms: self.config.lock_timeout_ms,
+        };
+        let mut work = Work::new(
+            self.host.begin(&self.config.connection)?,
+            self.checkpoint.lock(expected),
+            Fingerprint::new(&self.tables, &self.relations),
+        );
+        self.has_altered = true;
+        let outcome = work.alter(&ddl).and_then(move |()| work.commit());
+        match outcome {
+            Err(Stop::Conflict) => Err(Error::Conflict(self.checkpoint()?)),
+            Err(Stop::Refused(refused)) => Err(refusal::error(refused)),
+            Err(Stop::Error(error)) => Err(error),
+            Err(Stop::Drifted) if !self.is_migrating() && self.missing.is_none() => {
+                self.reload(expected)
+            }
+            Ok(()) | Err(Stop::Drifted | Stop::NullKey(_)) => Ok(()),
+        }
     }
 
     /// Whether the tables may differ from the catalog, because they have DDL that may or may not

@@ -9,6 +9,7 @@ use serde_json::Map;
 
 use crate::conversion::Conversion;
 use crate::form::Form;
+use crate::lookup::IS_NULL;
 use crate::record::{self, Field};
 use crate::sink::TableSink;
 use crate::table::{Column, Source, Table};
@@ -40,11 +41,12 @@ const NORMALIZE: &str = "mz:normalize";
 #[derive(Default, Serialize, Deserialize)]
 struct Position {
     /// The key of the last row, as text.
-    key: Vec<String>,
+    key: Vec<Option<String>>,
     /// How often that row was returned; 0 when it is complete.
     returned: u64,
-    /// Set in the last phase: how many rows with a NULL in their key were returned. Only other
-    /// writers create such rows, and paging by key cannot find them.
+    /// Set in the last phase: how many rows with a NULL in their key were returned. This is for a
+    /// key that is not [nullable](Table::has_nullable_key), where only other writers create such rows,
+    /// and several can have the same key.
     null_keys: Option<u64>,
     /// Whether an earlier page had a record that was too large to be joined.
     #[serde(default)]
@@ -108,18 +110,33 @@ impl<H: Postgres + Log> TableSink<H> {
         let is_set = is_set.collect::<Vec<_>>().join(" AND ");
         let key = key.collect::<Vec<_>>().join(", ");
         let (columns, from) = (columns.join(", "), &table.own_rows);
-        let mut select = Statement::new(format!(
-            "SELECT record_send(ROW({columns})) FROM {from} AS t"
-        ));
+        let mut select = Statement::new(format!("SELECT record_send(ROW({columns})) FROM "));
         let null_keys = after.and_then(|after| after.null_keys);
-        select.sql += &format!(" WHERE ({is_set}) = {}", null_keys.is_none());
-        if let Some(after) = after.filter(|_| null_keys.is_none()) {
-            let operator = if after.returned > 0 { ">=" } else { ">" };
-            let key_types = table.key_columns().map(|column| &column.sql_type).zip(1..);
-            let last = key_types.map(|(ty, number)| format!("${number}::{ty}"));
-            let last: Vec<_> = last.collect();
-            select.sql += &format!(" AND ROW({key}) {operator} ROW({})", last.join(", "));
-            select.params = after.key.iter().map(|text| text.as_str().into()).collect();
+        if table.has_nullable_key() {
+            let ranges = after.map_or(vec!["true".into()], |after| {
+                ranges_after(table, &after.key, &mut select.params)
+            });
+            let first = |range| {
+                format!("(SELECT * FROM {from} AS t WHERE {range} ORDER BY {key} LIMIT {limit})")
+            };
+            select.sql += &format!(
+                "({}) AS t",
+                Vec::from_iter(ranges.iter().map(first)).join(" UNION ALL ")
+            );
+        } else {
+            select.sql += &format!("{from} AS t WHERE ({is_set}) = {}", null_keys.is_none());
+            if let Some(after) = after.filter(|_| null_keys.is_none()) {
+                let operator = if after.returned > 0 { ">=" } else { ">" };
+                let key_types = table.key_columns().map(|column| &column.sql_type).zip(1..);
+                let last = key_types.map(|(ty, number)| format!("${number}::{ty}"));
+                let last: Vec<_> = last.collect();
+                select.sql += &format!(" AND ROW({key}) {operator} ROW({})", last.join(", "));
+                select.params = after
+                    .key
+                    .iter()
+                    .map(|text| text.as_deref().into())
+                    .collect();
+            }
         }
         select.sql += &match null_keys {
             Some(offset) => format!(" ORDER BY t.tableoid, t.ctid OFFSET {offset} LIMIT {limit}"),
@@ -155,13 +172,13 @@ impl<H: Postgres + Log> TableSink<H> {
             .iter()
             .position(|column| column.source == Source::Count)
             .filter(|_| null_keys.is_none());
-        let key = |row: &[Field<'_>]| -> Vec<String> {
+        let key = |row: &[Field<'_>]| -> Vec<Option<String>> {
             row.iter()
                 .skip(table.columns.len())
                 .zip(&table.key)
                 .map(|(value, at)| match row[*at] {
-                    Field::Int(number) => number.to_string(),
-                    _ => value.text().unwrap_or_default().to_owned(),
+                    Field::Int(number) => Some(number.to_string()),
+                    _ => value.text().map(str::to_owned),
                 })
                 .collect()
         };
@@ -222,7 +239,7 @@ impl<H: Postgres + Log> TableSink<H> {
             }
         }
         if room > 0 && read < u64::from(limit) {
-            next = null_keys.is_none().then(|| Position {
+            next = (null_keys.is_none() && !table.has_nullable_key()).then(|| Position {
                 null_keys: Some(0),
                 ..Position::default()
             });
@@ -266,6 +283,25 @@ impl<H: Postgres + Log> TableSink<H> {
         }
         Ok(members)
     }
+}
+
+/// The ranges of the key's index that follow the key `last`, and appends their parameters. NULL sorts
+/// last, but a comparison of rows would leave it out.
+fn ranges_after(table: &Table, last: &[Option<String>], params: &mut Vec<Value>) -> Vec<String> {
+    let (mut ranges, mut prefix) = (vec!["false".to_owned()], String::new());
+    for (column, value) in table.key_columns().zip(last) {
+        let operand = column.operand();
+        let Some(value) = value else {
+            prefix += &format!("{operand} {IS_NULL} AND ");
+            continue;
+        };
+        params.push(value.as_str().into());
+        let value = format!("${}::{}", params.len(), column.sql_type);
+        ranges.push(format!("{prefix}{operand} > {value}"));
+        ranges.push(format!("{prefix}{operand} {IS_NULL}"));
+        prefix += &format!("{operand} = {value} AND ");
+    }
+    ranges
 }
 
 /// Concatenates the records of a query, because each value of a result costs calls into the sandbox. The

@@ -4,6 +4,7 @@ use mz_sink_guest::{Batch, Chunk, Error};
 
 use crate::changes::{Refused, Why};
 use crate::config::OnViolation;
+use crate::null_key::NullKey;
 use crate::table::Table;
 use crate::work::Stop;
 
@@ -27,13 +28,16 @@ pub(crate) fn reject<B: Batch>(
         let (is_key, ty) = (table.is_key(*column), &table.columns[*column].declared_type);
         let column = &table.columns[*column].name;
         let (code, message) = match why {
-            Why::NullInKey => (
-                "null-in-key",
-                format!(
-                    "the key column {column:?} is NULL, which a primary key does not allow. Remove \
-                     `source.key` and set `source.envelope = \"diff\"`, or replace NULL in Materialize"
-                ),
-            ),
+            Why::NullInKey => {
+                let Some(NullKey::Refused(objection)) = &table.null_key else {
+                    return Err(Stop::NullKey(chunk.view()));
+                };
+                let message = format!(
+                    "the key column {column:?} is NULL, which the table {} does not allow: {objection}",
+                    table.sql
+                );
+                ("null-in-key", message)
+            }
             Why::Nul => (
                 "nul-character",
                 format!(

@@ -1,6 +1,6 @@
 //! Implements [`Sink`]: opens the tables, and coordinates the steps of a write.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mz_sink_guest::postgres::{Outcome, Postgres, PostgresError, Refusal, Statement, Value};
 use mz_sink_guest::{
@@ -13,12 +13,13 @@ use crate::claim::Claim;
 use crate::config::{OnViolation, Settings};
 use crate::conversion::Conversion;
 use crate::names::{self, qualified};
+use crate::null_key::NullKey;
 use crate::schema_change::Ddl;
 use crate::table::Table;
 use crate::work::{Stop, Work};
 use crate::{bulk, careful, fast, ownership, prepare, refusal, schema_change};
 
-/// How often one write starts again because a table was altered.
+/// How often one write starts again because others have altered a table.
 const MAX_RELOADS: usize = 3;
 
 /// The PostgreSQL sink. `H` provides the connections and a log.
@@ -39,8 +40,10 @@ pub struct TableSink<H> {
     obstacle: Option<Error>,
     /// An error of `open` about a table that another sink id writes. The first write reports it.
     pub(crate) postponed: Option<Error>,
-    /// Whether the last write claimed a table or removed a view, so that `relations` is outdated.
-    has_altered: bool,
+    /// Whether a write has claimed, altered or removed a table, so that `relations` is outdated.
+    pub(crate) has_altered: bool,
+    /// What the current write does about NULL in keys, by view.
+    pub(crate) null_keys: BTreeMap<usize, NullKey>,
     /// Whether the server has refused a [bulk] write, so that this instance attempts no more.
     avoids_bulk: bool,
 }
@@ -80,6 +83,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             obstacle: None,
             postponed: None,
             has_altered: false,
+            null_keys: BTreeMap::new(),
             avoids_bulk: false,
         };
         let stored = sink.prepare(tables)?;
@@ -115,7 +119,10 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         let info = batch.info();
         self.obstacle = None;
         let has_data = ownership::has_data(&info);
-        for _ in 0..MAX_RELOADS {
+        self.null_keys.clear();
+        // Each table may need a further attempt for a change that the sink makes itself.
+        let (mut reloads, mut own_changes) = (0, 0);
+        while reloads < MAX_RELOADS && own_changes <= 2 * self.tables.len() + MAX_RELOADS {
             if self.is_migrating() || self.has_altered || self.missing.is_some() {
                 let stored = self.prepare(new_tables(&self.config, &self.views)?)?;
                 if stored.as_deref() != expected {
@@ -130,6 +137,9 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
             }
             self.require_snapshots(&info, expected)?;
             let removals = self.plan_removals(&info, expected, next)?;
+            for view in 0..self.tables.len() {
+                self.tables[view].null_key = self.null_key(view);
+            }
             match self.write_once(batch, expected, next, &claims, removals.as_ref()) {
                 Ok(()) => {
                     self.has_altered = removals.is_some() || !claims.is_empty();
@@ -150,8 +160,15 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                         return Err(self.with_grant(error));
                     }
                 }
+                Err(Stop::NullKey(view)) => {
+                    self.admit_null_key(view, expected, next)?;
+                    own_changes += 1;
+                    batch.rewind();
+                    continue;
+                }
                 Err(Stop::Drifted) => {}
             }
+            reloads += 1;
             if !self.is_migrating() && self.missing.is_none() {
                 self.reload(expected)?;
             }

@@ -10,6 +10,7 @@ use crate::cell::Cells;
 use crate::changes::Change;
 use crate::config::OnExisting;
 use crate::key_set::KeySet;
+use crate::lookup::none_of;
 use crate::rejected::reject;
 use crate::table::Table;
 use crate::validate;
@@ -181,7 +182,7 @@ impl<'t> Staging<'t> {
     /// Updates the rows that differ, and inserts those that are new. Rows that are the same are not
     /// touched.
     pub fn write_different<T: Transaction>(&self, work: &mut Work<T>) -> Result<(), Stop> {
-        let (table, name, matches) = (self.table, &self.name, self.table.matches());
+        let (table, name, joins) = (self.table, &self.name, self.table.joins());
         let all = 0..table.columns.len();
         let others = all.clone().filter(|at| !table.is_key(*at));
         let (mut set, mut old, mut new) = (Vec::new(), Vec::new(), Vec::new());
@@ -191,24 +192,24 @@ impl<'t> Staging<'t> {
             old.push(format!("t.{column}"));
             new.push(format!("n.c{at}"));
         }
-        if !set.is_empty() {
+        for matches in joins.iter().filter(|_| !set.is_empty()) {
             // `*<>` compares the stored bytes of records: 0 and -0 differ, and so do 1 month and 30 days.
             work.push(Statement::new(format!(
                 "UPDATE {} AS t SET {} FROM {name} AS n WHERE {matches} AND ROW({})::record *<> ROW({})::record",
                 table.own_rows,
- set.join(", "),
+                set.join(", "),
                 old.join(", "),
                 new.join(", ")
             )))?;
         }
+        let is_new = none_of(&format!("{} AS t", table.own_rows), &joins, "");
         let values: Vec<_> = all.clone().map(|at| format!("n.c{at}")).collect();
         work.push(Statement::new(format!(
-            "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {name} AS n \
-             WHERE NOT EXISTS (SELECT FROM {} AS t WHERE {matches})",
+            "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {name} AS n WHERE {}",
             table.sql,
             table.names(all),
             values.join(", "),
-            table.own_rows
+            is_new
         )))
     }
 }

@@ -10,10 +10,13 @@
 //! | 1,000 | 99,000 | 80,000 | 77,000 | 77,000 |
 //! | 10,000 | 140,000 | 107,000 | 139,000 | 46,000 |
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use mz_sink_guest::Chunk;
 use mz_sink_guest::postgres::Statement;
 
 use crate::changes::Change;
+use crate::lookup::{NullPattern, none_of};
 use crate::relation::Relation;
 use crate::table::{Room, Source, Table};
 
@@ -21,21 +24,19 @@ impl Table {
     /// Inserts rows, and updates those that are there.
     pub fn put(&self, chunk: &Chunk, rows: &[Change]) -> Statement {
         let Relation { sql, params } = Relation::new(self, 0..self.columns.len(), chunk, rows);
-        let sql = self.put_from(&sql);
+        let sql = self.put_from(&sql, &self.null_patterns(chunk, rows));
         Statement { sql, params }
     }
 
-    /// The SQL that writes the rows of a relation with the names of a [`Relation`].
-    pub fn put_from(&self, rows: &str) -> String {
+    /// The SQL that writes the rows of a relation with the names of a [`Relation`]. Their keys have
+    /// these [`patterns`](Self::null_patterns), which matter only if the table is updated first.
+    pub fn put_from(&self, rows: &str, patterns: &BTreeSet<NullPattern>) -> String {
         if !self.updates_first {
             return self.upsert(rows);
         }
         // The lock waits for a concurrent delete, after which the row counts as absent.
-        let is_absent = format!(
-            "NOT EXISTS (SELECT FROM {} AS t WHERE {} FOR KEY SHARE)",
-            self.own_rows,
-            self.matches()
-        );
+        let (table, mut lookups) = (&self.own_rows, self.lookups(patterns));
+        let is_absent = none_of(&format!("{table} AS t"), &lookups, " FOR KEY SHARE");
         let set = self.assignments(|at| format!("n.c{at}"));
         if set.is_empty() {
             return self.upsert(&format!("{rows} WHERE {is_absent}"));
@@ -51,11 +52,20 @@ impl Table {
                 "true"
             }
         ));
+        if patterns.is_empty() {
+            lookups = vec![self.matches_by_index(0)];
+        }
+        let (mut updates, mut updated) = (String::new(), Vec::new());
+        for (at, lookup) in lookups.iter().enumerate() {
+            updates += &format!(
+                "update{at} AS (UPDATE {table} AS t SET {set} FROM changed AS n WHERE {lookup} RETURNING n.place), "
+            );
+            updated.push(format!("TABLE update{at}"));
+        }
         format!(
             "WITH changed AS (SELECT *, row_number() OVER () AS place FROM {rows}), \
-             updated AS (UPDATE {} AS t SET {set} FROM changed AS n WHERE {} RETURNING n.place) {insert}",
-            self.own_rows,
-            self.matches_by_index()
+             {updates}updated AS ({}) {insert}",
+            updated.join(" UNION ALL ")
         )
     }
 
@@ -92,49 +102,35 @@ impl Table {
         Vec::from_iter(changed).join(", ")
     }
 
-    /// Like [`Self::matches`], in a form that rules out a hash join, which would read the whole table.
-    fn matches_by_index(&self) -> String {
-        let equal = self.key.iter().map(|at| {
-            let (operand, ty) = (self.columns[*at].operand(), &self.columns[*at].sql_type);
-            if ty.ends_with("[]") {
-                format!("{operand} BETWEEN n.c{at}::{ty} AND n.c{at}::{ty}")
-            } else {
-                format!("{operand} = ANY (ARRAY[n.c{at}::{ty}])")
-            }
-        });
-        Vec::from_iter(equal).join(" AND ")
-    }
-
     /// Deletes rows, or counts them down.
     pub fn remove(&self, chunk: &Chunk, rows: &[Change]) -> Vec<Statement> {
         let counter = self.columns.iter().position(|c| c.source == Source::Count);
         let Some(counter) = counter else {
-            return vec![self.by_key(chunk, rows, "", "")];
+            return self.by_key(chunk, rows, "", "");
         };
         let needed = self.key.iter().copied().chain([counter]);
         let less = Relation::new(self, needed, chunk, rows);
         let (matches, count) = (self.matches(), &self.columns[counter].sql);
-        vec![
-            Statement {
-                sql: format!(
-                    "UPDATE {} AS t SET {count} = t.{count} + n.c{counter} FROM {} WHERE {matches}",
-                    self.own_rows, less.sql
-                ),
-                params: less.params,
-            },
-            self.by_key(chunk, rows, "", &format!(" AND t.{count} <= 0")),
-        ]
+        let mut statements = vec![Statement {
+            sql: format!(
+                "UPDATE {} AS t SET {count} = t.{count} + n.c{counter} FROM {} WHERE {matches}",
+                self.own_rows, less.sql
+            ),
+            params: less.params,
+        }];
+        statements.extend(self.by_key(chunk, rows, "", &format!(" AND t.{count} <= 0")));
+        statements
     }
 
     /// Releases the unique values of these rows, if that is possible and needed; see [`Room`].
-    pub fn make_room(&self, chunk: &Chunk, rows: &[Change]) -> Option<Statement> {
+    pub fn make_room(&self, chunk: &Chunk, rows: &[Change]) -> Vec<Statement> {
         match &self.room {
             Room::SetNull(columns) => {
                 let set = format!("SET {}", self.set_null(columns));
-                Some(self.by_key(chunk, rows, &set, ""))
+                self.by_key(chunk, rows, &set, "")
             }
-            Room::Delete => Some(self.by_key(chunk, rows, "", "")),
-            Room::NotNeeded | Room::None => None,
+            Room::Delete => self.by_key(chunk, rows, "", ""),
+            Room::NotNeeded | Room::None => Vec::new(),
         }
     }
 
@@ -145,43 +141,51 @@ impl Table {
         set.join(", ")
     }
 
-    /// The condition that a row `t` of the table has the key of a row `n`.
-    pub fn matches(&self) -> String {
-        let equal = self.key.iter().map(|at| {
-            let column = &self.columns[*at];
-            format!("{} = n.c{at}::{}", column.operand(), column.sql_type)
-        });
-        equal.collect::<Vec<_>>().join(" AND ")
-    }
-
     /// Updates the rows of the table that have the keys of these rows, or deletes them if `set` is
     /// empty.
-    fn by_key(&self, chunk: &Chunk, rows: &[Change], set: &str, condition: &str) -> Statement {
+    fn by_key(&self, chunk: &Chunk, rows: &[Change], set: &str, condition: &str) -> Vec<Statement> {
         let (verb, join) = match set {
             "" => ("DELETE FROM", "USING"),
             _ => ("UPDATE", "FROM"),
         };
-        let Statement { sql, params } = self.with_keys(chunk, rows, join);
-        Statement {
-            sql: format!("{verb} {} AS t {set} {sql}{condition}", self.own_rows),
-            params,
+        let mut groups: BTreeMap<NullPattern, Vec<Change>> = BTreeMap::new();
+        for row in rows {
+            groups
+                .entry(self.null_pattern(chunk, row))
+                .or_default()
+                .push(*row);
         }
+        let statement = |(nulls, rows): (NullPattern, Vec<Change>)| {
+            let Statement { sql, params } = self.with_keys(chunk, &rows, nulls, join);
+            let sql = format!("{verb} {} AS t {set} {sql}{condition}", self.own_rows);
+            Statement { sql, params }
+        };
+        groups.into_iter().map(statement).collect()
     }
 
-    /// The end of a statement that selects the rows `t` with the keys of these rows. `join` introduces
-    /// another relation.
-    pub fn with_keys(&self, chunk: &Chunk, rows: &[Change], join: &str) -> Statement {
+    /// The end of a statement that selects the rows `t` with the keys of these rows, if the keys have
+    /// the pattern `nulls`. `join` introduces another relation.
+    pub fn with_keys(
+        &self,
+        chunk: &Chunk,
+        rows: &[Change],
+        nulls: NullPattern,
+        join: &str,
+    ) -> Statement {
         let keys = Relation::new(self, self.key.iter().copied(), chunk, rows);
         let sql = match self.key[..] {
             // For a join with more than a few rows, the server would read the whole table. In this
             // way, it always uses the index.
-            [at] if !self.columns[at].sql_type.ends_with("[]") => {
+            [at] if nulls == 0 && !self.columns[at].sql_type.ends_with("[]") => {
                 let column = &self.columns[at];
                 format!(
                     "WHERE {} = ANY ($1::{}[])",
                     column.operand(),
                     column.sql_type
                 )
+            }
+            _ if self.has_nullable_key() => {
+                format!("{join} {} WHERE {}", keys.sql, self.matches_by_index(nulls))
             }
             _ => format!("{join} {} WHERE {}", keys.sql, self.matches()),
         };

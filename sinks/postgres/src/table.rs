@@ -12,6 +12,7 @@ use crate::conversion::Conversion;
 use crate::deferred::Deferred;
 use crate::form::Form;
 use crate::names::{self, qualified, quoted};
+use crate::null_key::NullKey;
 use crate::schema_change::Ddl;
 
 /// The column with a row's multiplicity, in the table of a view without a key.
@@ -42,6 +43,8 @@ pub(crate) struct Table {
     pub has_triggers: bool,
     /// Indexes of the columns that identify a row.
     pub key: Vec<usize>,
+    /// What to do about a NULL that the key cannot hold. `None` until that is decided.
+    pub null_key: Option<NullKey>,
     /// Whether the view has no key, so that equal rows are counted.
     pub is_counted: bool,
     /// See [`OnNul::Replace`].
@@ -77,6 +80,8 @@ pub(crate) struct Column {
     pub declared_type: String,
     /// Whether that is a domain over `sql_type`.
     pub is_domain: bool,
+    /// Whether it is in the key, and the key's index treats its NULL as a value.
+    pub is_nullable_key: bool,
     /// The collation of the key's index, if the column has another one.
     pub collation: Option<String>,
     /// `None` if the type holds every value as it is.
@@ -165,6 +170,7 @@ impl Table {
             updates_first: false,
             has_triggers: false,
             key,
+            null_key: None,
             is_counted,
             replaces_nul: config.on_nul == OnNul::Replace,
             on_existing: config.on_existing,
@@ -250,7 +256,22 @@ impl Table {
             format!("{} {ty}{rule}", column.sql)
         });
         let columns: Vec<_> = columns.collect();
-        format!("({}, PRIMARY KEY ({}))", columns.join(", "), self.key_sql())
+        format!(
+            "({}, {})",
+            columns.join(", "),
+            self.key_constraint("PRIMARY KEY")
+        )
+    }
+
+    /// The constraint on the key. It is of this `kind`, unless the key has to hold NULL.
+    pub fn key_constraint(&self, kind: &str) -> String {
+        let key = self.key_sql();
+        match &self.null_key {
+            Some(NullKey::Planned(name)) => {
+                format!("CONSTRAINT {name} UNIQUE NULLS NOT DISTINCT ({key})")
+            }
+            _ => format!("{kind} ({key})"),
+        }
     }
 }
 
@@ -317,6 +338,7 @@ impl Column {
                 _ => form.sql_type().into_owned(),
             },
             is_domain: false,
+            is_nullable_key: false,
             collation: None,
             conversion: None,
             most_characters: None,

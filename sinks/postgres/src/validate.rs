@@ -32,7 +32,7 @@ pub(crate) fn changes_with_valid_keys<T: Transaction>(
 ) -> Result<Changes, Stop> {
     let keys = table.key.iter().filter_map(|at| {
         let column = &table.columns[*at];
-        let check = format!("v::{}::text IS NOT NULL", column.sql_type);
+        let check = format!("v IS NULL OR v::{}::text IS NOT NULL", column.sql_type);
         (column.conversion.is_none() && !column.form.always_parses()).then_some((*at, check))
     });
     checked(work, table, chunk, 0..chunk.len(), keys)

@@ -28,6 +28,8 @@ pub(crate) enum Stop {
     Conflict,
     /// A table is not as it was when the sink checked it.
     Drifted,
+    /// The key of the view with this index has a NULL, and its table may have to change for that.
+    NullKey(usize),
     /// The database refused a statement.
     Refused(Refusal),
     Error(Error),

@@ -156,6 +156,18 @@ impl Layout {
         })
     }
 
+    /// The message for a row that has no [key](Self::key).
+    pub fn null_key(&self, chunk: &Chunk, row: usize) -> String {
+        let mut key = self.key_columns.iter();
+        let null = key.find(|at| chunk.columns()[**at].is_null(row));
+        format!(
+            "the key column `{}` of `{}` is NULL, so the row has no Redis key; replace NULL in the \
+             view, for example with COALESCE",
+            null.map_or("", |at| &self.view.columns[*at].name),
+            self.view.name
+        )
+    }
+
     /// Encodes a row. Values of more than `max_bytes` are refused before they are copied.
     pub fn action(&self, chunk: &Chunk, row: usize, max_bytes: usize) -> Result<Action, Rejection> {
         let value = |column: usize| chunk.columns()[column].get(row);

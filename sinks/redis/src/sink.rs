@@ -252,8 +252,16 @@ fn write_rows<H: Redis>(
             let key = match layout.key(&chunk, row) {
                 Some(key) if key.len() <= max_bytes => key,
                 _ if !is_put => continue,
-                key => {
-                    reject(key.map_or(("null-key", "a key column is NULL"), |_| TOO_LARGE))?;
+                Some(_) => {
+                    reject(TOO_LARGE)?;
+                    continue;
+                }
+                None => {
+                    batch.reject(
+                        chunk.position(row),
+                        "null-key",
+                        &layout.null_key(&chunk, row),
+                    )?;
                     continue;
                 }
             };

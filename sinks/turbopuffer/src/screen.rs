@@ -111,7 +111,11 @@ fn screen_key(table: &Table, chunk: &Chunk, refusals: &mut Vec<Refusal>) {
             refusals.extend((0..chunk.len()).filter(null).map(|row| Refusal {
                 row,
                 category: "null-key",
-                message: format!("a key column of `{}` is null", table.view),
+                message: format!(
+                    "the key column `{}` of `{}` is NULL, so the row has no document id; replace NULL \
+                     in the view, for example with COALESCE",
+                    table.columns[index], table.view
+                ),
             }));
         }
     }

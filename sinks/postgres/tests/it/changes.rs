@@ -255,6 +255,8 @@ fn a_row_that_is_referred_to_cannot_be_deleted_and_the_error_names_the_constrain
 fn what_postgresql_cannot_store_is_rejected_or_replaced() {
     let changes = ["0 + 1|a\0b|x", "0 + 2|Bob|b", "0 + NULL|Cy|c"];
     let mut world = World::open(people(), json!({ "on_violation": "reject" }), "");
+    // This view needs the primary key, so the key cannot become NULL.
+    world.run("CREATE VIEW grouped AS SELECT * FROM people GROUP BY id");
     world.snapshot(&["0 + 1|Ada|a"]).unwrap();
     world.write(&changes).unwrap();
     assert_eq!(world.query(ALL), ["2|Bob|b"]);

@@ -10,6 +10,7 @@ mod drift;
 mod embeddings;
 mod foreign_keys;
 mod keys;
+mod null_keys;
 mod ownership;
 mod random_graphs;
 mod read_back;
