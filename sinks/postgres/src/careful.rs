@@ -6,7 +6,7 @@
 //! are retried in the same rounds. Any refusal that remains is independent of order, and bisection
 //! finds its row.
 //!
-//! A stale row that is kept must be intact. If it may have released a value, the transaction is
+//! A stale or marked row that is kept must be intact. If it may have released a value, the transaction is
 //! rolled back and restarted without touching that row.
 
 use std::cell::LazyCell;
@@ -216,7 +216,7 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
         let table = &self.tables[view];
         matches!(table.room, Room::SetNull(_) | Room::Delete)
             && !self.empty.contains(&view)
-            && (!table.keeps_stale_rows || self.history.restarts < MAX_RESTARTS)
+            && (!table.keeps_old_values() || self.history.restarts < MAX_RESTARTS)
     }
 
     /// The changes of a chunk, without the rows that are known to be refused.
@@ -317,9 +317,9 @@ impl<T: Transaction, B: Batch> Attempt<'_, T, B> {
             |part| self.work.attempt(table.put(chunk, part)),
             refused,
         )?;
-        if table.keeps_stale_rows {
-            self.must_restart |= !rejected.is_empty() && self.makes_room(view);
-        } else {
+        self.must_restart |=
+            table.keeps_old_values() && !rejected.is_empty() && self.makes_room(view);
+        if !table.keeps_stale_rows {
             self.deletes.remove(&mut self.work, chunk, &rejected)?;
         }
         Ok(postponed)

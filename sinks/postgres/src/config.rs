@@ -45,6 +45,10 @@ pub struct Settings {
     /// What to do with a column that was removed from its view.
     #[serde(default)]
     pub on_removed_column: OnRemovedColumn,
+    /// A timestamp column, such as `deleted_at`. A row that leaves its view is then not deleted, and gets
+    /// the time in this column. The sink adds the column to its tables.
+    #[serde(default)]
+    pub soft_delete_column: Option<String>,
     /// How long a schema change waits for its table's lock before it is retried, in milliseconds.
     /// Readers queue behind it meanwhile.
     #[serde(default = "default_lock_timeout_ms")]

@@ -58,7 +58,7 @@ impl Planner<'_> {
                 self.mark_kept_columns();
             }
         } else {
-            self.statements.push(self.table.create());
+            self.statements.extend(self.table.create());
             self.relation.columns = self.model.columns;
             self.relation.indexes = self.model.indexes;
         }
@@ -292,6 +292,10 @@ impl Planner<'_> {
                 format!("::text = {name}::text"),
             )
         };
+        if self.table.soft_delete.is_some() {
+            self.require_exact_cast(old, to, &format!("{cast}{is_exact}"))?;
+            return Ok(cast);
+        }
         let is_unique = self
             .relation
             .indexes
@@ -307,6 +311,24 @@ impl Planner<'_> {
             self.table.sql
         ))?;
         Ok(if is_castable { value } else { "NULL".into() })
+    }
+
+    /// Stops unless every value `is_exact` in the type `to`. No snapshot restores the values of a row that
+    /// is marked as deleted, or that this snapshot marks.
+    fn require_exact_cast(&self, old: &Column, to: &str, is_exact: &str) -> Result {
+        let (table, name, current) = (&self.table.sql, quoted(&old.name), self.current_name(old));
+        let (kept, current) = (quoted(&format!("{current}_old")), quoted(&current));
+        if (self.holds)(format!(
+            "SELECT NOT EXISTS (SELECT FROM (SELECT {current} AS {name} FROM {table}) AS t WHERE NOT ({is_exact}))"
+        ))? {
+            return Ok(());
+        }
+        let message = format!(
+            "the column {current} of the table {table} has values that its new type {to} cannot hold, and \
+             rows that are marked as deleted would lose them for good. Delete or correct those rows, or to \
+             keep the values in another column, run ALTER TABLE {table} RENAME {current} TO {kept}"
+        );
+        Err(Error::permanent("marked-rows", message))
     }
 
     /// The name of a column before the planned statements have run.
@@ -376,7 +398,8 @@ impl Planner<'_> {
             obsolete.extend(columns);
             self.keep_replica_identity()?;
         }
-        // Old rows may violate the new key. They are deleted unless that would lose application data.
+        // Old rows may violate the new key. They are deleted unless that would lose application data,
+        // which includes the column for soft deletes.
         let is_derived = self.relation.columns.iter().all(|column| {
             column.is_generated
                 || self.table.writes(&column.name)
@@ -454,8 +477,12 @@ impl Planner<'_> {
         ))? {
             return Ok(());
         }
+        let reason = match self.table.soft_delete {
+            Some(_) => "keeps deleted rows",
+            None => "has application columns or is referenced",
+        };
         let message = format!(
-            "the table {table} has application columns or is referenced, and has rows without a value for \
+            "the table {table} {reason}, and has rows without a value for \
              the new key ({}). Either delete these rows, or set their key with UPDATE after you run {};",
             self.table.key_sql(),
             statements.join("; ")

@@ -89,7 +89,11 @@ impl<'t> Deletes<'t> {
         }
         let mut params = Vec::new();
         let absent = absent(table, &keys, staged.as_deref(), &mut params);
-        let sql = format!("DELETE FROM {} AS t WHERE {absent}", table.own_rows);
+        let (name, live) = (&table.own_rows, table.and_is_live());
+        let sql = match table.set_deleted() {
+            Some(set) => format!("UPDATE {name} AS t {set} WHERE {absent}{live}"),
+            None => format!("DELETE FROM {name} AS t WHERE {absent}"),
+        };
         work.push(Statement { sql, params })
     }
 

@@ -7,10 +7,10 @@
 use mz_sink_guest::postgres::{Postgres, Statement};
 use mz_sink_guest::{Error, Info, Level, Log, Result};
 
-use crate::catalog::{Fingerprint, Relation};
+use crate::catalog::{Column, Fingerprint, Relation};
 use crate::sink::{TableSink, new_tables};
 use crate::table::Table;
-use crate::{fit, staging};
+use crate::{fit, mark, staging};
 
 impl<H: Postgres + Log> TableSink<H> {
     /// Whether the catalog differs from what the sink has last checked.
@@ -148,7 +148,10 @@ impl<H: Postgres + Log> TableSink<H> {
 
 /// Whether the table or a column of the sink is no longer the one that the sink has filled.
 fn has_lost_data(table: &Table, old: &Relation, new: &Relation) -> bool {
-    let mut written = old.columns.iter().filter(|old| table.writes(&old.name));
+    let is_written = |old: &&Column| {
+        table.writes(&old.name) || table.marks_deletes_in(&old.name) && mark::is_soft_delete(old)
+    };
+    let mut written = old.columns.iter().filter(is_written);
     old.oid != new.oid
         || written.any(|old| {
             let by_name = new.columns.iter().find(|new| new.name == old.name);

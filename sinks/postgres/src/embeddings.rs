@@ -15,7 +15,7 @@ use mz_sink_guest::{Batch, Chunk, Clock, Context, Error, Http, Log, Result, Sink
 use crate::changes::Changes;
 use crate::config::Settings;
 use crate::fit;
-use crate::names::{self, qualified, quoted};
+use crate::names::{self, qualified};
 use crate::relation::Relation;
 use crate::sink::{TableSink, new_tables, of_repeatable};
 use crate::table::Table;
@@ -55,7 +55,12 @@ impl<H: Postgres + Log + Http + Clock + Clone> StoresEmbeddings for TableSink<H>
         self.check_new_tables()?;
         let triggers = self.tables.iter().zip(&self.relations);
         let triggers = triggers.filter_map(fit::trigger_warning);
-        Ok(triggers.chain(self.missing_temporary()?).collect())
+        self.plan_soft_deletes()?;
+        let others = self
+            .blocking_constraints()?
+            .into_iter()
+            .chain(self.missing_temporary()?);
+        Ok(triggers.chain(others).collect())
     }
 
     fn write_embedded<B: Batch>(
@@ -128,13 +133,12 @@ impl<H: Postgres + Log> TableSink<H> {
     fn check_vector_columns(&self) -> Result {
         for (table, found) in self.tables.iter().zip(&self.relations) {
             for (vector, hash) in table.embedding_columns() {
-                if found.column(&vector.name).is_none() || found.column(&hash.name).is_some() {
+                let (Some(column), None) = (found.column(&vector.name), found.column(&hash.name))
+                else {
                     continue;
-                }
-                let (name, sql) = (quoted(&vector.name), &table.sql);
-                let has_values =
-                    format!("SELECT EXISTS (SELECT FROM {sql} WHERE num_nonnulls({name}) > 0)");
-                if self.holds(Statement::new(has_values))? {
+                };
+                let (name, sql) = (&vector.sql, &table.sql);
+                if self.has_values(sql, column)? {
                     let message = format!(
                         "the column {name} of the table {sql} has values that no transform wrote. \
                          To keep them, choose another `attribute`. To replace them, run ALTER \

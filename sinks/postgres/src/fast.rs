@@ -107,14 +107,15 @@ fn replace<'t, T: Transaction, B: Batch>(
 ) -> Result<Option<(Chunk, usize)>, Stop> {
     let (table, is_first) = (&tables[view], batch.info().committed.is_none());
     let is_empty = staging::is_empty(work, table, is_first)?;
-    if !is_empty && (first.is_none() || table.is_counted) {
+    let is_rewritten = table.is_counted && table.soft_delete.is_none();
+    if !is_empty && (first.is_none() || is_rewritten) {
         deletes.retain(work, view, KeySet::new(table, view), None)?;
     }
     let Some(first) = first else {
         return Ok(None);
     };
     let mut stale = KeySet::new(table, view);
-    if is_empty || table.is_counted {
+    if is_empty || is_rewritten {
         let into = format!("{} ({})", table.sql, table.names(0..table.columns.len()));
         return staging::copy(work, batch, table, &into, first, &mut stale);
     }

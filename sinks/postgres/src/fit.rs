@@ -25,6 +25,9 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
     if found.is_inherited {
         table.own_rows = format!("ONLY {}", table.sql);
     }
+    if let Some(column) = &mut table.soft_delete {
+        column.check(&table.sql, found)?;
+    }
     let mut missing = Vec::new();
     for (at, column) in table.columns.iter_mut().enumerate() {
         match found.column(&column.name) {
@@ -50,7 +53,10 @@ pub(crate) fn check(table: &mut Table, found: &Relation) -> Result<Fit, Error> {
         return Ok(Fit::MissingColumns(misfit(message)));
     }
     check_key(table, found)?;
-    let extras = found.columns.iter();
+    let extras = found
+        .columns
+        .iter()
+        .filter(|there| !table.marks_deletes_in(&there.name));
     let extras = Vec::from_iter(extras.filter(|there| !table.writes(&there.name)));
     for extra in &extras {
         check_extra(table, found, extra)?;

@@ -35,6 +35,8 @@ pub(crate) fn check(
                         && referenced != Referenced::Movable
                 }
             };
+            // A soft delete sets off no action.
+            let holds_parent = holds_parent && parent.soft_delete.is_none();
             children.extend(holds_parent.then(|| Reference {
                 is_from_inherited: of_sink(key.from).is_some_and(|at| found[at].is_inherited),
                 ..key.clone()

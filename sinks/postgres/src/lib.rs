@@ -54,6 +54,7 @@ mod removal;
 mod retire;
 mod schema_change;
 mod sink;
+mod soft_delete;
 mod staging;
 mod statements;
 mod table;

@@ -2,13 +2,15 @@
 //! of a comment is preserved.
 //!
 //! A column gets its mark when it leaves its view. It is never removed, because it stays true if the column
-//! returns. A table has the [identity](crate::checkpoint::identity) of its creator and of its owner. Unlike
+//! returns. The column for [soft deletes](crate::soft_delete) has another mark instead, for as long as it is
+//! used. A table has the [identity](crate::checkpoint::identity) of its creator and of its owner. Unlike
 //! a row elsewhere, a comment follows its table through a rename or a dump, and disappears with it.
 
 use crate::catalog::{Column, Relation};
 use crate::names::{literal, quoted};
 
 const WRITTEN: &str = "(written by mz-wasm-sink as ";
+const SOFT_DELETE: &str = "(soft deletes of mz-wasm-sink";
 const CREATED: &str = "(created by mz-wasm-sink ";
 const OWNED: &str = "(owned by mz-wasm-sink ";
 
@@ -28,6 +30,15 @@ fn with(comment: Option<&str>, prefix: &str, value: &str) -> String {
     }
 }
 
+/// A comment without a mark. `None` if nothing is left.
+fn without(comment: Option<&str>, prefix: &str) -> Option<String> {
+    let rest = match split(comment, prefix) {
+        Some((before, _, after)) => format!("{before}{after}").trim().to_owned(),
+        None => comment?.to_owned(),
+    };
+    (!rest.is_empty()).then_some(rest)
+}
+
 /// The type of the values that the sink has left in a column. `None` if it has no mark.
 pub(crate) fn written_type(column: &Column) -> Option<&str> {
     Some(split(column.comment.as_deref(), WRITTEN)?.1)
@@ -35,10 +46,39 @@ pub(crate) fn written_type(column: &Column) -> Option<&str> {
 
 /// The statement that marks a column.
 pub(crate) fn statement(table: &str, column: &Column, ty: &str) -> String {
+    comment_on_column(
+        table,
+        &column.name,
+        &with(column.comment.as_deref(), WRITTEN, ty),
+    )
+}
+
+/// Whether the values of a column mark their rows as deleted.
+pub(crate) fn is_soft_delete(column: &Column) -> bool {
+    split(column.comment.as_deref(), SOFT_DELETE).is_some()
+}
+
+/// The statement that marks the column for soft deletes, which has this `comment`.
+pub(crate) fn set_soft_delete(table: &str, name: &str, comment: Option<&str>) -> String {
+    let rest = without(comment, WRITTEN);
+    comment_on_column(table, name, &with(rest.as_deref(), SOFT_DELETE, ""))
+}
+
+/// The statement after which the column for soft deletes is like one that has left its view.
+pub(crate) fn end_soft_delete(table: &str, column: &Column) -> String {
+    let rest = without(column.comment.as_deref(), SOFT_DELETE);
+    comment_on_column(
+        table,
+        &column.name,
+        &with(rest.as_deref(), WRITTEN, &column.ty.sql()),
+    )
+}
+
+fn comment_on_column(table: &str, name: &str, comment: &str) -> String {
     format!(
         "COMMENT ON COLUMN {table}.{} IS {}",
-        quoted(&column.name),
-        literal(&with(column.comment.as_deref(), WRITTEN, ty))
+        quoted(name),
+        literal(comment)
     )
 }
 

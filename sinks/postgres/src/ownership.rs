@@ -3,7 +3,7 @@
 //! The checks run before the write whose checkpoint first records the change. After that write, a table
 //! or column cannot be told from one that the sink has always had.
 
-use mz_sink_guest::postgres::{Postgres, Statement, Value};
+use mz_sink_guest::postgres::Postgres;
 use mz_sink_guest::{Error, Info, Level, Log, Result, Sink, StoredView};
 
 use crate::catalog::Relation;
@@ -109,6 +109,7 @@ impl<H: Postgres + Log> TableSink<H> {
         let columns = found.columns.iter();
         columns
             .filter(|column| !column.is_generated && mark::written_type(column).is_none())
+            .filter(|column| !mark::is_soft_delete(column))
             .map(|column| &column.name)
             .filter(move |name| !is_written(name))
     }
@@ -151,11 +152,7 @@ impl<H: Postgres + Log> TableSink<H> {
                 continue;
             }
             let name = quoted(&column.name);
-            let has_values = format!(
-                "SELECT EXISTS (SELECT FROM {} WHERE num_nonnulls({name}) > 0)",
-                table.sql
-            );
-            if self.run(Statement::new(has_values))?.rows == [[Value::Bool(true)]] {
+            if self.has_values(&table.sql, column)? {
                 let message = format!(
                     "the column {name} of the table {} has values that the sink did not write, and the column \
                      {source:?} of the view would replace them. To keep them, rename your column, or \

@@ -185,6 +185,13 @@ impl<H: Postgres + Log> TableSink<H> {
         }
     }
 
+    /// Whether a column of a table has any value that is not NULL.
+    pub(crate) fn has_values(&self, table: &str, column: &catalog::Column) -> Result<bool> {
+        let name = names::quoted(&column.name);
+        let query = format!("SELECT EXISTS (SELECT FROM {table} WHERE num_nonnulls({name}) > 0)");
+        Ok(self.run(Statement::new(query))?.rows == [[Value::Bool(true)]])
+    }
+
     /// Checks the server and the schema up front, for clearer errors than later statements would
     /// give.
     fn check_server(&self) -> Result {
@@ -242,7 +249,7 @@ impl<H: Postgres + Log> TableSink<H> {
             table.check_system_columns()?;
             self.check_configured_types(table)?;
             let mark = mark::set_creator(&table.sql, &self.checkpoint.identity, false);
-            self.create(&[table.create(), mark])?;
+            self.create(&[table.create(), vec![mark]].concat())?;
             found = self.look(&table.name)?;
         }
         let Some(found) = found else {

@@ -58,14 +58,14 @@ struct Position {
 impl<H: Postgres + Log> ReadBack for TableSink<H> {
     fn rows(&mut self, view: usize, after: Option<&[u8]>, max: u32) -> Result<Page, Error> {
         let no_view = || Error::permanent("no-view", format!("there is no view {view}"));
-        let table = self.tables.get(view).ok_or_else(no_view)?;
+        self.tables.get(view).ok_or_else(no_view)?;
         if let Some(missing) = &self.missing {
             return Err(missing.clone());
         }
         let after: Option<Position> = after.map(serde_json::from_slice).transpose()?;
         let (mut limit, mut omits_values) = (max.clamp(1, MOST_ROWS), false);
         let found = loop {
-            let found = self.select(table, after.as_ref(), limit, omits_values);
+            let found = self.select(view, after.as_ref(), limit, omits_values);
             let is_too_large = match &found {
                 Ok(found) => exceeds_page(found),
                 Err(error) => matches!(error, PostgresError::Limit(_)),
@@ -84,11 +84,12 @@ impl<H: Postgres + Log> TableSink<H> {
     /// With `omits_values`, the view's columns outside the key are NULL.
     fn select(
         &self,
-        table: &Table,
+        view: usize,
         after: Option<&Position>,
         limit: u32,
         omits_values: bool,
     ) -> Result<Outcome, PostgresError> {
+        let table = &self.tables[view];
         // Without `t.`, ORDER BY would sort by the text form of the key.
         let key = table.key_columns().map(Column::operand);
         let values = table.columns.iter().enumerate().map(|(at, column)| {
@@ -112,19 +113,32 @@ impl<H: Postgres + Log> TableSink<H> {
         let (columns, from) = (columns.join(", "), &table.own_rows);
         let mut select = Statement::new(format!("SELECT record_send(ROW({columns})) FROM "));
         let null_keys = after.and_then(|after| after.null_keys);
+        // The column for soft deletes is added by the first write that needs it.
+        let has_marks =
+            (self.relations[view].columns.iter()).any(|it| table.marks_deletes_in(&it.name));
+        let live = if has_marks {
+            table.and_is_live()
+        } else {
+            String::new()
+        };
         if table.has_nullable_key() {
             let ranges = after.map_or(vec!["true".into()], |after| {
                 ranges_after(table, &after.key, &mut select.params)
             });
             let first = |range| {
-                format!("(SELECT * FROM {from} AS t WHERE {range} ORDER BY {key} LIMIT {limit})")
+                format!(
+                    "(SELECT * FROM {from} AS t WHERE {range}{live} ORDER BY {key} LIMIT {limit})"
+                )
             };
             select.sql += &format!(
                 "({}) AS t",
                 Vec::from_iter(ranges.iter().map(first)).join(" UNION ALL ")
             );
         } else {
-            select.sql += &format!("{from} AS t WHERE ({is_set}) = {}", null_keys.is_none());
+            select.sql += &format!(
+                "{from} AS t WHERE ({is_set}) = {}{live}",
+                null_keys.is_none()
+            );
             if let Some(after) = after.filter(|_| null_keys.is_none()) {
                 let operator = if after.returned > 0 { ">=" } else { ">" };
                 let key_types = table.key_columns().map(|column| &column.sql_type).zip(1..);

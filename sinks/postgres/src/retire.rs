@@ -123,6 +123,10 @@ impl<H: Postgres + Log> TableSink<H> {
             Some(creator) if creator != self.checkpoint.identity => {
                 Some("another sink created it. Drop it yourself if you no longer need it")
             }
+            Some(_) if self.has_marked_rows(&qualified(&self.config.schema, name), found)? => Some(
+                "it has rows that are marked as deleted, and they exist nowhere else. Drop it yourself \
+                 if you no longer need them",
+            ),
             Some(_) if has_user_columns => Some("it has columns that are not the sink's"),
             Some(_) if !found.is_owned => Some("the connection's role does not own it"),
             Some(_) => None,

@@ -35,8 +35,8 @@ pub struct TableSink<H> {
     pub(crate) checkpoint: Checkpoint,
     /// Why no rows can be written, unless a snapshot changes the tables or the host leaves columns out.
     pub(crate) missing: Option<Error>,
-    /// A table is gone and no snapshot is due, or another sink has taken one over. `checkpoint` reports
-    /// this instead of `open`, so that `resnapshot` and `retire` still work.
+    /// A table is gone and no snapshot is due, another sink has taken one over, or one conflicts with
+    /// `soft_delete_column`. `checkpoint` reports this instead of `open`, so that `resnapshot` and `retire` still work.
     obstacle: Option<Error>,
     /// An error of `open` about a table that another sink id writes. The first write reports it.
     pub(crate) postponed: Option<Error>,
@@ -96,7 +96,12 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         let gone = (0..sink.views.len())
             .find(is_gone)
             .map(|at| prepare::gone(&sink.tables[at]));
-        sink.obstacle = sink.displaced(&sink.relations, stored.as_deref()).or(gone);
+        let conflict = match sink.plan_soft_deletes() {
+            Err(error @ Error::Permanent(_)) => Some(error),
+            planned => planned.map(|_| None)?,
+        };
+        let displaced = sink.displaced(&sink.relations, stored.as_deref());
+        sink.obstacle = displaced.or(gone).or(conflict);
         if stored.is_none() {
             return Ok((sink, None));
         }
@@ -120,7 +125,7 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
         self.obstacle = None;
         let has_data = ownership::has_data(&info);
         self.null_keys.clear();
-        // Each table may need a further attempt for a change that the sink makes itself.
+        // Each table may need a further attempt for its key, and one for soft deletes.
         let (mut reloads, mut own_changes) = (0, 0);
         while reloads < MAX_RELOADS && own_changes <= 2 * self.tables.len() + MAX_RELOADS {
             if self.is_migrating() || self.has_altered || self.missing.is_some() {
@@ -130,6 +135,11 @@ impl<H: Postgres + Log> Sink for TableSink<H> {
                 }
             }
             let claims = self.check_ownership(&info, expected, next)?;
+            if has_data && let Some((view, statements)) = self.plan_soft_deletes()? {
+                self.alter_before_write(view, statements, expected)?;
+                own_changes += 1;
+                continue;
+            }
             self.plan_migration(&info, expected)
                 .map_err(|error| self.with_grant(error))?;
             if let Some(missing) = self.missing.as_ref().filter(|_| has_data) {

@@ -192,6 +192,11 @@ impl<'t> Staging<'t> {
             old.push(format!("t.{column}"));
             new.push(format!("n.c{at}"));
         }
+        if let Some(column) = &table.soft_delete {
+            set.extend(table.undelete());
+            old.push(format!("t.{} IS NULL", column.sql));
+            new.push("true".into());
+        }
         for matches in joins.iter().filter(|_| !set.is_empty()) {
             // `*<>` compares the stored bytes of records: 0 and -0 differ, and so do 1 month and 30 days.
             work.push(Statement::new(format!(

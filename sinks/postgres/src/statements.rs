@@ -99,18 +99,22 @@ impl Table {
                 _ => format!("{name} = {value}"),
             }
         });
-        Vec::from_iter(changed).join(", ")
+        Vec::from_iter(changed.chain(self.undelete())).join(", ")
     }
 
     /// Deletes rows, or counts them down.
     pub fn remove(&self, chunk: &Chunk, rows: &[Change]) -> Vec<Statement> {
         let counter = self.columns.iter().position(|c| c.source == Source::Count);
         let Some(counter) = counter else {
-            return self.by_key(chunk, rows, "", "");
+            return self.delete(chunk, rows, "");
         };
         let needed = self.key.iter().copied().chain([counter]);
         let less = Relation::new(self, needed, chunk, rows);
-        let (matches, count) = (self.matches(), &self.columns[counter].sql);
+        let count = &self.columns[counter].sql;
+        let matches = match self.soft_delete {
+            Some(_) => self.matches_by_index(0) + &self.and_is_live(),
+            None => self.matches(),
+        };
         let mut statements = vec![Statement {
             sql: format!(
                 "UPDATE {} AS t SET {count} = t.{count} + n.c{counter} FROM {} WHERE {matches}",
@@ -118,7 +122,7 @@ impl Table {
             ),
             params: less.params,
         }];
-        statements.extend(self.by_key(chunk, rows, "", &format!(" AND t.{count} <= 0")));
+        statements.extend(self.delete(chunk, rows, &format!(" AND t.{count} <= 0")));
         statements
     }
 
@@ -129,7 +133,7 @@ impl Table {
                 let set = format!("SET {}", self.set_null(columns));
                 self.by_key(chunk, rows, &set, "")
             }
-            Room::Delete => self.by_key(chunk, rows, "", ""),
+            Room::Delete => self.delete(chunk, rows, ""),
             Room::NotNeeded | Room::None => Vec::new(),
         }
     }
@@ -139,6 +143,12 @@ impl Table {
         let columns = columns.iter().map(|at| &self.columns[*at].sql);
         let set: Vec<_> = columns.map(|name| format!("{name} = NULL")).collect();
         set.join(", ")
+    }
+
+    /// Deletes or marks the rows that have the keys of these rows. `condition` begins with `AND`.
+    fn delete(&self, chunk: &Chunk, rows: &[Change], condition: &str) -> Vec<Statement> {
+        let set = self.set_deleted().unwrap_or_default();
+        self.by_key(chunk, rows, &set, &(self.and_is_live() + condition))
     }
 
     /// Updates the rows of the table that have the keys of these rows, or deletes them if `set` is
@@ -184,7 +194,7 @@ impl Table {
                     column.sql_type
                 )
             }
-            _ if self.has_nullable_key() => {
+            _ if self.has_nullable_key() || self.soft_delete.is_some() => {
                 format!("{join} {} WHERE {}", keys.sql, self.matches_by_index(nulls))
             }
             _ => format!("{join} {} WHERE {}", keys.sql, self.matches()),

@@ -14,6 +14,7 @@ use crate::form::Form;
 use crate::names::{self, qualified, quoted};
 use crate::null_key::NullKey;
 use crate::schema_change::Ddl;
+use crate::soft_delete::{self, SoftDelete};
 
 /// The column with a row's multiplicity, in the table of a view without a key.
 pub(crate) const COUNT: &str = "mz_count";
@@ -47,6 +48,8 @@ pub(crate) struct Table {
     pub null_key: Option<NullKey>,
     /// Whether the view has no key, so that equal rows are counted.
     pub is_counted: bool,
+    /// Set if rows are marked instead of deleted. The column is not among `columns`.
+    pub soft_delete: Option<SoftDelete>,
     /// See [`OnNul::Replace`].
     pub replaces_nul: bool,
     pub on_existing: OnExisting,
@@ -112,6 +115,7 @@ pub(crate) enum Room {
     /// Set these columns of all changed rows to NULL first.
     SetNull(Vec<usize>),
     /// Delete all changed rows first: nothing refers to them, and all their columns are written again.
+    /// A soft delete releases the values in a partial index.
     Delete,
     /// Neither would be safe.
     None,
@@ -149,8 +153,11 @@ impl Table {
             columns.push(Column::own(ROW_ID, Source::RowId, ColumnType::Uuid, None));
             columns.push(Column::own(COUNT, Source::Count, ColumnType::Int64, None));
         }
+        let soft_delete = config.soft_delete_column.as_deref();
         for (at, column) in columns.iter().enumerate() {
-            if columns[..at].iter().any(|other| other.name == column.name) {
+            if columns[..at].iter().any(|other| other.name == column.name)
+                || soft_delete == Some(&column.name)
+            {
                 return Err(Error::permanent(
                     "same-name",
                     format!(
@@ -172,6 +179,7 @@ impl Table {
             key,
             null_key: None,
             is_counted,
+            soft_delete: soft_delete.map(SoftDelete::new).transpose()?,
             replaces_nul: config.on_nul == OnNul::Replace,
             on_existing: config.on_existing,
             on_violation: config.on_violation,
@@ -204,6 +212,11 @@ impl Table {
             self.sql, self.view
         );
         Err(Error::permanent("invalid-name", message))
+    }
+
+    /// Whether the old row of a rejected update stays, and must not lose a value by [making room](Room).
+    pub fn keeps_old_values(&self) -> bool {
+        self.keeps_stale_rows || self.soft_delete.is_some() && matches!(self.room, Room::SetNull(_))
     }
 
     /// Whether a column belongs to the key.
@@ -240,9 +253,10 @@ impl Table {
         names.collect::<Vec<_>>().join(", ")
     }
 
-    /// The statement that creates the table.
-    pub fn create(&self) -> String {
-        format!("CREATE TABLE {} {}", self.sql, self.definition())
+    /// The statements that create the table.
+    pub fn create(&self) -> Vec<String> {
+        let create = format!("CREATE TABLE {} {}", self.sql, self.definition());
+        Vec::from_iter([create].into_iter().chain(self.record_soft_delete()))
     }
 
     /// The columns and the primary key, in parentheses.
@@ -255,7 +269,10 @@ impl Table {
             };
             format!("{} {ty}{rule}", column.sql)
         });
-        let columns: Vec<_> = columns.collect();
+        let mut columns: Vec<_> = columns.collect();
+        if let Some(column) = &self.soft_delete {
+            columns.push(format!("{} {}", column.sql, soft_delete::TYPE));
+        }
         format!(
             "({}, {})",
             columns.join(", "),

@@ -19,6 +19,7 @@ mod schema_changes;
 mod sequences;
 mod server;
 mod snapshots;
+mod soft_deletes;
 mod takeover;
 mod targets;
 mod types;

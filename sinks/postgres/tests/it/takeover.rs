@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Retires a sink as the host does. Returns what it has listed and logged.
-    fn retire(&mut self, sink_id: &'static str, keep_data: bool) -> String {
+    pub fn retire(&mut self, sink_id: &'static str, keep_data: bool) -> String {
         self.sink_id = sink_id;
         self.start().unwrap();
         self.server.logs.lock().unwrap().clear();

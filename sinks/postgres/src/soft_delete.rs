@@ -1,0 +1,226 @@
+//! Soft deletes: a row that leaves its view stays in its table, and gets the time in one more column.
+//!
+//! Such rows exist nowhere else. The column's comment therefore records what the column is for, so that
+//! they are also safe from a sink that does not have the setting.
+
+use mz_sink_guest::postgres::{Postgres, Statement};
+use mz_sink_guest::{Error, Log, Result};
+
+use crate::catalog::{Column, Relation};
+use crate::fit::misfit;
+use crate::names::quoted;
+use crate::sink::TableSink;
+use crate::table::{COUNT, Table};
+use crate::{mark, names};
+
+/// The type of the column, unless the user has created it.
+pub(crate) const TYPE: &str = "timestamp with time zone";
+
+/// The unique indexes and exclusion constraints of the table `$1` that also cover the rows with a value
+/// in the column `$2`. Each comes with its columns, and with the statements that make it partial, if
+/// the server allows them.
+const FULL_INDEXES: &str = "
+SELECT json_agg(json_build_array(x.indexrelid::regclass::text,
+  ARRAY(SELECT attname FROM pg_catalog.pg_attribute
+    WHERE attrelid = x.indrelid AND attnum = ANY ((x.indkey::int2[])[0:x.indnkeyatts - 1])),
+  x.indexprs IS NOT NULL,
+  CASE WHEN x.indisunique AND NOT x.indisprimary AND NOT x.indisreplident AND NOT EXISTS (
+    SELECT FROM pg_catalog.pg_constraint WHERE conindid = x.indexrelid AND contype = 'f')
+  THEN concat(
+    CASE WHEN k.oid IS NULL THEN 'DROP INDEX ' || x.indexrelid::regclass
+      ELSE format('ALTER TABLE %s DROP CONSTRAINT %I', $1::text, k.conname) END,
+    '; ', replace(pg_get_indexdef(x.indexrelid), ' ON ONLY ', ' ON '),
+    CASE WHEN x.indpred IS NULL THEN ' WHERE ' ELSE ' AND ' END, quote_ident($2::text), ' IS NULL')
+  END) ORDER BY x.indexrelid)::text
+FROM pg_catalog.pg_index x
+LEFT JOIN pg_catalog.pg_constraint k ON k.conindid = x.indexrelid AND k.contype = 'u'
+WHERE x.indrelid = to_regclass($1::text) AND (x.indisunique OR x.indisexclusion) AND NOT EXISTS (
+  SELECT FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_attribute a
+    ON (a.attrelid, a.attnum) = (d.refobjid, d.refobjsubid)
+  WHERE a.attrelid = x.indrelid AND a.attname = $2::text
+    AND (d.classid, d.objid) IN (('pg_class'::regclass, x.indexrelid), ('pg_constraint'::regclass, k.oid)))";
+
+/// The column with the time at which a row has left its view.
+#[derive(Debug)]
+pub(crate) struct SoftDelete {
+    pub name: String,
+    /// The name in SQL.
+    pub sql: String,
+    /// The current time, in the type of the column.
+    now: &'static str,
+}
+
+impl SoftDelete {
+    pub fn new(name: &str) -> Result<Self> {
+        let remedy = "correct `soft_delete_column` in [sink]";
+        names::check("the column for soft deletes", name, remedy)?;
+        Ok(Self {
+            name: name.into(),
+            sql: quoted(name),
+            now: "now()",
+        })
+    }
+
+    /// Checks the column of a table, if it has one yet.
+    pub fn check(&mut self, table: &str, found: &Relation) -> Result {
+        let Some(column) = found.column(&self.name) else {
+            return Ok(());
+        };
+        let is_time =
+            matches!(&*column.ty.name, "timestamp" | "timestamptz") && !column.ty.is_array;
+        if !is_time || column.is_not_null || column.has_default {
+            return Err(misfit(format!(
+                "the column {} of the table {table} cannot mark deleted rows, which needs a timestamp \
+                 that allows NULL and has no default: set another `soft_delete_column` in [sink]",
+                self.sql
+            )));
+        }
+        if column.ty.name == "timestamp" {
+            self.now = "now() AT TIME ZONE 'UTC'";
+        }
+        Ok(())
+    }
+}
+
+impl Table {
+    /// Whether the column with this name is the one for soft deletes.
+    pub fn marks_deletes_in(&self, name: &str) -> bool {
+        self.soft_delete
+            .as_ref()
+            .is_some_and(|column| column.name == name)
+    }
+
+    /// The `SET` clause that marks a row as deleted. `None` if rows are really deleted.
+    pub fn set_deleted(&self) -> Option<String> {
+        let SoftDelete { sql, now, .. } = self.soft_delete.as_ref()?;
+        // A row that returns adds to its count.
+        let count = self.is_counted.then(|| format!(", {COUNT} = 0"));
+        Some(format!("SET {sql} = {now}{}", count.unwrap_or_default()))
+    }
+
+    /// The assignment that removes the mark of a row.
+    pub fn undelete(&self) -> Option<String> {
+        Some(format!("{} = NULL", self.soft_delete.as_ref()?.sql))
+    }
+
+    /// What to append to a condition, so that it holds only for a row `t` without a mark.
+    pub fn and_is_live(&self) -> String {
+        let live = |column: &SoftDelete| format!(" AND t.{} IS NULL", column.sql);
+        self.soft_delete.as_ref().map(live).unwrap_or_default()
+    }
+
+    /// The statement that records the column for soft deletes in a table that has no comment on it.
+    pub fn record_soft_delete(&self) -> Option<String> {
+        let name = &self.soft_delete.as_ref()?.name;
+        Some(mark::set_soft_delete(&self.sql, name, None))
+    }
+}
+
+impl<H: Postgres + Log> TableSink<H> {
+    /// Returns the first view whose table does not agree with `soft_delete_column`, with the statements
+    /// that make it agree. Fails if that would take values of the user, or orphan marked rows.
+    pub(crate) fn plan_soft_deletes(&self) -> Result<Option<(usize, Vec<String>)>> {
+        let mut planned = None;
+        for (view, (table, found)) in self.tables.iter().zip(&self.relations).enumerate() {
+            let mut statements = Vec::new();
+            for column in found.columns.iter().filter(|it| mark::is_soft_delete(it)) {
+                if !table.marks_deletes_in(&column.name) {
+                    statements.push(self.release_column(table, column)?);
+                }
+            }
+            if let Some(wanted) = table.soft_delete.as_ref().filter(|_| found.exists()) {
+                match found.column(&wanted.name) {
+                    Some(column) if mark::is_soft_delete(column) => {}
+                    Some(column) => statements.push(self.take_column(table, column)?),
+                    None => {
+                        let (table_sql, name) = (&table.sql, &wanted.sql);
+                        statements
+                            .push(format!("ALTER TABLE {table_sql} ADD COLUMN {name} {TYPE}"));
+                        statements.extend(table.record_soft_delete());
+                    }
+                }
+            }
+            planned = planned.or((!statements.is_empty()).then_some((view, statements)));
+        }
+        Ok(planned)
+    }
+
+    fn take_column(&self, table: &Table, column: &Column) -> Result<String> {
+        let record = mark::set_soft_delete(&table.sql, &column.name, column.comment.as_deref());
+        if !self.has_values(&table.sql, column)? {
+            return Ok(record);
+        }
+        let message = format!(
+            "the column {} of the table {} has values that the sink did not write, and they would mark \
+             their rows as deleted. To keep them, set another `soft_delete_column` in [sink]. To let the \
+             sink clear them in the rows that the view has, take a snapshot with `mz-wasm-sink \
+             resnapshot` if the sink has run before, and run {record}",
+            quoted(&column.name),
+            table.sql
+        );
+        Err(Error::permanent("column-taken", message))
+    }
+
+    fn release_column(&self, table: &Table, column: &Column) -> Result<String> {
+        if !self.has_values(&table.sql, column)? {
+            return Ok(mark::end_soft_delete(&table.sql, column));
+        }
+        let (table, name) = (&table.sql, quoted(&column.name));
+        let message = format!(
+            "the table {table} has rows that are marked as deleted in the column {name}. They exist nowhere \
+             else, and a snapshot or repair would now delete them. To keep them, set `soft_delete_column = \
+             {:?}` in [sink]. To discard them, run DELETE FROM {table} WHERE {name} IS NOT NULL",
+            column.name
+        );
+        Err(Error::permanent("marked-rows", message))
+    }
+
+    /// Whether a table has rows that are marked as deleted, whatever the settings are now.
+    pub(crate) fn has_marked_rows(&self, table: &str, found: &Relation) -> Result<bool> {
+        for column in found.columns.iter().filter(|it| mark::is_soft_delete(it)) {
+            if self.has_values(table, column)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Warns of each constraint under which a marked row keeps its values from the rows of the view.
+    pub(crate) fn blocking_constraints(&self) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for (table, found) in self.tables.iter().zip(&self.relations) {
+            let Some(SoftDelete { name, sql, .. }) = &table.soft_delete else {
+                continue;
+            };
+            let query = Statement::new(FULL_INDEXES).param(table.sql.as_str());
+            let indexes = self.run(query.param(name.as_str()))?;
+            let indexes: Vec<(String, Vec<String>, bool, Option<String>)> =
+                serde_json::from_str(indexes.text().unwrap_or("[]"))?;
+            for (index, columns, has_expressions, statements) in indexes {
+                let has_key = table.key_columns().all(|key| columns.contains(&key.name));
+                let is_from_view = |name: &String| {
+                    table.writes(name) || found.column(name).is_some_and(|it| it.is_generated)
+                };
+                if has_key || !has_expressions && !columns.iter().any(is_from_view) {
+                    continue;
+                }
+                let add = (found.column(name).is_none()).then(|| {
+                    format!(
+                        "ALTER TABLE {} ADD COLUMN IF NOT EXISTS {sql} {TYPE}; ",
+                        table.sql
+                    )
+                });
+                let remedy = match statements {
+                    Some(statements) => format!("run {}{statements}", add.unwrap_or_default()),
+                    None => format!("replace it by one with WHERE ({sql} IS NULL)"),
+                };
+                warnings.push(format!(
+                    "the constraint {index} of the table {} also covers the rows that are marked as \
+                     deleted, so it refuses a row that takes the values of one: {remedy}",
+                    table.sql
+                ));
+            }
+        }
+        Ok(warnings)
+    }
+}
