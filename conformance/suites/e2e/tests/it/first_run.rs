@@ -4,6 +4,7 @@
 
 mod advice;
 mod flags;
+mod keys;
 mod packages;
 mod status;
 mod typed_values;

@@ -11,6 +11,8 @@
 //! unencrypted connections, for a relay to pick out subscriptions.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod aggregates;
+mod archive;
 mod column_flags;
 mod computed;
 mod constants;
