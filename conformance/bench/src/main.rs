@@ -86,6 +86,8 @@ enum Command {
     Scale(postgres::scale::Arguments),
     /// Measure a reload that duplicates every key, into PostgreSQL.
     Reload(postgres::reload::Arguments),
+    /// Measure soft deletes in PostgreSQL beside many marked rows.
+    Archive(postgres::archive::Arguments),
     /// Measure how long a repair pauses delivery into PostgreSQL or Redis while the catalog is slow.
     Repair(postgres::repair::Arguments),
     /// Measure the sink for OpenSearch beside the bulk helper of the official client.
@@ -163,6 +165,7 @@ async fn main() -> anyhow::Result<()> {
         Command::Postgres(arguments) => postgres::measure(&arguments).await,
         Command::Scale(arguments) => postgres::scale::measure(&arguments).await,
         Command::Reload(arguments) => postgres::reload::measure(&arguments).await,
+        Command::Archive(arguments) => postgres::archive::measure(&arguments).await,
         Command::Repair(arguments) => postgres::repair::measure(&arguments).await,
         Command::Opensearch(arguments) => opensearch::measure(&arguments).await,
         Command::Webhook(arguments) => webhook::measure(&arguments).await,

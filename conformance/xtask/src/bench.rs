@@ -61,6 +61,9 @@ const SCALE: &str = "scale";
 /// With this one, a table is reloaded while the PostgreSQL sink watches its key.
 const RELOAD: &str = "reload";
 
+/// The benchmark of soft deletes in the PostgreSQL sink.
+const ARCHIVE: &str = "archive";
+
 /// The benchmark of the pause in delivery during a repair.
 const REPAIR: &str = "repair";
 
@@ -85,7 +88,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
     toolchain::ready()?;
     if matches!(
         arguments.first().map(String::as_str),
-        Some(POSTGRES | REDIS | VERIFY | SCALE | RELOAD | REPAIR | DISTANCE | QUOTAS)
+        Some(POSTGRES | REDIS | VERIFY | SCALE | RELOAD | ARCHIVE | REPAIR | DISTANCE | QUOTAS)
     ) {
         crate::setup::servers()?;
     }
@@ -120,7 +123,7 @@ pub fn run(arguments: &[String]) -> Result<ExitCode> {
         Some((first, others)) if first == QUEUES || first == SUBSCRIBE => {
             with_python(first, others)?
         }
-        Some((first, others)) if first == SCALE || first == RELOAD => {
+        Some((first, others)) if [SCALE, RELOAD, ARCHIVE].contains(&first.as_str()) => {
             alone(first, POSTGRES, others)?
         }
         Some((first, others)) if first == RESYNC => alone(RESYNC, TURBOPUFFER, others)?,

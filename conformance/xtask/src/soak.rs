@@ -70,6 +70,7 @@ pub fn test(share: &share::Share) -> Result<()> {
         seeds,
     ])?;
     if share.is_full {
+        soak(&["lifecycle", "--sink=postgres-archive", "--seed=0,11"])?;
         for sink in ["sqs", "pubsub", "turbopuffer-tenants"] {
             soak(&["lifecycle", "--sink", sink, "--seed", LIFECYCLE_SEEDS])?;
         }

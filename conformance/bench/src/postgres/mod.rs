@@ -11,6 +11,7 @@
 //! The sink also reads the rows from the simulated Materialize in the measured time. The others have
 //! them already. What the server can do at most is measured with data that is ready to be sent.
 
+pub mod archive;
 mod changes;
 pub mod comparison;
 mod latency;
@@ -81,11 +82,22 @@ impl Built {
 impl Program {
     /// Starts the sink for the table. `settings` are lines for its configuration.
     fn sink(&self, materialize: &str, postgres: &str, settings: &str) -> anyhow::Result<Sink> {
+        self.sink_with(materialize, postgres, settings, "")
+    }
+
+    /// Like [`Self::sink`], with `own` as the lines of the section `[sink]`.
+    fn sink_with(
+        &self,
+        materialize: &str,
+        postgres: &str,
+        settings: &str,
+        own: &str,
+    ) -> anyhow::Result<Sink> {
         let folder = tempfile::tempdir()?;
         let config = folder.path().join("bench.toml");
         let text = format!(
             "version = 2\nsink_id = \"bench\"\n{settings}\n[materialize]\nurl = {}\n[source]\n\
-             object = \"{TABLE}\"\nkey = [\"id\"]\n[postgres.main]\nurl = {}\n[sink]\n",
+             object = \"{TABLE}\"\nkey = [\"id\"]\n[postgres.main]\nurl = {}\n[sink]\n{own}\n",
             json!(materialize),
             json!(postgres),
         );

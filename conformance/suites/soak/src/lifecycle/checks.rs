@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::operator::report;
-use super::row::{KEY, Row, VALUE, subtract};
+use super::row::{KEY, Row, VALUE, key_sql, subtract};
 use super::scenario::{Scenario, tail};
 use super::sink::Sink;
 use super::source::{Extra, SECOND_VIEW};
@@ -128,9 +128,11 @@ impl<T: Target> Scenario<T> {
         let verdict: Value = values.next().context("no verdict")??;
         let view = &verdict["views"][0];
         let keys = view["differences"].as_array().into_iter().flatten();
-        let keys: BTreeSet<_> = keys.filter_map(|it| it["key"][KEY].as_str()).collect();
+        let keys: BTreeSet<_> = keys
+            .filter_map(|it| Some(it["key"].get(KEY)?.as_str().unwrap_or("NULL")))
+            .collect();
         let wrong = difference.missing.iter().chain(&difference.unexpected);
-        let wrong: BTreeSet<_> = wrong.map(|row| row.key.to_string()).collect();
+        let wrong: BTreeSet<_> = wrong.map(|row| key_sql(row.key)).collect();
         let agrees = verdict["is_right"] == difference.is_right()
             && (ended.code == Some(0)) == difference.is_right()
             && (view["rejected"] == 0) == difference.rejected.is_empty()

@@ -82,6 +82,7 @@ impl<T: Target> Scenario<T> {
     pub async fn retire(&mut self, keeps_data: bool) -> Result<()> {
         let traits = self.target.traits();
         let before = self.target.rows(&self.sink).await?;
+        let has_marked_rows = self.target.has_marked_rows().await?;
         self.may_stop = true;
         let command = if keeps_data {
             "retire --keep-data --yes"
@@ -95,6 +96,7 @@ impl<T: Target> Scenario<T> {
         let is_inherited = self.creator.as_ref() != Some(&self.sink.id);
         let is_foreign = traits.shares_rows
             || traits.is_shared
+            || has_marked_rows
             || (traits.keeps_inherited_place && is_inherited);
         if !keeps_data && !is_foreign && !traits.sends_events {
             let left = self.target.rows(&self.sink).await?;

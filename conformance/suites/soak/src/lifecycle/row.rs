@@ -10,6 +10,9 @@ pub const KEY: &str = "column1";
 pub const VALUE: &str = "column2";
 pub const EXTRA: &str = "column3";
 
+/// Stands for the key NULL, which only views of a target that [can store it](super::targets::Traits) have.
+pub const NULL_KEY: i64 = -1;
+
 /// The last digits of a `numeric` in [`EXTRA`], which a float cannot keep.
 pub const ROUNDED_DIGITS: &str = "0000000000000000001";
 
@@ -34,9 +37,11 @@ impl Row {
             Value::String(text) => Some(text.clone()),
             other => Some(other.to_string()),
         };
-        let key = text(KEY).with_context(|| format!("a row has no key:\n{object}"))?;
+        object
+            .get(KEY)
+            .with_context(|| format!("a row has no key:\n{object}"))?;
         Ok(Self {
-            key: key.parse()?,
+            key: text(KEY).map_or(Ok(NULL_KEY), |key| key.parse())?,
             value: text(value).unwrap_or_default(),
             extra: text(EXTRA),
         })
@@ -62,6 +67,15 @@ impl fmt::Debug for Row {
             write!(f, ", {extra}")?;
         }
         write!(f, ")")
+    }
+}
+
+/// A key as an SQL literal.
+pub fn key_sql(key: i64) -> String {
+    if key == NULL_KEY {
+        "NULL".into()
+    } else {
+        key.to_string()
     }
 }
 

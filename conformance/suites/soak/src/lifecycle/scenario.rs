@@ -89,6 +89,7 @@ impl<T: Target> Scenario<T> {
         let is_stock = matches!(plan.first_action(), Some(Action::Gaps(_)));
         let mut source = Source::start_with(target.traits().is_keyed, is_stock).await?;
         source.has_numerics = target.traits().rounds_numerics;
+        source.has_null_key = target.traits().stores_null_keys;
         if target.traits().shares_rows {
             source.put(PINNED_KEY, false);
         }

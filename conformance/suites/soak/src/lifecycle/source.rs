@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use e2e::{Random, World};
 use materialize_sim::{Column, Control};
 
-use super::row::{EXTRA, KEY, ROUNDED_DIGITS, Row, SIZE_LIMIT, VALUE};
+use super::row::{EXTRA, KEY, NULL_KEY, ROUNDED_DIGITS, Row, SIZE_LIMIT, VALUE, key_sql};
 
 /// The sink's view.
 pub const VIEW: &str = "eu.items";
@@ -61,6 +61,8 @@ pub struct Source {
     pub extra: Extra,
     /// Makes [`Extra::Integer`] a `numeric` that is slightly above the integer.
     pub has_numerics: bool,
+    /// Makes one of the random keys NULL.
+    pub has_null_key: bool,
     /// The catalog id of the object that is [`VIEW`] now.
     pub id: String,
     rows: Vec<Row>,
@@ -102,6 +104,7 @@ impl Source {
             shape: Shape::Live,
             extra: Extra::Absent,
             has_numerics: false,
+            has_null_key: false,
             id: String::new(),
             rows: Vec::new(),
             note: None,
@@ -163,7 +166,10 @@ impl Source {
 
     /// Like [`Self::put`], for a random key.
     pub fn put_any(&mut self, random: &mut Random, is_bad: bool) {
-        self.put(1 + random.below(KEYS) as i64, is_bad);
+        match 1 + random.below(KEYS) {
+            KEYS if self.has_null_key => self.put(NULL_KEY, is_bad),
+            key => self.put(key as i64, is_bad),
+        }
     }
 
     /// Like [`Self::put`], with several changes, of which at least one is a new valid row.
@@ -283,8 +289,9 @@ impl Source {
         let old = self.control.fold(table, u64::MAX)?;
         let retractions = old.into_iter().map(|(row, count)| (row, -count));
         let additions = rows.into_iter().map(|row| {
-            let values = [row.key.to_string(), row.value].into_iter();
-            (values.chain(row.extra).map(Some).collect(), 1)
+            let key = (row.key != NULL_KEY).then(|| row.key.to_string());
+            let values = [key, Some(row.value)].into_iter();
+            (values.chain(row.extra.map(Some)).collect(), 1)
         });
         let mut net = BTreeMap::<materialize_sim::Row, i64>::new();
         for (row, diff) in retractions.chain(additions) {
@@ -321,8 +328,8 @@ impl Source {
 
     /// Replaces the view `name` with one that has the model's rows from its first timestamp.
     async fn create(&mut self, name: &str) -> Result<()> {
-        if self.shape == Shape::Constants && self.rows.is_empty() {
-            // VALUES needs a row.
+        if self.shape == Shape::Constants && self.rows.iter().all(|row| row.key == NULL_KEY) {
+            // VALUES needs a row, from which it takes the type of the key.
             self.put(1, false);
         }
         self.serial += 1;
@@ -359,10 +366,13 @@ impl Source {
     }
 
     fn values(&self) -> String {
-        let tuple = |Row { key, value, extra }| match (extra, self.extra) {
-            (Some(extra), Extra::Text) => format!("({key}, '{value}', '{extra}')"),
-            (Some(extra), _) => format!("({key}, '{value}', {extra})"),
-            (None, _) => format!("({key}, '{value}')"),
+        let tuple = |Row { key, value, extra }| {
+            let key = key_sql(key);
+            match (extra, self.extra) {
+                (Some(extra), Extra::Text) => format!("({key}, '{value}', '{extra}')"),
+                (Some(extra), _) => format!("({key}, '{value}', {extra})"),
+                (None, _) => format!("({key}, '{value}')"),
+            }
         };
         let tuples: Vec<_> = self.rows().into_iter().map(tuple).collect();
         format!("VALUES {}", tuples.join(", "))

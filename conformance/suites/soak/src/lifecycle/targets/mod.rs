@@ -46,7 +46,10 @@ macro_rules! kind {
 /// Consecutive seeds take these groups in turn, and then the sinks within a group. Add a sink to the
 /// group of a similar one, because another group would change the sink of every recorded seed.
 pub static SINKS: [&[SinkKind]; 11] = [
-    &[kind!("postgres", Postgres::start(Table::Keyed))],
+    &[
+        kind!("postgres", Postgres::start(Table::Keyed)),
+        kind!("postgres-archive", Postgres::start(Table::Archive)),
+    ],
     &[kind!("postgres-keyless", Postgres::start(Table::Keyless))],
     &[kind!("postgres-user-table", Postgres::start(Table::OfUser))],
     &[kind!("redis", redis::Redis::start())],
@@ -100,6 +103,7 @@ pub enum OtherComponent {
 #[derive(Clone, Copy)]
 pub struct Traits {
     pub is_keyed: bool,
+    pub stores_null_keys: bool,
     /// The rows are those of a consumer, and `verify` cannot read them.
     pub sends_events: bool,
     /// Its events describe the state of a key, and not a change.
@@ -138,6 +142,7 @@ impl Traits {
 
     const KEYED_STORE: Self = Self {
         is_keyed: true,
+        stores_null_keys: false,
         sends_events: false,
         sends_current_rows: false,
         has_previous_rows: false,
@@ -217,6 +222,11 @@ pub trait Target {
     /// The user's data by name.
     async fn user_data(&self) -> Result<BTreeMap<String, String>> {
         Ok(BTreeMap::new())
+    }
+
+    /// Whether it has rows that are marked as deleted, which `retire` must keep.
+    async fn has_marked_rows(&self) -> Result<bool> {
+        Ok(false)
     }
 
     /// Gives a stored row another value.

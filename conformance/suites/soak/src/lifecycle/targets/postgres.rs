@@ -9,7 +9,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::{Edit, Gate, Row, Sink, Target, Traits};
-use crate::lifecycle::row::{KEY, SIZE_LIMIT, VALUE};
+use crate::lifecycle::row::{KEY, SIZE_LIMIT, VALUE, key_sql};
 use crate::lifecycle::source::PINNED_KEY;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,7 +18,14 @@ pub enum Table {
     Keyless,
     /// The user has created it, with a column of their own.
     OfUser,
+    /// It has soft deletes, and a key can be NULL.
+    Archive,
 }
+
+const DELETED_AT: &str = "deleted_at";
+
+/// The first key of the marked rows that never return to the view.
+const FIRST_ARCHIVED_KEY: usize = 3_000_000;
 
 pub struct Postgres {
     table: Table,
@@ -87,10 +94,15 @@ impl Postgres {
     }
 }
 
+fn has_key(key: i64) -> String {
+    format!("{KEY} IS NOT DISTINCT FROM {}", key_sql(key))
+}
+
 impl Target for Postgres {
     fn traits(&self) -> Traits {
         Traits {
             is_keyed: self.table != Table::Keyless,
+            stores_null_keys: self.table == Table::Archive,
             shares_rows: self.table == Table::OfUser,
             has_ledger: false,
             has_tables: true,
@@ -108,6 +120,9 @@ impl Target for Postgres {
             "component.file = 'builtin:postgres'\npostgres.main.url = '{url}'\n\
              sink.on_violation = 'reject'\n"
         );
+        if self.table == Table::Archive {
+            config += &format!("sink.soft_delete_column = '{DELETED_AT}'\n");
+        }
         if sink.has(Edit::Table) {
             config += "sink.tables.items.name = 'orders'\n";
         }
@@ -130,6 +145,9 @@ impl Target for Postgres {
     async fn rows(&self, sink: &Sink) -> Result<Vec<Row>> {
         let mut rows = Vec::new();
         for stored in self.read(sink.view_name()).await? {
+            if !stored[DELETED_AT].is_null() {
+                continue;
+            }
             let count = stored["mz_count"].as_i64().unwrap_or(1);
             anyhow::ensure!(count > 0, "a row has no positive count\n{count}");
             rows.extend(vec![Row::from_json(&stored, VALUE)?; count.try_into()?]);
@@ -141,6 +159,12 @@ impl Target for Postgres {
         let mut sql = format!("INSERT INTO items_archive VALUES ('row {number}', 'mine');");
         if self.table == Table::OfUser {
             sql += &format!("UPDATE items SET note = 'note {number}' WHERE {KEY} = {PINNED_KEY}");
+        }
+        if self.table == Table::Archive && !self.read("items").await?.is_empty() {
+            sql += &format!(
+                "INSERT INTO items ({KEY}, {VALUE}, {DELETED_AT}) VALUES ({}, 'old', now())",
+                FIRST_ARCHIVED_KEY + number
+            );
         }
         Ok(self.client.batch_execute(&sql).await?)
     }
@@ -159,24 +183,37 @@ impl Target for Postgres {
             if let Some(note) = row["note"].as_str() {
                 data.insert(format!("the note of row {}", row[KEY]), note.to_owned());
             }
+            if row[KEY].as_u64() >= Some(FIRST_ARCHIVED_KEY as u64) {
+                let values = format!("{} {}", row[VALUE], row[DELETED_AT]);
+                data.insert(format!("the marked row {}", row[KEY]), values);
+            }
         }
         Ok(data)
     }
 
+    async fn has_marked_rows(&self) -> Result<bool> {
+        let rows = self.read("items").await?;
+        Ok(rows.iter().any(|row| !row[DELETED_AT].is_null()))
+    }
+
     async fn tamper(&self, _: &Sink, key: i64) -> Result<()> {
-        let update = format!("UPDATE items SET {VALUE} = 'tampered' WHERE {KEY} = {key}");
+        let update = format!(
+            "UPDATE items SET {VALUE} = 'tampered' WHERE {}",
+            has_key(key)
+        );
         Ok(self.client.batch_execute(&update).await?)
     }
 
     async fn delete_row(&self, _: &Sink, key: i64) -> Result<()> {
-        let delete = format!("DELETE FROM items WHERE {KEY} = {key}");
+        let delete = format!("DELETE FROM items WHERE {}", has_key(key));
         Ok(self.client.batch_execute(&delete).await?)
     }
 
     async fn copy_row(&self, _: &Sink, key: i64, to: i64) -> Result<()> {
         let insert = format!(
             "INSERT INTO items SELECT (jsonb_populate_record(t, '{{\"{KEY}\": {to}}}')).* \
-             FROM items t WHERE {KEY} = {key} ON CONFLICT DO NOTHING"
+             FROM items t WHERE {} ON CONFLICT DO NOTHING",
+            has_key(key)
         );
         Ok(self.client.batch_execute(&insert).await?)
     }
