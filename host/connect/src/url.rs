@@ -2,6 +2,7 @@
 //! not a space, and a query parameter overrides the other parts.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
@@ -158,6 +159,11 @@ impl Parameters {
         if let Some(password) = &self.password {
             config.password(password);
         }
+        // Released URLs give seconds, but tokio-postgres reads milliseconds from 0.7.19 on.
+        let seconds = self.get("tcp_user_timeout").map(str::parse);
+        if let Some(Ok(seconds @ 1..)) = seconds {
+            config.tcp_user_timeout(Duration::from_secs(seconds));
+        }
         Ok(config)
     }
 
@@ -218,5 +224,20 @@ pub(crate) fn user(config: &Config) -> std::io::Result<String> {
     match config.get_user() {
         Some(user) => Ok(user.to_owned()),
         None => Ok(whoami::username()?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tcp_user_timeout_is_in_seconds_with_every_tokio_postgres() {
+        for (value, seconds) in [("9", Some(9)), ("0", None), ("-1", None)] {
+            let url = format!("postgres://u@localhost/db?tcp_user_timeout={value}");
+            let config = Parameters::parse(&url).and_then(|url| url.config().ok());
+            let timeout = config.expect("a valid URL").get_tcp_user_timeout().copied();
+            assert_eq!(timeout, seconds.map(Duration::from_secs), "{value}");
+        }
     }
 }
