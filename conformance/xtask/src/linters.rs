@@ -1,7 +1,7 @@
 //! Lints Python, JavaScript, TypeScript and Go. Linters cover tests, type checkers only source, and
 //! neither covers the files in `exempt.txt`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
@@ -54,8 +54,13 @@ fn python(root: &Path, files: &[&str]) -> Result<()> {
             .args(files)
             .current_dir(root),
     )?;
-    // One at a time, because modules of different projects can have the same name.
+    // One folder at a time, because modules of different projects can have the same name.
+    let mut folders = BTreeMap::<_, Vec<_>>::new();
     for file in files.iter().filter(|file| !is_test(file)) {
+        let folder = Path::new(file).parent();
+        folders.entry(folder).or_default().push(file);
+    }
+    for files in folders.into_values() {
         let mut mypy = Command::new(&python);
         mypy.args([
             "-m",
@@ -63,8 +68,8 @@ fn python(root: &Path, files: &[&str]) -> Result<()> {
             "--disallow-untyped-defs",
             "--follow-imports=silent",
             "--ignore-missing-imports",
-            file,
         ]);
+        mypy.args(files);
         mypy.env("MYPYPATH", "guest-sdk/python/src:host/packages/python")
             .env("MYPY_CACHE_DIR", process::target()?.join("mypy"));
         process::run(mypy.current_dir(root))?;
