@@ -146,6 +146,8 @@ enum Task {
     },
     /// Run all checks and tests; use `--quick` between edits.
     Test(test::Options),
+    /// Print which share of the test matrices this commit runs, as a value for E2E_ROTATION.
+    Rotation,
 }
 
 fn main() -> ExitCode {
@@ -165,6 +167,10 @@ fn main() -> ExitCode {
         Task::Checks => checks::run(),
         Task::Compat => compat::keep(),
         Task::Test(options) => test::run(&options),
+        Task::Rotation => {
+            println!("{}", share::rotation_of_commit());
+            Ok(())
+        }
     };
     finish(result.map(|()| ExitCode::SUCCESS))
 }

@@ -1,7 +1,26 @@
 //! How much of each open-ended test a run includes. `cargo xtask sim`, `soak` and `fuzz` run more.
 
+use std::process::Stdio;
+
+use crate::process;
+
 /// The number of different shares: a multiple of every step that the tests' matrices use.
 pub const ROTATIONS: u32 = 12;
+
+/// Returns the rotation of the checked-out commit, so that successive commits run all shares and one
+/// commit always runs the same. Without git, it is the first.
+pub fn rotation_of_commit() -> u32 {
+    let hash = process::command("git").and_then(|mut git| {
+        let git = git.args(["rev-parse", "HEAD"]).stderr(Stdio::null());
+        Ok(String::from_utf8(git.output()?.stdout)?)
+    });
+    hash.map_or(0, |hash| rotation_of(&hash))
+}
+
+fn rotation_of(hash: &str) -> u32 {
+    let prefix = hash.get(..7).unwrap_or_default();
+    u32::from_str_radix(prefix, 16).map_or(0, |number| number % ROTATIONS)
+}
 
 /// The sizes of one run, as command-line arguments.
 pub struct Share {
@@ -49,6 +68,7 @@ const COMPILING: [&[&str]; 4] = [
     &[
         "languages::projects::a_rust_sink_that_does_not_compile",
         "kit::mistakes::the_same_sink_without_a_mistake",
+        "::cpp::",
     ],
     &[
         "languages::first_sink::the_readme_of_a_new_project",
@@ -70,7 +90,7 @@ const COMPILING: [&[&str]; 4] = [
 /// Large components that only the same group of [`COMPILING`] needs.
 const COMPONENTS: [&[&str]; 4] = [
     &[],
-    &[],
+    &["kv-cpp"],
     &[
         "plain-python",
         "postgres-typescript",
@@ -97,5 +117,28 @@ impl Share {
         let groups = groups.into_iter().enumerate();
         let others = groups.filter(|(at, _)| !self.is_full && *at != chosen);
         others.flat_map(|(_, group)| group).copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_start_of_the_hash_selects_the_rotation() {
+        assert_eq!(rotation_of("000000b0c1\n"), 11);
+        assert_eq!(rotation_of("000000d0c1\n"), 1);
+        assert_eq!(rotation_of(""), 0);
+    }
+
+    #[test]
+    fn every_compiling_test_runs_in_some_rotation() {
+        for filter in COMPILING.concat() {
+            let mut shares = (0..ROTATIONS).map(|rotation| Share {
+                rotation,
+                ..DEFAULT
+            });
+            assert!(shares.any(|share| !share.left_out().contains(&filter)));
+        }
     }
 }

@@ -48,9 +48,9 @@ pub fn test(share: &share::Share) -> Result<()> {
     let program = program(&SINKS)?;
     let soak = |arguments: &[&str]| {
         let mut command = Command::new(program.get_program());
-        // Only a full run tries new plans, so that `--rotation` repeats the plans of a default run.
+        // Only a full run tries new plans, so that a default run can be repeated.
         if !share.is_full && std::env::var_os("E2E_SEED").is_none() {
-            command.env("E2E_SEED", (share.rotation + 1).to_string());
+            command.env("E2E_SEED", "1");
         }
         process::run(command.args(arguments))
     };

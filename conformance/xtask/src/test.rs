@@ -21,8 +21,8 @@ pub struct Options {
     /// Run the long matrices, seeds and soaks whole, instead of a share of them.
     #[arg(long, conflicts_with = "quick")]
     full: bool,
-    /// Which share of the matrices to run.
-    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with_all = ["quick", "full"], value_parser = clap::value_parser!(u32).range(..i64::from(share::ROTATIONS)))]
+    /// Which share of the matrices to run. The default depends on the commit.
+    #[arg(long, value_name = "N", default_value_t = share::rotation_of_commit(), conflicts_with_all = ["quick", "full"], value_parser = clap::value_parser!(u32).range(..i64::from(share::ROTATIONS)))]
     rotation: u32,
     /// Only these steps, with commas between them. Each builds what it needs.
     #[arg(long, value_name = "STEP", value_delimiter = ',', value_parser = names(), conflicts_with = "quick")]
@@ -293,6 +293,7 @@ pub fn run(options: &Options) -> Result<()> {
     let includes = |name| options.steps().any(|step| step.name == name);
     let mut _prebuild = None;
     let share = options.share_flag();
+    println!("to repeat this run's share of the tests: cargo xtask test {share}");
     let mut done = Vec::new();
     let mut skipped = Vec::new();
     let mut background = None;

@@ -5,7 +5,7 @@ pub fn is_full() -> bool {
     std::env::var_os("E2E_FULL").is_some()
 }
 
-/// Which share of the matrices runs: the first, unless `cargo xtask test --rotation` selects another.
+/// Which share of the matrices runs: the one that `cargo xtask test` has selected, or else the first.
 ///
 /// # Panics
 /// When `E2E_ROTATION` is not a number.
