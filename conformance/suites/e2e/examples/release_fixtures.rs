@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use e2e::PATIENCE;
 use e2e::release::{AUCTIONS, BEFORE_UPGRADE, Deployment, as_text, files, fixtures};
+use emulator::{Fault, FaultRule, Match};
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -39,7 +40,8 @@ async fn save_case(mut deployment: Deployment, case: &Path) -> Result<()> {
     }
     deployment.receiver.refuse(|request| {
         let is_first_row = String::from_utf8_lossy(&request.body).contains("café");
-        let denied = (request.path == "/denied").then_some(403);
+        let is_denied = request.path == "/denied" || (request.path == "/load" && !is_first_row);
+        let denied = is_denied.then_some(403);
         denied.or((request.path == "/strict" && is_first_row).then_some(413))
     });
     play(&mut deployment, case).await?;
@@ -74,8 +76,23 @@ async fn play(deployment: &mut Deployment, case: &Path) -> Result<()> {
         // Only the first row is larger.
         deployment.indexes.state().quirks.max_document_bytes = Some(220);
     }
+    if case.ends_with("meilisearch-load") {
+        let [.., (_, indexes)] = deployment.emulators();
+        indexes.add_faults([FaultRule {
+            matches: Match {
+                body: Some("lamp".into()),
+                ..Match::default()
+            },
+            times: u64::MAX,
+            ..FaultRule::next(Fault {
+                status: Some(403),
+                ..Fault::default()
+            })
+        }]);
+    }
     let mut host = deployment.run()?;
-    if case.ends_with("webhook-failure") {
+    let denied = ["webhook-failure", "webhook-load", "meilisearch-load"];
+    if denied.iter().any(|name| case.ends_with(name)) {
         host.end(PATIENCE).await?.assert(1, &["403"]);
         return Ok(());
     }

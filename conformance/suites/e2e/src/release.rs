@@ -7,7 +7,6 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use emulator::{Answer, Api, Call};
@@ -17,7 +16,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::indexes::{Indexes, NOTE, Quirks};
-use crate::{CANARY, Host, PATIENCE, World};
+use crate::{CANARY, Host, PATIENCE, Wait, World};
 
 /// The table that every case reads.
 pub const AUCTIONS: &str = "materialize.market.auction_board";
@@ -253,9 +252,14 @@ impl Deployment {
     #[must_use]
     pub fn digests(&self, case: &Path) -> Digests {
         let lines = fs::read_to_string(case.join("digests.jsonl")).unwrap_or_default();
-        let digest = |line| hex::encode(&Sha256::digest(self.expand(line))[..8]);
-        let placeholders = (1..).map(|number| format!("$DIGEST{number}"));
-        Digests(placeholders.zip(lines.lines().map(digest)).collect())
+        let mut digests = Digests(Vec::new());
+        for (number, line) in (1..).zip(lines.lines()) {
+            // A line may contain the digests of earlier ones.
+            let hashed = digests.expand(self.expand(line).as_bytes());
+            let digest = hex::encode(&Sha256::digest(hashed)[..8]);
+            digests.0.push((format!("$DIGEST{number}"), digest));
+        }
+        digests
     }
 
     /// Copies fixtures into the working folder and expands their placeholders. Each sink of a
@@ -339,14 +343,10 @@ impl Deployment {
                 .parse()
                 .ok()
         };
-        let started = Instant::now();
-        while host.output().lines().filter_map(frontier).max() <= Some(written) {
-            ensure!(
-                host.runs()? && started.elapsed() < PATIENCE,
-                "{written} is not committed:\n{}",
-                host.output()
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
+        let committed = |host: &Host| host.output().lines().filter_map(frontier).max();
+        let mut wait = Wait::new(format!("the commit of {written}"));
+        while committed(host) <= Some(written) {
+            wait.pending_on(host, committed(host)).await?;
         }
         Ok(())
     }

@@ -2,16 +2,16 @@
 //! `conformance/fixtures/releases`.
 #![allow(clippy::unwrap_used, reason = "only tests use it")]
 
+mod progress;
 mod resources;
 mod state;
 mod subscriptions;
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use e2e::release::{BEFORE_UPGRADE, Deployment, fixtures};
-use e2e::{API_KEY, Host, PATIENCE, component, edited, guest, program};
+use e2e::{API_KEY, Host, PATIENCE, Wait, component, edited, guest, program};
 use emulator::RecordedRequest;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -143,6 +143,18 @@ cases! {
     debezium_ledger_in_postgres_of_0834897_resyncs: state::envelope("0834897", "debezium", "");
     shared_ledger_of_0834897_proves_only_own_keys: state::shared_ledger("0834897");
     recorded_endpoint_of_0834897_is_compared: state::recorded_endpoint("0834897");
+
+    tenant_of_1ba4f80_resumes: upgrade(&fixtures("1ba4f80").join("turbopuffer-serve"), &component().unwrap());
+    redis_of_1ba4f80_resumes: views("1ba4f80", "redis");
+    webhook_of_1ba4f80_resumes: webhook("1ba4f80");
+    dead_letter_table_of_1ba4f80_replays: postgres("1ba4f80", "table");
+    example_config_of_1ba4f80_loads: example_config("1ba4f80");
+    default_ledger_of_1ba4f80_resyncs: state::keyed_ledger("1ba4f80", "turbopuffer-views");
+    debezium_ledger_in_postgres_of_1ba4f80_resyncs: state::envelope("1ba4f80", "debezium", "");
+    shared_ledger_of_1ba4f80_proves_only_own_keys: state::shared_ledger("1ba4f80");
+    unfinished_events_of_1ba4f80_continue: progress::events("1ba4f80");
+    unfinished_leased_load_of_1ba4f80_continues: progress::leased("1ba4f80");
+    run_record_of_1ba4f80_is_shown: progress::run_record("1ba4f80");
 }
 
 async fn start(component: &Path) -> Deployment {
@@ -213,12 +225,10 @@ async fn restore(case: &Path, component: &Path) -> Deployment {
 
 /// Advances the clock until the log has `expected`, because only a later time can end a snapshot.
 async fn await_log(deployment: &mut Deployment, host: &mut Host, expected: &str) {
-    let started = Instant::now();
+    let mut wait = Wait::new(format!("the message {expected:?}"));
     while !host.output().contains(expected) {
-        let may_come = host.runs().unwrap() && started.elapsed() < PATIENCE;
-        assert!(may_come, "no {expected:?} in:\n{}", host.output());
         deployment.execute(&["SELECT 1"]).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        wait.pending_on(host, ()).await.unwrap();
     }
 }
 
@@ -262,7 +272,7 @@ async fn upgrade(case: &Path, component: &Path) -> String {
     ];
     let has_violation = !without_bids.iter().any(|name| case.ends_with(name));
     if has_violation
-        && ["8e1675f", "87fa72b", "0834897"]
+        && ["8e1675f", "87fa72b", "0834897", "1ba4f80"]
             .iter()
             .any(|commit| case.starts_with(fixtures(commit)))
     {

@@ -20,7 +20,7 @@ const TRANSITION_ROWS: usize = 4;
 const REFUSED: &str = r#"café "table""#;
 
 /// Restores a case with the release's component if that is kept, and otherwise with today's.
-async fn restore_case(commit: &str, case: &str) -> Deployment {
+pub async fn restore_case(commit: &str, case: &str) -> Deployment {
     let name = case.split_once('-').unwrap().0.replace('_', "-");
     let mut component = fixtures(commit).join(&name).with_extension("wasm");
     if !component.exists() {
@@ -57,7 +57,7 @@ async fn assert_dead_letter(deployment: &Deployment, key: Value) {
     assert_contains(&list.unwrap(), &format!(r#""row_key":{key}"#));
 }
 
-fn take_events(deployment: &Deployment) -> Vec<Value> {
+pub fn take_events(deployment: &Deployment) -> Vec<Value> {
     let requests = deployment.receiver.take_received();
     let events = requests.iter().map(|it| serde_json::from_slice(&it.body));
     events.map(Result::unwrap).collect()
@@ -70,7 +70,7 @@ async fn replay_event(deployment: &Deployment) -> Value {
     event
 }
 
-fn sorted(lines: impl Iterator<Item = String>) -> Vec<String> {
+pub fn sorted(lines: impl Iterator<Item = String>) -> Vec<String> {
     let mut lines: Vec<_> = lines.collect();
     lines.sort();
     lines

@@ -1,0 +1,51 @@
+//! A load that a release left unfinished continues, and the record of its last run is read.
+
+use e2e::PATIENCE;
+use e2e::release::Deployment;
+use serde_json::Value;
+
+use super::assert_contains;
+use super::state::{restore_case, sorted, take_events};
+
+/// The `item` of the one row that the release has delivered.
+const DELIVERED: &str = "café";
+
+async fn finish_load(deployment: &Deployment) {
+    let mut host = deployment.run().unwrap();
+    deployment.caught_up(&mut host).await.unwrap();
+    host.terminate().unwrap();
+    host.end(PATIENCE).await.unwrap().assert_clean();
+}
+
+pub async fn events(commit: &str) {
+    let deployment = restore_case(commit, "webhook-load").await;
+    finish_load(&deployment).await;
+    let change = |event: Value| format!("{} {}", event["op"], event["row"]["auction_id"]);
+    let events = take_events(&deployment).into_iter();
+    let changes = sorted(events.map(|event| change(event).replace('"', "")));
+    // Key 3 has left the view since, and the release may have sent it.
+    let expected = ["delete 3", "put 2", "put 4", "put 9007199254740993"];
+    assert_eq!(changes, expected);
+}
+
+pub async fn leased(commit: &str) {
+    let deployment = restore_case(commit, "meilisearch-load").await;
+    let [.., (_, indexes)] = deployment.emulators();
+    indexes.start_recording();
+    finish_load(&deployment).await;
+    for request in indexes.take_recording() {
+        assert_ne!(request.method, "DELETE", "the target was cleared again");
+        assert!(!request.body.contains(DELIVERED), "{}", request.body);
+    }
+    let documents = deployment.indexes.documents("main", "auction_board");
+    assert_eq!(documents.len(), 4);
+    let verify = deployment.sink_command(&["verify", "--values"]);
+    verify.await.unwrap();
+}
+
+pub async fn run_record(commit: &str) {
+    let deployment = restore_case(commit, "webhook-load").await;
+    let status = deployment.sink_command(&["status"]).await.unwrap();
+    assert_contains(&status, "1 of 5 rows of an unfinished");
+    assert_contains(&status, "403");
+}
