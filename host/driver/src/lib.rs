@@ -47,6 +47,8 @@ mod spill_total;
 #[doc(hidden)]
 pub mod state;
 mod steer;
+#[doc(hidden)]
+pub mod timers;
 mod verify;
 mod writer;
 

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::look_up::{log_in, run_batch, show_cluster};
 use crate::source::Source;
+use crate::timers::shortened;
 
 /// The interval between catalog polls. Jitter is subtracted from it, so that tenants do not poll in
 /// sync.
@@ -52,7 +53,7 @@ impl SharedCatalog {
     /// Starts the task on the current runtime. The jitter comes from `seed`.
     pub fn spawn(source: impl Source, cluster: Option<String>, seed: u64) -> Self {
         let (requests, inbox) = mpsc::unbounded_channel();
-        let interval = POLL_INTERVAL - Duration::from_millis(seed % MAX_JITTER_MS);
+        let interval = shortened(POLL_INTERVAL - Duration::from_millis(seed % MAX_JITTER_MS));
         let reader = CatalogReader {
             source,
             cluster,

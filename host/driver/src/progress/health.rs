@@ -7,6 +7,7 @@ use mz_sink_message::Message;
 use tokio::time::Instant;
 
 use super::{Progress, lock};
+use crate::timers::shortened;
 
 impl Progress {
     /// Returns why the sink is stuck, or `None` if it is not. Unlike the result of [`stuck`], this
@@ -17,7 +18,8 @@ impl Progress {
         if state.is_history_lost {
             return Some(StuckReason::HistoryLost);
         }
-        let failing = seen.failing.max(state.is_crash_looping.then_some(FAILING));
+        let is_failing = state.is_crash_looping || seen.failing >= Some(shortened(FAILING));
+        let failing = seen.failing.max(is_failing.then_some(FAILING));
         if seen.activity == Activity::StandingBy && failing >= Some(FAILING) {
             return Some(StuckReason::Failing);
         }
